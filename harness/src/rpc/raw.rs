@@ -10,6 +10,7 @@ use futures_util::stream::{Stream, iter, pending};
 use tokio::sync::oneshot;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::Session;
@@ -28,7 +29,7 @@ pub(crate) enum Until {
 
 /// Messages on a stream that stays open until the second part is dropped. A store whose stream never ends waits for it
 /// when it is terminated.
-pub(super) fn held_open<T: Send + 'static>(
+fn held_open<T: Send + 'static>(
     messages: Vec<T>,
 ) -> (
     impl Stream<Item = T> + Send + 'static,
@@ -39,16 +40,21 @@ pub(super) fn held_open<T: Send + 'static>(
 }
 
 impl Session {
+    pub(super) async fn client(&self) -> Result<Grpc<Channel>, Status> {
+        let mut client =
+            Grpc::new(self.channel().clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let unready = |error| Status::unavailable(format!("gauntlet: {error}"));
+        client.ready().await.map_err(unready)?;
+        Ok(client)
+    }
+
     /// Opens a call by its path, as `/etcdserverpb.KV/Put`, with these messages.
     pub(crate) async fn stream(
         &self,
         path: &PathAndQuery,
         messages: impl Stream<Item = Vec<u8>> + Send + 'static,
     ) -> Result<Streaming<Vec<u8>>, Status> {
-        let mut client =
-            Grpc::new(self.channel().clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let unready = |error| Status::unavailable(format!("gauntlet: {error}"));
-        client.ready().await.map_err(unready)?;
+        let mut client = self.client().await?;
         let messages: Pin<Box<dyn Stream<Item = Vec<u8>> + Send>> = Box::pin(messages);
         let opened = client.streaming(self.with_token(messages), path.clone(), Bytes);
         Ok(opened.await?.into_inner())

@@ -1,17 +1,21 @@
 //! Requests by etcd's services: each becomes a message, and its answer a response.
 
+use api::codec::Bytes;
 use api::pb::etcdserverpb::downgrade_request::DowngradeAction;
 use api::pb::{authpb, etcdserverpb as pb, v3electionpb, v3lockpb};
 use checker::history::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, HashKvResponse, MaintenanceRequest,
     PutResponse, Request, Response, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
+use prost::Message;
 use tonic::Status;
-use tonic::transport::Channel;
+use tonic::codegen::http::uri::PathAndQuery;
 
-use super::super::raw::held_open;
-use super::super::{decode, encode};
-use super::{ANSWER_BYTES_MAX, Answering, Session, password_by_name};
+use super::super::{Until, decode, encode, recorded};
+use super::{Answering, Session, password_by_name};
+
+/// The package of all services but locks and elections.
+const ETCD: &str = "etcdserverpb";
 
 impl Session {
     pub(super) fn send<'a>(&'a self, request: &'a Request) -> Answering<'a> {
@@ -21,12 +25,12 @@ impl Session {
             | Request::Put(_)
             | Request::Delete(_)
             | Request::Txn(_)
-            | Request::Compact { .. } => Box::pin(self.send_kv(request)),
-            Request::LeaseGrant { .. }
+            | Request::Compact { .. }
+            | Request::LeaseGrant { .. }
             | Request::LeaseRevoke { .. }
             | Request::LeaseKeepAlive { .. }
             | Request::LeaseTimeToLive { .. }
-            | Request::LeaseList => Box::pin(self.send_lease(request)),
+            | Request::LeaseList => Box::pin(self.send_data(request)),
             Request::Auth(change) => Box::pin(self.send_auth(change)),
             Request::Accounts(question) => Box::pin(self.ask_accounts(question)),
             Request::Cluster(call) => Box::pin(self.send_cluster(call)),
@@ -38,51 +42,83 @@ impl Session {
         }
     }
 
-    async fn send_kv(&self, request: &Request) -> Result<Response, Status> {
-        let mut kv = client!(self, kv_client::KvClient);
-        Ok(match request {
-            Request::Range(r) if r.stream => {
-                let asked = self.with_token(encode::range(r));
-                let mut parts = kv.range_stream(asked).await?.into_inner();
-                let mut whole = pb::RangeResponse::default();
-                while let Some(part) = parts.message().await? {
-                    let part = part.range_response.unwrap_or_default();
-                    whole.kvs.extend(part.kvs);
-                    whole.header = part.header.or(whole.header);
-                    (whole.more, whole.count) = (part.more, part.count);
-                }
-                Response::Range(decode::range(whole))
+    /// Sends a request of the services for keys and leases.
+    async fn send_data(&self, request: &Request) -> Result<Response, Status> {
+        let (call, message) = match *request {
+            Request::Range(ref r) if r.stream => {
+                let message = encode::range(r).encode_to_vec();
+                let path = path(ETCD, "KV/RangeStream")?;
+                let parts = self.exchange(&path, message, Until::End).await?;
+                return response("KV/RangeStream", &parts);
             }
-            Request::Range(r) => {
-                let asked = self.with_token(encode::range(r));
-                let mut answer = kv.range(asked).await?.into_inner();
-                if r.values_dropped {
-                    answer.kvs.iter_mut().for_each(|kv| kv.value.clear());
-                }
-                Response::Range(decode::range(answer))
+            Request::Range(ref r) if r.values_dropped => {
+                let mut answer: pb::RangeResponse = self.ask("KV/Range", encode::range(r)).await?;
+                answer.kvs.iter_mut().for_each(|kv| kv.value.clear());
+                return Ok(Response::Range(decode::range(answer)));
             }
-            Request::Put(r) => Response::Put(decode::put(
-                kv.put(self.with_token(encode::put(r))).await?.into_inner(),
-            )),
-            Request::Delete(r) => Response::Delete(decode::delete(
-                kv.delete_range(self.with_token(encode::delete(r)))
-                    .await?
-                    .into_inner(),
-            )),
-            Request::Txn(r) => Response::Txn(decode::txn(
-                kv.txn(self.with_token(encode::txn(r))).await?.into_inner(),
-            )),
+            Request::Range(ref r) => ("KV/Range", encode::range(r).encode_to_vec()),
+            Request::Put(ref r) => ("KV/Put", encode::put(r).encode_to_vec()),
+            Request::Delete(ref r) => ("KV/DeleteRange", encode::delete(r).encode_to_vec()),
+            Request::Txn(ref r) => ("KV/Txn", encode::txn(r).encode_to_vec()),
             Request::Compact { revision, physical } => {
-                let message = pb::CompactionRequest {
-                    revision: *revision,
-                    physical: *physical,
-                };
-                let answer = kv.compact(self.with_token(message)).await?.into_inner();
-                Response::Compact {
-                    header: decode::header(answer.header),
-                }
+                let message = pb::CompactionRequest { revision, physical };
+                ("KV/Compact", message.encode_to_vec())
             }
-            other => return Err(not_of(other)),
+            Request::LeaseGrant { id, ttl } => {
+                let message = pb::LeaseGrantRequest { id, ttl };
+                let answer: pb::LeaseGrantResponse = self.ask("Lease/LeaseGrant", message).await?;
+                if !answer.error.is_empty() {
+                    return Err(Status::unknown(answer.error));
+                }
+                return Ok(Response::LeaseGrant {
+                    header: decode::header(answer.header),
+                    id: answer.id,
+                    ttl: answer.ttl,
+                });
+            }
+            Request::LeaseRevoke { id } => (
+                "Lease/LeaseRevoke",
+                pb::LeaseRevokeRequest { id }.encode_to_vec(),
+            ),
+            Request::LeaseKeepAlive { id } => {
+                let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
+                let path = path(ETCD, "Lease/LeaseKeepAlive")?;
+                let answers = self.exchange(&path, message, Until::First).await?;
+                if answers.is_empty() {
+                    return Err(Status::unknown("the keep-alive stream ended unanswered"));
+                }
+                return response("Lease/LeaseKeepAlive", &answers);
+            }
+            Request::LeaseTimeToLive { id } => {
+                let message = pb::LeaseTimeToLiveRequest { id, keys: true };
+                ("Lease/LeaseTimeToLive", message.encode_to_vec())
+            }
+            Request::LeaseList => ("Lease/LeaseLeases", Vec::new()),
+            _ => return Err(not_of(request)),
+        };
+        response(call, &[self.unary(ETCD, call, message).await?])
+    }
+
+    /// Makes a unary call of one of etcd's own services, such as `KV/Range`.
+    async fn ask<A: Message + Default>(
+        &self,
+        call: &str,
+        message: impl Message,
+    ) -> Result<A, Status> {
+        read(&self.unary(ETCD, call, message.encode_to_vec()).await?)
+    }
+
+    /// All unary calls go through here as bytes: the generated clients would compile tonic once for each.
+    fn unary<'a>(
+        &'a self,
+        package: &'a str,
+        call: &'a str,
+        message: Vec<u8>,
+    ) -> Answering<'a, Result<Vec<u8>, Status>> {
+        Box::pin(async move {
+            let (request, path) = (self.with_token(message), path(package, call)?);
+            let answer = self.client().await?.unary(request, path, Bytes).await?;
+            Ok(answer.into_inner())
         })
     }
 
@@ -96,21 +132,12 @@ impl Session {
         let header = if txn.by == Service::Election {
             let value = put.value.as_slice().to_vec();
             let message = v3electionpb::CampaignRequest { name, lease, value };
-            let channel = self.channel.clone();
-            let mut client = v3electionpb::election_client::ElectionClient::new(channel);
-            client
-                .campaign(self.with_token(message))
-                .await?
-                .into_inner()
-                .header
+            let answer = self.unary("v3electionpb", "Election/Campaign", message.encode_to_vec());
+            read::<v3electionpb::CampaignResponse>(&answer.await?)?.header
         } else {
             let message = v3lockpb::LockRequest { name, lease };
-            let mut client = v3lockpb::lock_client::LockClient::new(self.channel.clone());
-            client
-                .lock(self.with_token(message))
-                .await?
-                .into_inner()
-                .header
+            let answer = self.unary("v3lockpb", "Lock/Lock", message.encode_to_vec());
+            read::<v3lockpb::LockResponse>(&answer.await?)?.header
         };
         Ok(Response::Txn(TxnResponse {
             header: decode::header(header),
@@ -119,110 +146,32 @@ impl Session {
         }))
     }
 
-    async fn send_lease(&self, request: &Request) -> Result<Response, Status> {
-        let mut lease = client!(self, lease_client::LeaseClient);
-        Ok(match request {
-            Request::LeaseGrant { id, ttl } => {
-                let message = pb::LeaseGrantRequest { id: *id, ttl: *ttl };
-                let answer = lease
-                    .lease_grant(self.with_token(message))
-                    .await?
-                    .into_inner();
-                if !answer.error.is_empty() {
-                    return Err(Status::unknown(answer.error));
-                }
-                Response::LeaseGrant {
-                    header: decode::header(answer.header),
-                    id: answer.id,
-                    ttl: answer.ttl,
-                }
-            }
-            Request::LeaseRevoke { id } => {
-                let message = pb::LeaseRevokeRequest { id: *id };
-                let answer = lease
-                    .lease_revoke(self.with_token(message))
-                    .await?
-                    .into_inner();
-                Response::LeaseRevoke {
-                    header: decode::header(answer.header),
-                }
-            }
-            Request::LeaseKeepAlive { id } => {
-                let message = pb::LeaseKeepAliveRequest { id: *id };
-                let (messages, _open) = held_open(vec![message]);
-                let mut answers = lease
-                    .lease_keep_alive(self.with_token(messages))
-                    .await?
-                    .into_inner();
-                let answer = answers
-                    .message()
-                    .await?
-                    .ok_or_else(|| Status::unknown("the keep-alive stream ended unanswered"))?;
-                Response::LeaseKeepAlive {
-                    header: decode::header(answer.header),
-                    id: answer.id,
-                    ttl: answer.ttl,
-                }
-            }
-            Request::LeaseTimeToLive { id } => {
-                let message = pb::LeaseTimeToLiveRequest {
-                    id: *id,
-                    keys: true,
-                };
-                let answer = lease
-                    .lease_time_to_live(self.with_token(message))
-                    .await?
-                    .into_inner();
-                Response::LeaseTimeToLive {
-                    header: decode::header(answer.header),
-                    id: answer.id,
-                    ttl: answer.ttl,
-                    granted_ttl: answer.granted_ttl,
-                    keys: answer.keys.into_iter().map(Into::into).collect(),
-                }
-            }
-            Request::LeaseList => {
-                let answer = lease
-                    .lease_leases(self.with_token(pb::LeaseLeasesRequest {}))
-                    .await?
-                    .into_inner();
-                let leases = answer.leases.iter().map(|one| format!("{:x}", one.id));
-                Response::Leases {
-                    header: decode::header(answer.header),
-                    leases: leases.collect(),
-                }
-            }
-            other => return Err(not_of(other)),
-        })
-    }
-
     async fn ask_accounts(&self, question: &AccountsRequest) -> Result<Response, Status> {
-        let mut auth = client!(self, auth_client::AuthClient);
         let (header, mut listed) = match question.clone() {
             AccountsRequest::Users => {
-                let asked = self.with_token(pb::AuthUserListRequest {});
-                let answer = auth.user_list(asked).await?.into_inner();
+                let message = pb::AuthUserListRequest {};
+                let answer: pb::AuthUserListResponse = self.ask("Auth/UserList", message).await?;
                 (answer.header, answer.users)
             }
             AccountsRequest::User { user: name } => {
-                let asked = self.with_token(pb::AuthUserGetRequest { name });
-                let answer = auth.user_get(asked).await?.into_inner();
+                let message = pb::AuthUserGetRequest { name };
+                let answer: pb::AuthUserGetResponse = self.ask("Auth/UserGet", message).await?;
                 (answer.header, answer.roles)
             }
             AccountsRequest::Roles => {
-                let asked = self.with_token(pb::AuthRoleListRequest {});
-                let answer = auth.role_list(asked).await?.into_inner();
+                let message = pb::AuthRoleListRequest {};
+                let answer: pb::AuthRoleListResponse = self.ask("Auth/RoleList", message).await?;
                 (answer.header, answer.roles)
             }
             AccountsRequest::Role { role } => {
-                let asked = self.with_token(pb::AuthRoleGetRequest { role });
-                let answer = auth.role_get(asked).await?.into_inner();
+                let message = pb::AuthRoleGetRequest { role };
+                let answer: pb::AuthRoleGetResponse = self.ask("Auth/RoleGet", message).await?;
                 let permissions = answer.perm.into_iter().map(decode::permission);
                 (answer.header, permissions.collect())
             }
             AccountsRequest::Status => {
-                let asked = self.with_token(pb::AuthStatusRequest {});
-                let answer = auth.auth_status(asked).await?.into_inner();
+                let message = pb::AuthStatusRequest {};
+                let answer: pb::AuthStatusResponse = self.ask("Auth/AuthStatus", message).await?;
                 let on = if answer.enabled { "on" } else { "off" };
                 (answer.header, vec![on.to_owned()])
             }
@@ -235,20 +184,14 @@ impl Session {
     }
 
     async fn send_auth(&self, change: &AuthRequest) -> Result<Response, Status> {
-        let mut auth = client!(self, auth_client::AuthClient);
-        macro_rules! header_of {
-            ($call:ident, $message:expr) => {
-                auth.$call(self.with_token($message))
-                    .await?
-                    .into_inner()
-                    .header
-            };
-        }
-        let header = match change.clone() {
-            AuthRequest::Enable => header_of!(auth_enable, pb::AuthEnableRequest {}),
-            AuthRequest::Disable => header_of!(auth_disable, pb::AuthDisableRequest {}),
-            AuthRequest::UserAdd { user, password } => header_of!(
-                user_add,
+        let (call, message) = match change.clone() {
+            AuthRequest::Enable => ("Auth/AuthEnable", pb::AuthEnableRequest {}.encode_to_vec()),
+            AuthRequest::Disable => (
+                "Auth/AuthDisable",
+                pb::AuthDisableRequest {}.encode_to_vec(),
+            ),
+            AuthRequest::UserAdd { user, password } => (
+                "Auth/UserAdd",
                 match password.as_str() {
                     "" => pb::AuthUserAddRequest {
                         name: user,
@@ -261,40 +204,44 @@ impl Session {
                         ..Default::default()
                     },
                 }
+                .encode_to_vec(),
             ),
-            AuthRequest::UserDelete { user } => {
-                header_of!(user_delete, pb::AuthUserDeleteRequest { name: user })
-            }
-            AuthRequest::UserChangePassword { user, password } => header_of!(
-                user_change_password,
+            AuthRequest::UserDelete { user } => (
+                "Auth/UserDelete",
+                pb::AuthUserDeleteRequest { name: user }.encode_to_vec(),
+            ),
+            AuthRequest::UserChangePassword { user, password } => (
+                "Auth/UserChangePassword",
                 pb::AuthUserChangePasswordRequest {
                     name: user,
                     password: password_by_name(&password),
                     ..Default::default()
                 }
+                .encode_to_vec(),
             ),
-            AuthRequest::UserGrantRole { user, role } => {
-                header_of!(user_grant_role, pb::AuthUserGrantRoleRequest { user, role })
-            }
-            AuthRequest::UserRevokeRole { user, role } => {
-                header_of!(
-                    user_revoke_role,
-                    pb::AuthUserRevokeRoleRequest { name: user, role }
-                )
-            }
-            AuthRequest::RoleAdd { role } => {
-                header_of!(role_add, pb::AuthRoleAddRequest { name: role })
-            }
-            AuthRequest::RoleDelete { role } => {
-                header_of!(role_delete, pb::AuthRoleDeleteRequest { role })
-            }
+            AuthRequest::UserGrantRole { user, role } => (
+                "Auth/UserGrantRole",
+                pb::AuthUserGrantRoleRequest { user, role }.encode_to_vec(),
+            ),
+            AuthRequest::UserRevokeRole { user, role } => (
+                "Auth/UserRevokeRole",
+                pb::AuthUserRevokeRoleRequest { name: user, role }.encode_to_vec(),
+            ),
+            AuthRequest::RoleAdd { role } => (
+                "Auth/RoleAdd",
+                pb::AuthRoleAddRequest { name: role }.encode_to_vec(),
+            ),
+            AuthRequest::RoleDelete { role } => (
+                "Auth/RoleDelete",
+                pb::AuthRoleDeleteRequest { role }.encode_to_vec(),
+            ),
             AuthRequest::RoleGrantPermission {
                 role,
                 access,
                 key,
                 range_end,
-            } => header_of!(
-                role_grant_permission,
+            } => (
+                "Auth/RoleGrantPermission",
                 pb::AuthRoleGrantPermissionRequest {
                     name: role,
                     perm: Some(authpb::Permission {
@@ -308,31 +255,29 @@ impl Session {
                         range_end: range_end.to_vec(),
                     }),
                 }
+                .encode_to_vec(),
             ),
             AuthRequest::RoleRevokePermission {
                 role,
                 key,
                 range_end,
-            } => header_of!(
-                role_revoke_permission,
+            } => (
+                "Auth/RoleRevokePermission",
                 pb::AuthRoleRevokePermissionRequest {
                     role,
                     key: key.to_vec(),
-                    range_end: range_end.to_vec()
+                    range_end: range_end.to_vec(),
                 }
+                .encode_to_vec(),
             ),
         };
-        Ok(Response::Auth {
-            header: decode::header(header),
-        })
+        response(call, &[self.unary(ETCD, call, message).await?])
     }
 
     async fn send_cluster(&self, call: &ClusterRequest) -> Result<Response, Status> {
-        let mut cluster = client!(self, cluster_client::ClusterClient);
         macro_rules! members_of {
-            ($call:ident, $message:expr) => {{
-                let answer = cluster.$call(self.with_token($message)).await?;
-                let answer = answer.into_inner();
+            ($call:literal, $message:expr, $answer:ident) => {{
+                let answer: pb::$answer = self.ask($call, $message).await?;
                 (answer.header, answer.members)
             }};
         }
@@ -341,29 +286,29 @@ impl Session {
                 let message = pb::MemberListRequest {
                     linearizable: *linearizable,
                 };
-                members_of!(member_list, message)
+                members_of!("Cluster/MemberList", message, MemberListResponse)
             }
             ClusterRequest::Add { peer_urls, learner } => {
                 let message = pb::MemberAddRequest {
                     peer_urls: peer_urls.clone(),
                     is_learner: *learner,
                 };
-                members_of!(member_add, message)
+                members_of!("Cluster/MemberAdd", message, MemberAddResponse)
             }
             ClusterRequest::Remove { id } => {
                 let message = pb::MemberRemoveRequest { id: *id };
-                members_of!(member_remove, message)
+                members_of!("Cluster/MemberRemove", message, MemberRemoveResponse)
             }
             ClusterRequest::Promote { id } => {
                 let message = pb::MemberPromoteRequest { id: *id };
-                members_of!(member_promote, message)
+                members_of!("Cluster/MemberPromote", message, MemberPromoteResponse)
             }
             ClusterRequest::Update { id, peer_urls } => {
                 let message = pb::MemberUpdateRequest {
                     id: *id,
                     peer_urls: peer_urls.clone(),
                 };
-                members_of!(member_update, message)
+                members_of!("Cluster/MemberUpdate", message, MemberUpdateResponse)
             }
         };
         Ok(Response::Cluster {
@@ -373,26 +318,22 @@ impl Session {
     }
 
     async fn send_maintenance(&self, call: &MaintenanceRequest) -> Result<Response, Status> {
-        let mut maintenance = client!(self, maintenance_client::MaintenanceClient);
         Ok(match call {
             MaintenanceRequest::Status => {
-                let asked = self.with_token(pb::StatusRequest {});
-                let answer = maintenance.status(asked).await?.into_inner();
+                let message = pb::StatusRequest {};
+                let answer: pb::StatusResponse = self.ask("Maintenance/Status", message).await?;
                 Response::Status(Box::new(decode::status(answer)))
             }
             MaintenanceRequest::HashKv { revision } => {
                 let message = pb::HashKvRequest {
                     revision: *revision,
                 };
-                let answer = maintenance
-                    .hash_kv(self.with_token(message))
-                    .await?
-                    .into_inner();
+                let answer: pb::HashKvResponse = self.ask("Maintenance/HashKV", message).await?;
                 Response::HashKv(decode::hash_kv(answer))
             }
             MaintenanceRequest::Hash => {
-                let asked = self.with_token(pb::HashRequest {});
-                let answer = maintenance.hash(asked).await?.into_inner();
+                let message = pb::HashRequest {};
+                let answer: pb::HashResponse = self.ask("Maintenance/Hash", message).await?;
                 Response::HashKv(HashKvResponse {
                     header: decode::header(answer.header),
                     hash: answer.hash,
@@ -401,58 +342,47 @@ impl Session {
             }
             MaintenanceRequest::Defragment => {
                 let message = pb::DefragmentRequest {};
-                let answer = maintenance
-                    .defragment(self.with_token(message))
-                    .await?
-                    .into_inner();
+                let answer: pb::DefragmentResponse =
+                    self.ask("Maintenance/Defragment", message).await?;
                 Response::Defragment {
                     header: decode::header(answer.header),
                 }
             }
             MaintenanceRequest::MoveLeader { target } => {
                 let message = pb::MoveLeaderRequest { target_id: *target };
-                let answer = maintenance
-                    .move_leader(self.with_token(message))
-                    .await?
-                    .into_inner();
+                let answer: pb::MoveLeaderResponse =
+                    self.ask("Maintenance/MoveLeader", message).await?;
                 Response::MoveLeader {
                     header: decode::header(answer.header),
                 }
             }
             MaintenanceRequest::AlarmList => {
                 let get = pb::alarm_request::AlarmAction::Get;
-                self.alarm(&mut maintenance, get, pb::AlarmType::None, 0)
-                    .await?
+                self.alarm(get, pb::AlarmType::None, 0).await?
             }
             MaintenanceRequest::AlarmRaise { member, corrupt } => {
                 let raise = pb::alarm_request::AlarmAction::Activate;
-                self.alarm(&mut maintenance, raise, alarm_kind(*corrupt), *member)
-                    .await?
+                self.alarm(raise, alarm_kind(*corrupt), *member).await?
             }
             MaintenanceRequest::AlarmClear { member, corrupt } => {
                 let clear = pb::alarm_request::AlarmAction::Deactivate;
-                self.alarm(&mut maintenance, clear, alarm_kind(*corrupt), *member)
-                    .await?
+                self.alarm(clear, alarm_kind(*corrupt), *member).await?
             }
             MaintenanceRequest::DowngradeValidate { version } => {
-                self.downgrade(&mut maintenance, DowngradeAction::Validate, version)
-                    .await?
+                self.downgrade(DowngradeAction::Validate, version).await?
             }
             MaintenanceRequest::DowngradeEnable { version } => {
-                self.downgrade(&mut maintenance, DowngradeAction::Enable, version)
-                    .await?
+                self.downgrade(DowngradeAction::Enable, version).await?
             }
             MaintenanceRequest::DowngradeCancel => {
-                self.downgrade(&mut maintenance, DowngradeAction::Cancel, "")
-                    .await?
+                self.downgrade(DowngradeAction::Cancel, "").await?
             }
             MaintenanceRequest::Snapshot => {
-                let mut stream = maintenance
-                    .snapshot(self.with_token(pb::SnapshotRequest {}))
-                    .await?
-                    .into_inner();
+                let path = path(ETCD, "Maintenance/Snapshot")?;
+                let mut stream = self.stream(&path, tokio_stream::once(Vec::new())).await?;
                 let (mut first, mut bytes) = (None, 0);
                 while let Some(part) = stream.message().await? {
+                    let part: pb::SnapshotResponse = read(&part)?;
                     bytes += part.blob.len() as u64;
                     first = first.or(part.header);
                 }
@@ -464,20 +394,12 @@ impl Session {
         })
     }
 
-    async fn downgrade(
-        &self,
-        client: &mut pb::maintenance_client::MaintenanceClient<Channel>,
-        action: DowngradeAction,
-        version: &str,
-    ) -> Result<Response, Status> {
+    async fn downgrade(&self, action: DowngradeAction, version: &str) -> Result<Response, Status> {
         let message = pb::DowngradeRequest {
             action: action.into(),
             version: version.to_owned(),
         };
-        let answer = client
-            .downgrade(self.with_token(message))
-            .await?
-            .into_inner();
+        let answer: pb::DowngradeResponse = self.ask("Maintenance/Downgrade", message).await?;
         Ok(Response::Downgrade {
             header: decode::header(answer.header),
             version: answer.version,
@@ -486,7 +408,6 @@ impl Session {
 
     async fn alarm(
         &self,
-        client: &mut pb::maintenance_client::MaintenanceClient<Channel>,
         action: pb::alarm_request::AlarmAction,
         kind: pb::AlarmType,
         member: u64,
@@ -496,7 +417,7 @@ impl Session {
             member_id: member,
             alarm: kind.into(),
         };
-        let answer = client.alarm(self.with_token(message)).await?.into_inner();
+        let answer: pb::AlarmResponse = self.ask("Maintenance/Alarm", message).await?;
         let alarms = answer
             .alarms
             .iter()
@@ -507,6 +428,20 @@ impl Session {
             alarms,
         })
     }
+}
+
+fn path(package: &str, call: &str) -> Result<PathAndQuery, Status> {
+    PathAndQuery::try_from(format!("/{package}.{call}"))
+        .map_err(|error| Status::internal(error.to_string()))
+}
+
+fn read<A: Message + Default>(answer: &[u8]) -> Result<A, Status> {
+    A::decode(answer).map_err(|error| Status::internal(error.to_string()))
+}
+
+fn response(call: &str, messages: &[Vec<u8>]) -> Result<Response, Status> {
+    recorded::response(call, messages)
+        .ok_or_else(|| Status::internal(format!("cannot decode the answer to {call}")))
 }
 
 fn alarm_kind(corrupt: bool) -> pb::AlarmType {
