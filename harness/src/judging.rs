@@ -27,6 +27,14 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
     judge_in(dir, Folder::Dir(dir))
 }
 
+/// As [`judge`], without the story.
+pub(crate) fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
+    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    recorded.judgeable()?;
+    let mut run = Run::of(&recorded, about(&plan));
+    Ok(judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?))
+}
+
 /// As [`judge`], for a run whose files are in a folder. `dir` is what it is called.
 pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
     let (plan, recorded) = read(dir, folder)?;

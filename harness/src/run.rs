@@ -224,7 +224,11 @@ fn shown_by_certificate(plan: &Plan) -> Vec<String> {
     users.chain(["root".into(), String::new()]).collect()
 }
 
-async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
+pub(crate) async fn phases(
+    plan: &Plan,
+    admin: &Admin,
+    progress: &Progress,
+) -> anyhow::Result<Tally> {
     wind_down::enter(admin, Phase::Setup).await?;
     let gate = Gate::default();
     let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());

@@ -1,50 +1,99 @@
-//! Recognises requests that set a find off again, so that a hunt goes on behind it.
+//! Recognises requests that trigger a find again, so that a hunt gets past it.
+
+use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::sequence::{Line, Sequence};
+use super::draw;
+use super::sequence::{Line, Sequence, Setup};
 
-/// Requests that have one cause: one of them is what matters.
+/// The most lines of a sequence that is taken to have a single cause.
 pub(crate) const FEW: usize = 4;
 
-/// A request with what matters of it, whichever key, revision or lease it is about.
+/// The share of its call's requests, in per cent, from which on a request is an everyday one.
+const EVERYDAY: usize = 35;
+
+/// Requests as they are drawn.
+static SAMPLE: LazyLock<Vec<Shape>> = LazyLock::new(|| {
+    let drawn =
+        (0..20).flat_map(|seed| draw::sequence(seed, Setup::of(1, 1), 150, |_| false).lines);
+    drawn.map(|line| Shape::of(&line)).collect()
+});
+
+/// A request, whichever branch of whichever transaction its operations are in, or none.
 #[derive(Clone, Debug)]
-pub(crate) struct Trigger(Line);
+pub(crate) struct Shape {
+    call: String,
+    request: Value,
+}
 
-impl Trigger {
-    /// The request that sets off what a sequence shows, which has nothing left that does not matter: the last with
-    /// most to it.
-    pub(crate) fn of(sequence: &Sequence) -> Option<Self> {
-        let requests = sequence.lines.iter().filter(|line| line.fault().is_none());
-        let most = requests.max_by_key(|line| size(&line.request))?;
-        Some(Self(most.clone()))
+impl Shape {
+    pub(crate) fn of(line: &Line) -> Self {
+        let Some(operation) = line.operation() else {
+            return Self {
+                call: line.call.clone(),
+                request: line.request.clone(),
+            };
+        };
+        let mut parts = Vec::new();
+        flatten(&json!({operation: line.request}), &mut parts);
+        Self {
+            call: "KV/Txn".into(),
+            request: parts.into(),
+        }
     }
 
-    pub(crate) fn call(&self) -> &str {
-        &self.0.call
+    /// Whether a request has all of this. Where nothing matters, it is that nothing else is given.
+    pub(crate) fn is_in(&self, other: &Self) -> bool {
+        let is_bare = |shape: &Self| size(&shape.request) <= 1;
+        self.call == other.call
+            && has(&other.request, &self.request)
+            && (!is_bare(self) || is_bare(other))
     }
 
-    /// Whether a request has all of that. Where nothing matters, it is that nothing else is given.
-    pub(crate) fn is_in(&self, line: &Line) -> bool {
-        let is_bare = |line: &Line| size(&line.request) <= 1;
-        self.0.call == line.call
-            && has(&line.request, &self.0.request)
-            && (!is_bare(&self.0) || is_bare(line))
+    /// How many of a hundred requests of its call have this.
+    fn share(&self) -> usize {
+        let same = SAMPLE.iter().filter(|other| other.call == self.call);
+        let all = same.clone().count().max(1);
+        100 * same.filter(|other| self.is_in(other)).count() / all
     }
 
-    /// Whether a sequence that has nothing left that does not matter needs the same request: then it has the same
-    /// cause. Requests of everyday prove nothing.
-    pub(crate) fn is_cause_of(&self, sequence: &Sequence) -> bool {
-        const EVERYDAY: &[&str] = &["KV/Put", "KV/Range", "KV/DeleteRange", "Lease/LeaseGrant"];
-        let is_everyday = EVERYDAY.contains(&self.0.call.as_str())
-            || self.0.call.starts_with("Auth/") && size(&self.0.request) <= 3;
-        let mut lines = sequence.lines.iter();
-        !is_everyday
-            && sequence.lines.len() <= FEW
-            && lines
-                .any(|line| self.is_in(line) && size(&line.request) <= size(&self.0.request) + 1)
+    /// Whether a hunt would be blind without such requests.
+    pub(crate) fn is_everyday(&self) -> bool {
+        self.share() >= EVERYDAY
+    }
+}
+
+/// The request that triggers what a shrunk sequence shows: the most unusual, and of several the last.
+pub(crate) fn trigger(sequence: &Sequence) -> Option<&Line> {
+    let requests = sequence.lines.iter().filter(|line| line.fault().is_none());
+    requests
+        .rev()
+        .min_by_key(|line| Shape::of(line).share().min(EVERYDAY))
+}
+
+/// Whether two shrunk sequences need the same unusual request.
+pub(crate) fn have_one_cause(one: &Sequence, other: &Sequence) -> bool {
+    let shape = |of: &Sequence| (of.lines.len() <= FEW).then(|| trigger(of).map(Shape::of))?;
+    let both = shape(one).zip(shape(other));
+    both.is_some_and(|(one, other)| !one.is_everyday() && one.is_in(&other) && other.is_in(&one))
+}
+
+/// Lists the operations within an operation. Comparisons only choose among them.
+fn flatten(operation: &Value, parts: &mut Vec<Value>) {
+    let Some(txn) = operation.get("requestTxn") else {
+        return parts.push(operation.clone());
+    };
+    let before = parts.len();
+    for branch in ["success", "failure"] {
+        for inner in txn[branch].as_array().into_iter().flatten() {
+            flatten(inner, parts);
+        }
+    }
+    if parts.len() == before {
+        parts.push(operation.clone());
     }
 }
 
@@ -96,48 +145,56 @@ fn sort(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
-    use super::super::sequence::Setup;
     use super::*;
 
-    #[test]
-    fn what_matters_is_found_in_other_requests() {
-        let key = |number: u32| STANDARD.encode(format!("k{number:02}"));
-        let line = |ops: Value| Line::new("KV/Txn", json!({"success": ops}));
-        let of = line(json!([{"put": {"key": key(1), "lease": "101"}}]));
-        let sequence = Sequence {
+    fn put(number: u32, lease: Option<&str>) -> Line {
+        let key = STANDARD.encode(format!("k{number:02}"));
+        let mut line = Line::new("KV/Put", json!({"key": key}));
+        if let Some(lease) = lease {
+            line.request["lease"] = lease.into();
+        }
+        line
+    }
+
+    fn of(lines: &[Line]) -> Sequence {
+        Sequence {
             setup: Setup::of(1, 1),
-            lines: vec![Line::new("KV/Put", json!({"key": key(1)})), of],
-        };
-        let trigger = Trigger::of(&sequence).unwrap();
-        let other =
-            json!([{"range": {}}, {"put": {"key": key(7), "lease": "103", "prevKv": true}}]);
-        assert!(trigger.is_in(&line(other)));
-        assert!(!trigger.is_in(&line(json!([{"put": {"key": key(7)}}]))));
-        assert!(!trigger.is_in(&line(json!([{"put": {"key": "AA==", "lease": "101"}}]))));
-        assert!(!trigger.is_in(&Line::new("KV/Put", json!({"key": key(1)}))));
+            lines: lines.to_vec(),
+        }
     }
 
     #[test]
-    fn many_requests_may_have_another_cause() {
-        let mut lines = vec![Line::new("KV/Txn", json!({"success": [{"put": {}}]}))];
-        let setup = Setup::of(1, 1);
-        let of = |lines: &[Line]| Sequence {
-            setup: setup.clone(),
-            lines: lines.to_vec(),
-        };
-        let trigger = Trigger::of(&of(&lines)).unwrap();
-        assert!(trigger.is_cause_of(&of(&lines)));
-        lines.extend([(); FEW].map(|()| Line::new("KV/Put", json!({"key": "x"}))));
-        assert!(!trigger.is_cause_of(&of(&lines)));
+    fn what_matters_is_found_in_other_requests() {
+        let sequence = of(&[put(1, Some("101")).in_txn(), put(1, None)]);
+        let shape = Shape::of(trigger(&sequence).unwrap());
+        let is_in = |line: Line| shape.is_in(&Shape::of(&line));
+        assert!(is_in(put(7, Some("103"))));
+        assert!(is_in(put(7, Some("103")).in_txn().in_txn()));
+        assert!(!is_in(put(7, None).in_txn()));
+        assert!(!is_in(Line::new(
+            "KV/Put",
+            json!({"key": "AA==", "lease": "101"})
+        )));
+    }
+
+    #[test]
+    fn many_requests_or_everyday_ones_may_have_another_cause() {
+        let leased = of(&[put(1, Some("101"))]);
+        assert!(have_one_cause(
+            &leased,
+            &of(&[put(2, Some("102")).in_txn()])
+        ));
+        let mut many = leased.clone();
+        many.lines.extend([(); FEW].map(|()| put(1, None)));
+        assert!(!have_one_cause(&leased, &many));
+        let plain = of(&[put(1, None)]);
+        assert!(!have_one_cause(&plain, &plain));
     }
 
     #[test]
     fn a_request_without_fields_is_found_in_those_without() {
-        let all = |request| Line::new("Maintenance/Alarm", request);
-        let trigger = Trigger(all(json!({})));
-        assert!(trigger.is_in(&all(json!({"memberID": "0"}))));
-        assert!(!trigger.is_in(&all(json!({"memberID": "$member1"}))));
+        let shape = |request| Shape::of(&Line::new("Lease/LeaseRevoke", request));
+        assert!(shape(json!({})).is_in(&shape(json!({"ID": "0"}))));
+        assert!(!shape(json!({})).is_in(&shape(json!({"ID": "101"}))));
     }
 }

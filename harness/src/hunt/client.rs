@@ -1,6 +1,6 @@
 //! Sends the requests of one client, and records them where records have a form for them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use super::calls::{self, Call};
 use super::sequence::{Fault, Line, Names};
-use super::session::Tally;
+use super::twin::{Answer, Answers};
 use crate::admin::Admin;
 use crate::recorder::Recorder;
 use crate::rpc::{Credentials, Session, Until, error_outcome, recorded, watch_response};
@@ -37,6 +37,9 @@ const END_LIMIT: Duration = Duration::from_millis(500);
 /// Messages that a stream of watches takes before they are read.
 const FURTHER_MAX: usize = 16;
 pub(super) const POLL: Duration = Duration::from_millis(3);
+
+/// How often a call was accepted, refused, and neither; and how long that took, in microseconds.
+pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
 
 /// Whether records have all that changes keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +78,10 @@ pub(super) struct Shared {
     pub(super) away: Mutex<Option<(u32, Fault)>>,
     /// The lines of the sequence that were sent, in this order.
     pub(super) sent: Mutex<Vec<usize>>,
+    /// Their answers, where a twin is compared.
+    pub(super) answers: Option<Mutex<Answers>>,
+    /// Whose first password each user has by now.
+    pub(super) passwords: Mutex<HashMap<String, Credentials>>,
     /// Ends watches.
     pub(super) stop: watch::Sender<bool>,
     pub(super) watches: Mutex<JoinSet<()>>,
@@ -122,6 +129,34 @@ fn is_broken<T>(answer: &Result<T, Status>) -> bool {
     broken && !status.message().starts_with("etcdserver: ")
 }
 
+/// The answer as twins compare it; none where a slower machine could have given another.
+fn definite(line: &Line, answer: Result<Vec<Vec<u8>>, Status>) -> Option<Answer> {
+    let status = match answer {
+        Ok(messages) => {
+            return Some(Answer::Accepted(
+                calls::find(&line.call)?.decode(messages.first()?),
+            ));
+        }
+        Err(status) => status,
+    };
+    let by_server = matches!(
+        error_outcome(&status),
+        Outcome::Error {
+            origin: ErrorOrigin::Server,
+            ..
+        }
+    );
+    let by_chance = [
+        Code::DeadlineExceeded,
+        Code::Unavailable,
+        Code::Cancelled,
+        Code::Unauthenticated,
+        Code::Unimplemented,
+    ];
+    (by_server && !by_chance.contains(&status.code()))
+        .then(|| Answer::Refused(status.message().into()))
+}
+
 pub(super) fn is_auth(status: &Status) -> bool {
     let (code, message) = (status.code() as i32, status.message());
     api::errors::is_permission_denied(code, message)
@@ -154,7 +189,14 @@ impl Client {
             && let Some((number, line)) = lines.next()
         {
             lock(&self.shared.sent).push(*number);
-            self.ask(line).await?;
+            let answer = self.send(line).await?;
+            if let (Some(answers), Some(answer)) = (&self.shared.answers, answer) {
+                // Tokens end with their member, by design: twins have to log in at the same points.
+                if answer.is_ok() && line.call.starts_with("Auth/") {
+                    self.sessions.values_mut().for_each(Session::forget_token);
+                }
+                lock(answers).extend(definite(line, answer).map(|answer| (*number, answer)));
+            }
         }
         Ok(())
     }
@@ -166,9 +208,14 @@ impl Client {
         Ok(answer.and_then(|messages| Some(call.decode(messages.first()?))))
     }
 
-    /// Sends a request, and records it where records have a form for it. Gives the messages of its answer, if it is
-    /// no error.
+    /// The messages of the answer to a request, if it is accepted.
     pub(super) async fn ask(&mut self, line: &Line) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
+        Ok(self.send(line).await?.and_then(Result::ok))
+    }
+
+    /// Sends a request, and records it where records have a form for it. There is no answer to one that is left out,
+    /// or to a watch.
+    async fn send(&mut self, line: &Line) -> anyhow::Result<Option<Result<Vec<Vec<u8>>, Status>>> {
         let call = calls::find(&line.call).context("no such call")?;
         let away = *lock(&self.shared.away);
         let is_asked = away.is_some_and(|(away, _)| away == line.member);
@@ -298,7 +345,11 @@ impl Client {
             Ok(messages) => self.learn(call, &filled, messages),
             Err(status) => self.refused(status, &member).await,
         }
-        Ok(answer.ok())
+        if let Some((user, password)) = line.sets_password().filter(|_| answer.is_ok()) {
+            let owner = Credentials::with_password(password);
+            lock(&self.shared.passwords).extend(owner.map(|owner| (user.to_owned(), owner)));
+        }
+        Ok(Some(answer))
     }
 
     /// Whether a message belongs on the newest stream of watches to this member, and was sent there.
@@ -410,17 +461,21 @@ impl Client {
     /// A session as this user, who logs in if need be, and as nobody if that fails.
     async fn session(&mut self, member: &str, user: &str) -> anyhow::Result<Session> {
         let key = (member.to_owned(), user.to_owned());
-        if let Some(session) = self.sessions.get(&key) {
-            return Ok(session.clone());
-        }
-        let endpoint = self.admin.cluster().client_endpoint(member).await?;
-        let mut session = Session::new(&endpoint)?;
-        if !user.is_empty() {
-            let password = Credentials::of(user).password_name();
+        let mut session = match self.sessions.get(&key) {
+            Some(session) => session.clone(),
+            None => Session::new(&self.admin.cluster().client_endpoint(member).await?)?,
+        };
+        if !user.is_empty() && !session.has_token() {
+            let owner = lock(&self.shared.passwords).get(user).cloned();
+            let password = owner
+                .unwrap_or_else(|| Credentials::of(user))
+                .password_name();
+            let is_away = lock(&self.shared.away).is_some();
+            let limit = if is_away { WAIT } else { LIMIT };
             let user = user.to_owned();
             let request = Request::Authenticate { user, password };
             let recorder = self.shared.recorder.clone();
-            let call = async |request: &Request| session.call(request, LIMIT).await;
+            let call = async |request: &Request| session.call(request, limit).await;
             recorder
                 .operation(self.number, member, None, request, call)
                 .await?;

@@ -77,7 +77,6 @@ impl Playing<'_> {
             Fault::Heal => self.heal().await?,
             Fault::Join => self.join().await?,
             _ if !is_there => {}
-            // The others have no majority without this one.
             _ if away.is_some_and(|(away, _)| away == line.member) => {}
             Fault::Crash if !cluster.is_running(&member).await => {
                 cluster.restart(&member, None).await?;
@@ -213,7 +212,8 @@ impl Playing<'_> {
             self.others_serve(member).await?;
         }
         // Members that have wrong addresses of others do not find them.
-        if !serves && !misled && self.admin.cluster().is_running(member).await {
+        let cluster = self.admin.cluster();
+        if !serves && !misled && cluster.is_running(member).await && cluster.has_quorum().await {
             let title = format!("{member} does not serve after a restart");
             let kind = Kind {
                 what: "unserved".to_owned(),

@@ -2,26 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use checker::history::FaultRecord;
+use checker::run::Recorded;
 use failpoints::symbol::Symbols;
 use failpoints::trace::{Act, Arm, Edge, Event, Point, Tracer};
 use scenarios::plan::StoreKind;
+use scenarios::{Overrides, Scenario};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::draw;
-use super::sequence::Setup;
 use super::session::Player;
 use crate::admin::Admin;
+use crate::progress::Progress;
+use crate::run::phases;
 
 /// Functions that are held in one run.
 const AT_ONCE: usize = 4;
 /// Addresses of one arm.
 const ARMED_AT_ONCE: usize = 1_000;
-/// How long it is looked at what traffic reaches.
-const TRAFFIC: Duration = Duration::from_secs(8);
+/// How long it is looked at what traffic reaches, at most.
+const TRAFFIC: Duration = Duration::from_secs(30);
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
 /// Names of functions in which nothing is decided: messages, texts, flags.
@@ -30,38 +35,62 @@ const DULL: &[&str] = &[
     "cobra",
 ];
 
-/// Every place of a sweep: a function and one of its ends.
-pub(crate) type Places = Vec<(String, &'static str)>;
+/// The traffic that a function is held under: the cheapest that reaches it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Load {
+    Keys,
+    Users,
+    Peers,
+}
 
-/// The functions of etcd's that requests reach, each with its two ends: found by a breakpoint at each, which is taken
-/// out when it is hit.
-pub(crate) fn reached(player: &Player) -> anyhow::Result<Places> {
-    // Its functions are not etcd's.
-    if player.subject.pin.kind == StoreKind::Embedded {
-        return Ok(Places::new());
+/// One end of a function.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) function: String,
+    edge: String,
+    load: Load,
+}
+
+/// Both ends of the functions of etcd's that traffic reaches: found by a breakpoint at each, which is taken out when
+/// it is hit.
+pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
+    let mut places = Vec::new();
+    if player.subject.pin.kind != StoreKind::Etcd {
+        return Ok(places);
     }
     let symbols = Symbols::open(&player.subject.program.binary)?;
     let own = |name: &&str| {
         name.starts_with("go.etcd.io/") && !DULL.iter().any(|dull| name.contains(dull))
     };
-    let names: BTreeSet<&str> = symbols.names().filter(own).collect();
-    let mut sequence = draw::sequence(3, Setup::of(1, 1), 20_000, |line| {
-        line.call.starts_with("Cluster/") || line.call == "Maintenance/Alarm"
-    });
-    sequence.lines.retain(|line| line.fault().is_none());
-    let reached = player.beside(&sequence, async |admin| look(admin, &symbols, &names).await)?;
-    // What never returns, or leaves by a jump to another, has no end to be held at.
-    let returns = symbols
-        .functions()
-        .filter(|one| reached.contains(one.name))
-        .filter(|one| symbols.addresses(*one, Edge::Return).is_ok())
-        .map(|one| one.name);
-    let returns: BTreeSet<&str> = returns.collect();
-    let mut places = Places::new();
-    for name in &reached {
-        places.push((name.clone(), "entry"));
-        if returns.contains(name.as_str()) {
-            places.push((name.clone(), "return"));
+    let mut names: BTreeSet<&str> = symbols.names().filter(own).collect();
+    for load in [Load::Keys, Load::Users, Load::Peers] {
+        // The breakpoints are set by then.
+        let wait = "\n[[step]]\ndo = \"sleep\"\nafter = \"1 s\"\n";
+        let scenario = Scenario::parse("places", &under(load, "places", wait))?;
+        let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
+        plan.store = player.subject.pin.clone();
+        player.subject.without.fit(&mut plan);
+        let progress = Progress::new("", true);
+        let run = player.record(&plan, async |admin| {
+            tokio::select! {
+                reached = look(admin, &symbols, &names) => reached,
+                Err(error) = phases(&plan, admin, &progress) => Err(error),
+            }
+        })?;
+        std::fs::remove_dir_all(run.dir)?;
+        for function in symbols.functions() {
+            if !run.came_to.contains(function.name) || !names.remove(function.name) {
+                continue;
+            }
+            // What never returns, or leaves by a jump to another, has no end to be held at.
+            let returns = symbols.addresses(function, Edge::Return).is_ok();
+            let edges = std::iter::once("entry").chain(returns.then_some("return"));
+            places.extend(edges.map(|edge| Place {
+                function: function.name.into(),
+                edge: edge.into(),
+                load,
+            }));
         }
     }
     Ok(places)
@@ -115,40 +144,63 @@ async fn look(
     Ok(reached)
 }
 
-/// A scenario that holds the next places, one after the other, under full traffic; and kills the member in the end,
-/// to see what it had saved by then.
-pub(crate) fn scenario(places: &[(String, &'static str)], number: usize) -> String {
+/// A scenario with these steps under a load. It kills the member in the end, to see what it had saved by then.
+fn under(load: Load, name: &str, steps: &str) -> String {
+    let (members, traffic, own) = match load {
+        Load::Keys => (
+            1,
+            "[[traffic.watchers]]\n",
+            "do = \"lease_churn\"\ncount = 5\nprefix = \"l/\"",
+        ),
+        Load::Users => (
+            1,
+            "profile = \"auth\"\n\n[auth.users]\nalice = [\"k/\"]\n",
+            "do = \"accounts\"",
+        ),
+        Load::Peers => (3, "", "do = \"move_leader\"\ntarget = \"follower\""),
+    };
     let mut text = format!(
-        "name = \"places-{number}\"\ntitle = \"Functions are held for a moment, one after the other\"\n\n[cluster]\n\
-         members = 1\nheartbeat = \"50 ms\"\nelection = \"500 ms\"\nenv = [\"GOMAXPROCS=8\", \"GOGC=off\"]\n\n\
-         [traffic]\ntime = \"1200 ms\"\nclients = 4\n"
+        "name = \"{name}\"\ntitle = \"Functions are held for a moment, one after the other\"\n\n[cluster]\n\
+         members = {members}\nheartbeat = \"50 ms\"\nelection = \"500 ms\"\nsnapshot_count = 200\n\
+         env = [\"GOMAXPROCS=8\", \"GOGC=off\"]\n\n[traffic]\ntime = \"1200 ms\"\nclients = 4\n{traffic}{steps}\n[[step]]\n{own}\n"
     );
-    for (number, (function, edge)) in places.iter().enumerate() {
+    for work in ["defragment", "snapshot", "inspect", "kill"] {
         let _ = write!(
             text,
+            "\n[[step]]\ndo = \"{work}\"\ntarget = \"m1\"\nafter = \"50..200 ms\"\n"
+        );
+    }
+    text + "\n[[step]]\ndo = \"restart\"\ntarget = \"m1\"\n"
+}
+
+/// The places of each run of a sweep.
+pub(crate) fn parts(places: &[Place]) -> impl Iterator<Item = &[Place]> {
+    let loads = places.chunk_by(|one, other| one.load == other.load);
+    loads.flat_map(|places| places.chunks(AT_ONCE))
+}
+
+/// The scenario that holds the places of one part.
+pub(crate) fn scenario(part: &[Place], number: usize) -> String {
+    let mut steps = String::new();
+    for (number, Place { function, edge, .. }) in part.iter().enumerate() {
+        let [function, edge] = [function, edge].map(|text| Value::from(text.as_str()));
+        let _ = write!(
+            steps,
             "\n[[step]]\ndo = \"arm\"\ntarget = \"m1\"\nafter = \"20 ms\"\nfault = \"held {number}\"\n\
-             symbol = {}\nedge = \"{edge}\"\nact = \"hold\"\nfor = \"80 ms\"\noptional = true\n",
-            Value::from(function.as_str())
+             symbol = {function}\nedge = {edge}\nact = \"hold\"\nfor = \"80 ms\"\noptional = true\n",
         );
     }
-    for work in ["defragment", "snapshot"] {
-        let _ = write!(
-            text,
-            "\n[[step]]\ndo = \"{work}\"\ntarget = \"m1\"\nafter = \"100 ms\"\nbackground = true\n"
-        );
-    }
-    text + "\n[[step]]\ndo = \"kill\"\ntarget = \"m1\"\nafter = \"200..400 ms\"\n\n\
-            [[step]]\ndo = \"restart\"\ntarget = \"m1\"\n"
+    under(part[0].load, &format!("places-{number}"), &steps)
 }
 
-/// The places of one run.
-pub(crate) fn of_run(places: &Places, number: usize) -> Option<&[(String, &'static str)]> {
-    places.chunks(AT_ONCE).nth(number)
-}
-
-/// How many runs a sweep takes.
-pub(crate) fn runs(places: &Places) -> usize {
-    places.len().div_ceil(AT_ONCE)
+/// How many places were held in the run of a part: traffic does not reach each every time.
+pub(crate) fn held_in(run: &Path) -> anyhow::Result<usize> {
+    let faults = Recorded::read(run)?.faults.list;
+    let hit = faults.iter().filter_map(|record| match record {
+        FaultRecord::Fault { step, action, .. } if action == "hit" => Some(step),
+        _ => None,
+    });
+    Ok(hit.collect::<BTreeSet<_>>().len())
 }
 
 #[cfg(test)]
@@ -157,16 +209,22 @@ mod tests {
 
     #[test]
     fn a_part_of_a_sweep_is_a_scenario() {
-        let places: Places = ["mvcc.(*store).Put", "wal.(*WAL).Save", "a", "b", "c"]
-            .map(|name| (format!("go.etcd.io/etcd/{name}"), "return"))
-            .into();
-        assert_eq!(runs(&places), 2);
-        let text = scenario(of_run(&places, 0).unwrap(), 0);
-        let scenario = scenarios::Scenario::parse("places.toml", &text);
-        if let Err(error) = scenario {
-            panic!("{error}\n{text}");
+        let loads = [Load::Keys; 5]
+            .into_iter()
+            .chain([Load::Users, Load::Peers]);
+        let function = "go.etcd.io/etcd/mvcc.(*store).Put";
+        let places: Vec<_> = loads
+            .map(|load| Place {
+                function: function.into(),
+                edge: "return".into(),
+                load,
+            })
+            .collect();
+        assert_eq!(Vec::from_iter(parts(&places).map(<[_]>::len)), [4, 1, 1, 1]);
+        for text in parts(&places).map(|part| scenario(part, 0)) {
+            if let Err(error) = Scenario::parse("places.toml", &text) {
+                panic!("{error}\n{text}");
+            }
         }
-        assert_eq!(of_run(&places, 1).unwrap().len(), 1);
-        assert!(of_run(&places, 2).is_none());
     }
 }

@@ -13,10 +13,10 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::calls;
-use super::client::{Client, POLL, QUIET, Records, Shared, is_auth, lock};
+use super::client::{Client, POLL, QUIET, Records, Shared, Tally, is_auth, lock};
 use super::sequence::{Line, Names, Sequence};
-use super::session::Tally;
-use super::state::{self, Difference, State};
+use super::state::{self, Difference, SHORT_TTL, State};
+use super::twin::Answers;
 use crate::admin::Admin;
 use crate::judging::Evidence;
 use crate::rpc::{Session, Until};
@@ -29,16 +29,26 @@ const READY_LIMIT: Duration = Duration::from_secs(10);
 const READY_TRY: Duration = Duration::from_millis(250);
 /// How long a member that has ended is looked at once it is started again.
 const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
-/// Leases that end so soon are revoked before states are compared.
-const SHORT_TTL: i64 = 60;
 /// How often a member is asked for all that it holds, where answers take too long.
 const STATE_TRIES: u32 = 3;
+
+/// What is looked at beside the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Look {
+    /// Nothing else.
+    Records,
+    /// The answers, for a twin.
+    Answers,
+    /// What members hold in the end and after a restart, and whether they crash again.
+    State,
+}
 
 /// How a sequence ended.
 pub(super) struct Ended {
     pub(super) evidence: Evidence,
     pub(super) tally: Tally,
     pub(super) sent: Vec<usize>,
+    pub(super) answers: Answers,
     pub(super) ends_again: bool,
     /// All that members hold could be compared.
     pub(super) compared: bool,
@@ -50,10 +60,11 @@ pub(super) struct Playing<'a> {
     pub(super) shared: Arc<Shared>,
     pub(super) clients: Vec<Client>,
     evidence: Evidence,
+    look: Look,
 }
 
 impl<'a> Playing<'a> {
-    pub(super) fn new(admin: &'a Admin, sequence: &Sequence) -> anyhow::Result<Self> {
+    pub(super) fn new(admin: &'a Admin, sequence: &Sequence, look: Look) -> anyhow::Result<Self> {
         let ports = (0..3).map(|_| failpoints::ports::lease());
         let ports = ports.collect::<Result<Vec<_>, _>>()?;
         let mut names = Names::default();
@@ -69,6 +80,8 @@ impl<'a> Playing<'a> {
             clients: sequence.setup.clients,
             members: AtomicU32::new(sequence.setup.members),
             sent: Mutex::default(),
+            answers: (look == Look::Answers).then(Mutex::default),
+            passwords: Mutex::default(),
             names: Mutex::new(names),
             tally: Mutex::default(),
             unanswered: Mutex::default(),
@@ -97,10 +110,12 @@ impl<'a> Playing<'a> {
             clients: (1..=sequence.setup.clients).map(client).collect(),
             shared,
             evidence: Vec::new(),
+            look,
         })
     }
 
-    pub(super) async fn play(mut self, sequence: &Sequence, whole: bool) -> anyhow::Result<Ended> {
+    pub(super) async fn play(mut self, sequence: &Sequence) -> anyhow::Result<Ended> {
+        let whole = self.look == Look::State;
         enter(self.admin, Phase::Setup).await?;
         let members = self.admin.cluster().names().await;
         for member in &members {
@@ -164,6 +179,12 @@ impl<'a> Playing<'a> {
             evidence: self.evidence,
             tally,
             sent: std::mem::take(&mut *lock(&self.shared.sent)),
+            answers: self
+                .shared
+                .answers
+                .iter()
+                .flat_map(|all| std::mem::take(&mut *lock(all)))
+                .collect(),
             ends_again,
             compared,
         })
@@ -220,9 +241,16 @@ impl<'a> Playing<'a> {
                 Ok(Ok(_)) => return Ok(true),
                 // With auth on, it is refused after the quorum was asked.
                 Ok(Err(status)) if is_auth(&status) => return Ok(true),
+                // A request of the sequence may have raised the alarm.
+                Ok(Err(status))
+                    if api::errors::is_corrupt(status.code() as i32, status.message()) =>
+                {
+                    return Ok(true);
+                }
                 _ => {}
             }
-            if !self.admin.cluster().is_running(member).await {
+            let cluster = self.admin.cluster();
+            if !cluster.is_running(member).await || !cluster.has_quorum().await {
                 self.shared.over.store(true, Ordering::Relaxed);
                 return Ok(false);
             }

@@ -1,11 +1,12 @@
 //! How far a hunt is, in a file from which it goes on when it was stopped.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::session::Tally;
+use super::session::{Tally, add};
 use crate::run_dir::write_whole;
 
 /// The file, in the hunt's directory.
@@ -13,21 +14,32 @@ pub(crate) const FILE: &str = "hunt.json";
 
 /// What a hunt has done.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Progress {
     stores: Vec<String>,
+    /// What else has to be the same for a hunt to be resumed: the binaries, the planted and forgotten bugs, the shard.
+    builds: String,
     /// How long it is to go on in all, and went on, in seconds.
     time_s: f64,
     spent_s: f64,
     finished: bool,
     first_seed: u64,
     sessions: u64,
-    pub(crate) requests: u64,
+    /// Those that tested something.
+    pub(crate) tested: u64,
+    requests: u64,
     pub(crate) runs: u64,
-    /// Runs of the sweep that have begun, and all.
+    pub(crate) calls: Tally,
+    /// Seconds of sessions, which go on side by side, by what they were spent on.
+    pub(crate) seconds: BTreeMap<String, f64>,
+    /// The parts of the sweep that are done.
+    pub(crate) swept: BTreeSet<usize>,
+    /// Places that were armed, those of them that were held, and all.
     pub(crate) places: usize,
+    pub(crate) places_held: usize,
     pub(crate) places_all: usize,
-    #[serde(skip)]
-    pub(crate) reaching: bool,
+    /// The finds that this hunt has seen. Its directory may have others, of earlier hunts.
+    pub(crate) finds: BTreeSet<String>,
     #[serde(skip)]
     path: PathBuf,
     #[serde(skip)]
@@ -41,6 +53,7 @@ impl Progress {
     pub(crate) fn open(
         out: &Path,
         stores: &[String],
+        builds: String,
         time: Duration,
         seed: Option<u64>,
         drawn: u64,
@@ -48,16 +61,21 @@ impl Progress {
         let path = out.join(FILE);
         let stopped = std::fs::read(&path).ok();
         let stopped = stopped.and_then(|text| serde_json::from_slice::<Self>(&text).ok());
-        let same = |one: &Self| !one.finished && one.stores == stores && seed.is_none();
+        let same = |one: &Self| {
+            !one.finished
+                && one.stores == stores
+                && (one.builds == builds || one.builds.is_empty())
+                && seed.is_none_or(|seed| seed == one.first_seed)
+        };
         let mut state = stopped.filter(same).unwrap_or_else(|| Self {
             stores: stores.to_vec(),
             first_seed: seed.unwrap_or(drawn),
             ..Self::default()
         });
+        state.builds = builds;
         state.time_s = time.as_secs_f64();
         state.before_s = state.spent_s;
         (state.path, state.began) = (path, Some(Instant::now()));
-        // The places are looked for anew, and come in the same order.
         state.save()?;
         Ok(state)
     }
@@ -105,6 +123,7 @@ impl Progress {
     pub(crate) fn played(&mut self, tally: &Tally) {
         let asked = tally.values().flat_map(|counts| &counts[..3]);
         self.requests += asked.sum::<u64>();
+        add(&mut self.calls, tally);
     }
 
     pub(crate) fn save(&mut self) -> anyhow::Result<()> {
@@ -120,12 +139,15 @@ impl Progress {
         self.save()
     }
 
-    /// `12 min: 45210 requests, 102 runs, places 40 of 400`.
+    /// `12 min: 45210 requests, 102 runs, 408 of 1600 places swept (371 held)`.
     pub(crate) fn sum_up(&self) -> String {
         let Self { requests, runs, .. } = self;
         let places = match self.places_all {
             0 => String::new(),
-            all => format!(", {} of {all} parts of the sweep", self.places),
+            all => format!(
+                ", {} of {all} places swept ({} held)",
+                self.places, self.places_held
+            ),
         };
         format!(
             "{}: {requests} requests, {runs} runs{places}",
@@ -147,7 +169,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let open = |store: &str| {
             let stores = [store.to_owned()];
-            Progress::open(dir.path(), &stores, Duration::from_secs(60), None, 7).unwrap()
+            Progress::open(
+                dir.path(),
+                &stores,
+                String::new(),
+                Duration::from_secs(60),
+                None,
+                7,
+            )
+            .unwrap()
         };
         let mut first = open("a");
         let seeds = [first.next(), first.next()];

@@ -28,6 +28,20 @@ pub(crate) struct Setup {
     /// The store that every second member runs, where that is another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mixed: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) twin: Option<Twin>,
+}
+
+/// How a sequence is played a second time, on a fresh cluster, where it has to get the same answers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Twin {
+    InTxn,
+    InNestedTxn,
+    Restarted,
+    WithoutRefused,
+    /// On another store, as `--store` names it.
+    Store(String),
 }
 
 impl Setup {
@@ -39,6 +53,15 @@ impl Setup {
             flags: Vec::new(),
             snapshot_count: None,
             mixed: None,
+            twin: None,
+        }
+    }
+
+    /// The second store that it needs.
+    pub(crate) fn other_store(&self) -> Option<&str> {
+        match &self.twin {
+            Some(Twin::Store(store)) => Some(store),
+            _ => self.mixed.as_deref(),
         }
     }
 }
@@ -110,6 +133,14 @@ fn is_first(member: &u32) -> bool {
     *member == 1
 }
 
+/// Calls that can be operations of a transaction, with their names there.
+pub(super) const OPERATIONS: [(&str, &str); 4] = [
+    ("KV/Range", "requestRange"),
+    ("KV/Put", "requestPut"),
+    ("KV/DeleteRange", "requestDeleteRange"),
+    ("KV/Txn", "requestTxn"),
+];
+
 impl Line {
     pub(crate) fn new(call: &str, request: Value) -> Self {
         Self {
@@ -132,6 +163,31 @@ impl Line {
         all.find_map(|(name, fault)| (name == self.call).then_some(fault))
     }
 
+    /// Its name as an operation of a transaction, if it can be one.
+    pub(super) fn operation(&self) -> Option<&'static str> {
+        let mut all = OPERATIONS.into_iter();
+        all.find_map(|(call, name)| (call == self.call).then_some(name))
+    }
+
+    /// A transaction of this request alone, if it can be in one.
+    pub(super) fn in_txn(self) -> Self {
+        let Some(name) = self.operation() else {
+            return self;
+        };
+        Self {
+            call: "KV/Txn".into(),
+            request: json!({"success": [{name: self.request}]}),
+            ..self
+        }
+    }
+
+    /// The user that it gives a password, and the password.
+    pub(super) fn sets_password(&self) -> Option<(&str, &str)> {
+        let sets = ["Auth/UserAdd", "Auth/UserChangePassword"].contains(&self.call.as_str());
+        let text = |field: &str| self.request[field].as_str().unwrap_or_default();
+        sets.then(|| (text("name"), text("password")))
+    }
+
     /// Whether a cluster may not serve any more after it, by design: a member that runs is removed or given another
     /// address, or a voter is added that nobody starts.
     pub(crate) fn unsettles(&self) -> bool {
@@ -152,6 +208,18 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
+    /// Leaves out the lines for members that have not joined: they would not be sent, and no file may have them.
+    pub(super) fn drop_absent(&mut self) {
+        let mut members = self.setup.members;
+        self.lines.retain_mut(|line| {
+            if line.fault() == Some(Fault::Join) {
+                members += 1;
+                line.member = members;
+            }
+            line.member <= members
+        });
+    }
+
     pub(crate) fn text(&self) -> String {
         let json = |error| unreachable!("plain data: {error}");
         let mut text = serde_json::to_string(&self.setup).unwrap_or_else(json);
@@ -180,11 +248,23 @@ impl Sequence {
             "{}: allowed: 1, 3 or 5 members, and 1 to 64 clients",
             wrong(number)
         );
+        anyhow::ensure!(
+            setup.twin.is_none() || (setup.members, setup.clients) == (1, 1),
+            "{}: a twin needs one member and one client: answers of more differ by chance",
+            wrong(number)
+        );
         let mut members = setup.members;
+        let names = Names::any();
         let lines = lines.map(|(number, line)| {
             let line: Line = serde_json::from_str(line).with_context(|| wrong(number))?;
             let known = line.fault().is_some() || calls::find(&line.call).is_some();
             anyhow::ensure!(known, "{}: there is no call {:?}", wrong(number), line.call);
+            if let Some(call) = calls::find(&line.call) {
+                let encoded = call.encode(&names.fill(&line.request));
+                encoded
+                    .map_err(anyhow::Error::msg)
+                    .with_context(|| wrong(number))?;
+            }
             members += u32::from(line.fault() == Some(Fault::Join));
             anyhow::ensure!(
                 (1..=members).contains(&line.member),
@@ -216,7 +296,11 @@ impl Names {
     /// The request with values for names.
     pub(crate) fn fill(&self, request: &Value) -> Value {
         match request {
-            Value::String(text) => Value::String(self.fill_text(text)),
+            Value::String(text) => self
+                .replace(text, |name, difference| {
+                    self.0[name].saturating_add(difference).to_string()
+                })
+                .into(),
             Value::Array(list) => list.iter().map(|one| self.fill(one)).collect(),
             Value::Object(fields) => {
                 let fields = fields.iter();
@@ -227,7 +311,8 @@ impl Names {
         }
     }
 
-    fn fill_text(&self, text: &str) -> String {
+    /// Replaces each name in a text, and the difference after it.
+    pub(super) fn replace(&self, text: &str, by: impl Fn(&str, i128) -> String) -> String {
         let mut filled = String::new();
         let mut rest = text;
         while let Some(at) = rest.find('$') {
@@ -235,11 +320,11 @@ impl Names {
             filled.push_str(before);
             let name = after[1..].split(|c: char| !c.is_ascii_alphanumeric());
             let name = name.clone().next().unwrap_or_default();
-            let Some(value) = self.0.get(name) else {
+            if !self.0.contains_key(name) {
                 filled.push('$');
                 rest = &after[1..];
                 continue;
-            };
+            }
             rest = &after[1 + name.len()..];
             let sign = rest.starts_with(['+', '-']);
             let digits = rest.get(1..).filter(|_| sign).map_or(0, |rest| {
@@ -249,7 +334,7 @@ impl Names {
                 0 => (0, rest),
                 digits => (rest[..=digits].parse().unwrap_or(0), &rest[1 + digits..]),
             };
-            filled.push_str(&(value + difference).to_string());
+            filled.push_str(&by(name, difference));
             rest = left;
         }
         filled + rest
@@ -295,6 +380,13 @@ mod tests {
             (
                 format!("{setup}\n\n{{\"call\":\"restart\",\"member\":2}}"),
                 "x.jsonl:3: there is no member 2",
+            ),
+            (
+                format!(
+                    "{setup}\n{}",
+                    json!({"call": "KV/Put", "request": {"ky": ""}})
+                ),
+                "x.jsonl:2: KV/Put takes no such request",
             ),
             (format!("{setup}\n{{\"cal\":1}}"), "x.jsonl:2"),
         ] {

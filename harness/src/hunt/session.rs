@@ -1,21 +1,23 @@
 //! Plays a sequence on a fresh cluster, and says what it showed.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::LazyLock;
 
-use checker::judge::Shown;
-use checker::verdict::Guarantee;
+use anyhow::Context as _;
 use scenarios::plan::{AuthPlan, Plan, Planted, StoreKind};
 use scenarios::{Overrides, Scenario};
 
-use super::playing::{Ended, Playing};
-use super::sequence::{Fault, Line, Sequence};
+pub(crate) use super::client::Tally;
+use super::find::REQUESTS;
+use super::playing::{Look, Playing};
+use super::sequence::{Fault, Line, Sequence, Twin};
 use super::sign::{Seen, Sign};
+use super::twin::Answers;
 use crate::admin::Admin;
-use crate::cluster::Program;
-use crate::judging::{self, EVIDENCE};
+use crate::judging::{self, EVIDENCE, Evidence};
 use crate::progress::Progress;
-use crate::run::{Driven, RunOptions, record, runtime};
+use crate::run::{Driven, RunOptions, record};
 use crate::subject::{self, Subject};
 
 /// The plan of a session, but for its cluster.
@@ -32,19 +34,17 @@ clients = 1
 "#;
 
 /// What a sequence is played by.
+#[derive(Clone)]
 pub(crate) struct Player {
     pub(crate) subject: Subject,
     /// Further stores, by what sequences call them.
-    pub(crate) others: BTreeMap<String, Program>,
+    pub(crate) others: BTreeMap<String, Subject>,
     /// Where run directories go.
     pub(crate) out: PathBuf,
     pub(crate) launcher: PathBuf,
     /// The bug that is put into every member.
     pub(crate) planted: Option<Planted>,
 }
-
-/// How often a call was answered, refused, and neither; and how long that took, in microseconds.
-pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
 
 /// What playing a sequence came to.
 pub(crate) struct Played {
@@ -55,91 +55,149 @@ pub(crate) struct Played {
     pub(crate) sent: Sequence,
     /// A member ended by itself, and did so again when it was started.
     pub(crate) ends_again: bool,
-    /// All that members hold could be compared in the end.
+    /// All that members hold could be compared in the end, or all answers with the twin's.
     pub(crate) compared: bool,
+    answers: Answers,
+    evidence: Evidence,
+}
+
+impl Played {
+    fn judge(&mut self) -> anyhow::Result<()> {
+        if !self.evidence.is_empty() {
+            std::fs::write(self.dir.join(EVIDENCE), serde_json::to_vec(&self.evidence)?)?;
+        }
+        self.seen = Seen::all_in(&judging::judgement(&self.dir)?);
+        if !self.seen.is_empty() {
+            std::fs::write(self.dir.join(REQUESTS), self.sent.text())?;
+        }
+        Ok(())
+    }
+
+    /// Whether it shows more than wrong answers by known bugs.
+    fn is_find(&self) -> bool {
+        self.seen
+            .iter()
+            .any(|one| one.known.is_none() || one.sign.is_crash())
+    }
 }
 
 impl Player {
+    /// The same on another store, as it is.
+    pub(crate) fn on(&self, subject: Subject) -> Self {
+        Self {
+            subject,
+            planted: None,
+            ..self.clone()
+        }
+    }
+
     /// Plays a sequence. Its run directory stays.
     pub(crate) fn play(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<Played> {
-        self.play_as(sequence, seed, true)
-    }
-
-    /// Whether a sequence shows this. Where members end by it, nothing else is looked at.
-    pub(crate) fn shows(&self, sequence: &Sequence, sign: &Sign) -> anyhow::Result<bool> {
-        let whole = sign.by != Guarantee::ProcessStaysUp.name();
-        let played = self.play_as(sequence, 1, whole)?;
-        std::fs::remove_dir_all(&played.dir)?;
-        Ok(played.seen.iter().any(|one| one.sign == *sign))
-    }
-
-    /// `whole`: members are compared in the end, and started again where they have ended.
-    fn play_as(&self, sequence: &Sequence, seed: u64, whole: bool) -> anyhow::Result<Played> {
-        let plan = self.plan(sequence, seed)?;
-        let phases =
-            async |admin: &Admin| Playing::new(admin, sequence)?.play(sequence, whole).await;
-        let Driven { dir, came_to, .. } = self.record(&plan, phases)?;
-        let Ended {
-            evidence,
-            tally,
-            sent,
-            ends_again,
-            compared,
-        } = came_to;
-        if !evidence.is_empty() {
-            std::fs::write(dir.join(EVIDENCE), serde_json::to_vec(&evidence)?)?;
+        match &sequence.setup.twin {
+            Some(twin) => self.play_twice(sequence, twin, seed),
+            None => self.play_once(sequence, seed, Look::State),
         }
-        let mut seen = judged(&dir)?;
-        // What else is wrong then follows from that, as far as is known.
-        let ended = |one: &Seen| one.sign.by == Guarantee::ProcessStaysUp.name();
-        if seen.iter().any(ended) {
-            seen.retain(ended);
-        }
-        let lines = sent.iter().map(|at| sequence.lines[*at].clone());
-        let sent = Sequence {
-            lines: lines.collect(),
-            setup: sequence.setup.clone(),
-        };
-        Ok(Played {
-            dir,
-            seen,
-            tally,
-            sent,
-            ends_again,
-            compared,
-        })
     }
 
-    /// Plays a sequence for as long as something else takes that is done beside it. Nothing is judged, or kept.
-    pub(crate) fn beside<T>(
+    /// Whether a sequence shows this; `quickly`: in its records, without the restart at its end.
+    pub(crate) fn shows(
         &self,
         sequence: &Sequence,
-        other: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        let mut plan = self.plan(sequence, 1)?;
-        plan.cluster.env = ["GOMAXPROCS=8", "GOGC=off"].map(str::to_owned).into();
-        let phases = async |admin: &Admin| {
-            let playing = Playing::new(admin, sequence)?.play(sequence, false);
-            let mut other = std::pin::pin!(other(admin));
-            tokio::select! {
-                done = &mut other => return done,
-                _ = playing => {}
-            }
-            other.await
+        sign: &Sign,
+        quickly: bool,
+    ) -> anyhow::Result<bool> {
+        let played = match quickly && sequence.setup.twin.is_none() {
+            true => self.play_once(sequence, 1, Look::Records)?,
+            false => self.play(sequence, 1)?,
         };
-        let Driven { dir, came_to, .. } = self.record(&plan, phases)?;
-        std::fs::remove_dir_all(dir)?;
-        Ok(came_to)
+        std::fs::remove_dir_all(&played.dir)?;
+        Ok(played.seen.iter().any(|one| one.sign.is_same(sign)))
     }
 
-    fn record<T>(
+    fn play_twice(&self, sequence: &Sequence, twin: &Twin, seed: u64) -> anyhow::Result<Played> {
+        let mut first = self.play_once(sequence, seed, Look::Answers)?;
+        if first.is_find() {
+            first.sent.setup.twin = None;
+            return Ok(first);
+        }
+        let other = match twin {
+            Twin::Store(store) => {
+                Some(self.on(self.others.get(store).context("no such store")?.clone()))
+            }
+            _ => None,
+        };
+        let (lines, numbers) = twin.of(sequence, &first.answers);
+        let second = other
+            .as_ref()
+            .unwrap_or(self)
+            .play_once(&lines, seed, Look::Answers)?;
+        if other.is_none() && second.is_find() {
+            std::fs::remove_dir_all(&first.dir)?;
+            return Ok(second);
+        }
+        std::fs::remove_dir_all(&second.dir)?;
+        add(&mut first.tally, &second.tally);
+        // A wrong answer of one store is a find of that store, and no difference besides.
+        if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty()) {
+            return Ok(first);
+        }
+        let answers = second.answers.into_iter();
+        let answers: Answers = answers
+            .filter_map(|(at, answer)| Some((numbers[at]?, answer)))
+            .collect();
+        first.compared = first.answers.len() == sequence.lines.len()
+            && answers.len() == numbers.iter().flatten().count()
+            && sequence.lines.iter().all(super::twin::is_repeatable);
+        if let Some((number, found)) = twin.difference(&sequence.lines, &first.answers, &answers) {
+            if first.seen.is_empty() {
+                first.sent.lines.truncate(number + 1);
+            }
+            first.evidence.push(found);
+            first.judge()?;
+        }
+        Ok(first)
+    }
+
+    fn play_once(&self, sequence: &Sequence, seed: u64, look: Look) -> anyhow::Result<Played> {
+        let plan = self.plan(sequence, seed)?;
+        let phases =
+            async |admin: &Admin| Playing::new(admin, sequence, look)?.play(sequence).await;
+        let Driven {
+            dir,
+            came_to: ended,
+            ..
+        } = self.record(&plan, phases)?;
+        let lines = ended.sent.iter().map(|at| sequence.lines[*at].clone());
+        let mut played = Played {
+            dir,
+            seen: Vec::new(),
+            sent: Sequence {
+                lines: lines.collect(),
+                setup: sequence.setup.clone(),
+            },
+            tally: ended.tally,
+            ends_again: ended.ends_again,
+            compared: ended.compared,
+            answers: ended.answers,
+            evidence: ended.evidence,
+        };
+        played.sent.drop_absent();
+        played.judge()?;
+        Ok(played)
+    }
+
+    pub(super) fn record<T>(
         &self,
         plan: &Plan,
         phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
     ) -> anyhow::Result<Driven<T>> {
         let options = RunOptions {
             program: self.subject.program.clone(),
-            swaps: self.others.clone(),
+            swaps: self
+                .others
+                .iter()
+                .map(|(spec, other)| (spec.clone(), other.program.clone()))
+                .collect(),
             launcher: self.launcher.clone(),
             out: self.out.clone(),
             keep_data: false,
@@ -147,21 +205,25 @@ impl Player {
             private: false,
             first_port: None,
         };
-        runtime(2)?.block_on(record(plan, &options, &Progress::new("", true), phases))
+        // Sessions go on side by side: a second thread for each would only be woken for every request.
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        runtime.block_on(record(plan, &options, &Progress::new("", true), phases))
     }
 
-    /// A plan for this store, to see what can be planted in it.
-    pub(crate) fn some_plan(&self) -> anyhow::Result<Plan> {
-        let scenario = Scenario::parse("hunt", PLAN)?;
-        let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
+    pub(crate) fn plan(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<Plan> {
+        static SCENARIO: LazyLock<Scenario> = LazyLock::new(|| {
+            Scenario::parse("hunt", PLAN).unwrap_or_else(|error| unreachable!("{error}"))
+        });
+        let mut plan = scenarios::plan(&SCENARIO, seed, &Overrides::default())?;
         plan.store = self.subject.pin.clone();
-        Ok(plan)
-    }
-
-    fn plan(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<Plan> {
-        let scenario = Scenario::parse("hunt", PLAN)?;
-        let mut plan = scenarios::plan(&scenario, seed, &Overrides::default())?;
-        plan.store = self.subject.pin.clone();
+        let mixed = sequence
+            .setup
+            .mixed
+            .iter()
+            .filter_map(|store| self.others.get(store));
+        plan.swaps = mixed.map(|other| other.pin.clone()).collect();
         plan.cluster.members = sequence.setup.members;
         // Nobody can depose a lone member, and others elect another leader the sooner.
         (plan.cluster.heartbeat_ms, plan.cluster.election_ms) = match sequence.setup.members {
@@ -189,23 +251,11 @@ impl Player {
     }
 }
 
-/// What the checker finds in the records.
-fn judged(dir: &Path) -> anyhow::Result<Vec<Seen>> {
-    let (judgement, _) = judging::judge(dir)?;
-    let seen = Shown::each(&judgement).map(|(shown, finding)| {
-        let [what, request, field] = shown.kind;
-        Seen {
-            sign: Sign {
-                by: shown.guarantee.map_or("", |one| one.name()).to_owned(),
-                call: request,
-                what: format!("{what} {field}").trim_end().to_owned(),
-                says: shown.says,
-                site: finding.facts.site.clone(),
-            },
-            title: finding.title.clone(),
-            explanation: finding.explanation.clone(),
-            known: shown.known.first().cloned(),
-        }
-    });
-    Ok(seen.collect())
+pub(super) fn add(sum: &mut Tally, tally: &Tally) {
+    for (call, counts) in tally {
+        let sums = sum.entry(call.clone()).or_default();
+        sums.iter_mut()
+            .zip(counts)
+            .for_each(|(sum, count)| *sum += count);
+    }
 }

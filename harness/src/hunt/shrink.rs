@@ -1,10 +1,15 @@
 //! Finds the few requests of a sequence that matter, and of each the fields that do.
 
+use std::collections::HashSet;
+use std::hash::BuildHasher as _;
 use std::time::Instant;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::sequence::{Fault, Line, Sequence, Setup};
+use super::sequence::{Fault, Line, OPERATIONS, Sequence, Setup};
+
+/// Fields without which a request means something else: a lease would expire, a user could not log in.
+const NEEDED: [&str; 2] = ["TTL", "password"];
 
 /// Makes a sequence smaller as long as it `shows` the same, or until the time is over.
 pub(crate) fn shrink(
@@ -12,115 +17,154 @@ pub(crate) fn shrink(
     until: Instant,
     mut shows: impl FnMut(&Sequence) -> anyhow::Result<bool>,
 ) -> anyhow::Result<Sequence> {
-    let mut smaller = |lines: Vec<Line>, of: &Sequence| {
-        let smaller = Sequence {
-            lines,
-            ..of.clone()
-        };
-        let shown = Instant::now() < until && shows(&smaller)?;
-        anyhow::Ok(shown.then_some(smaller))
+    sequence.drop_absent();
+    let mut search = Search {
+        sequence,
+        until,
+        shows: &mut shows,
+        failed: HashSet::new(),
     };
-    for simpler in simpler(&sequence.setup) {
-        let alone = Sequence {
-            setup: simpler,
-            lines: for_one(&sequence.lines),
-        };
-        if let Some(alone) = smaller(alone.lines.clone(), &alone)? {
-            sequence = alone;
-            break;
-        }
-    }
-    // Each takes its time at every try.
-    let waits = |line: &Line| line.fault() == Some(Fault::Wait);
-    if sequence.lines.iter().any(waits) {
-        let rest = sequence.lines.iter().filter(|line| !waits(line));
-        if let Some(rest) = smaller(rest.cloned().collect(), &sequence)? {
-            sequence = rest;
-        }
-    }
-    // Mostly it is the last requests.
-    for length in [1, 3, 9, 27, 81] {
-        let from = sequence.lines.len().saturating_sub(length);
-        if from == 0 {
-            break;
-        }
-        if let Some(tail) = smaller(sequence.lines[from..].to_vec(), &sequence)? {
-            sequence = tail;
-            break;
-        }
-    }
-    let mut size = sequence.lines.len().div_ceil(2);
+    search.cluster()?;
+    search.kinds()?;
+    // Less of one thing is needed once there is less of another.
     loop {
-        let mut end = sequence.lines.len();
-        while end > 0 {
-            let start = end.saturating_sub(size);
-            let mut lines = sequence.lines.clone();
-            lines.drain(start..end);
-            if !lines.is_empty()
-                && let Some(rest) = smaller(lines, &sequence)?
+        let before = search.sequence.clone();
+        search.lines()?;
+        search.cluster()?;
+        search.fields()?;
+        if search.sequence == before {
+            return Ok(before);
+        }
+    }
+}
+
+struct Search<'a> {
+    /// The smallest so far.
+    sequence: Sequence,
+    until: Instant,
+    shows: &'a mut dyn FnMut(&Sequence) -> anyhow::Result<bool>,
+    /// Hashes of the sequences that did not show it: each try starts a cluster.
+    failed: HashSet<u64>,
+}
+
+impl Search<'_> {
+    /// Keeps a change if the sequence still shows the same then.
+    fn attempt(&mut self, change: impl FnOnce(&mut Sequence)) -> anyhow::Result<bool> {
+        if Instant::now() >= self.until {
+            return Ok(false);
+        }
+        let mut smaller = self.sequence.clone();
+        change(&mut smaller);
+        smaller.drop_absent();
+        let hash = self.failed.hasher().hash_one(smaller.text());
+        let shown = smaller != self.sequence
+            && !smaller.lines.is_empty()
+            && self.failed.insert(hash)
+            && (self.shows)(&smaller)?;
+        if shown {
+            self.sequence = smaller;
+        }
+        Ok(shown)
+    }
+
+    /// Tries clusters that say more by showing the same.
+    fn cluster(&mut self) -> anyhow::Result<()> {
+        let alone = |sequence: &mut Sequence| {
+            (sequence.setup.members, sequence.setup.mixed) = (1, None);
+            sequence
+                .lines
+                .retain(|line| line.fault() != Some(Fault::Join));
+            sequence.lines.iter_mut().for_each(|line| line.member = 1);
+        };
+        self.attempt(|sequence| {
+            alone(sequence);
+            sequence.setup = Setup::of(1, 1);
+        })?;
+        self.attempt(alone)?;
+        self.attempt(|sequence| sequence.setup.clients = 1)?;
+        self.attempt(|sequence| sequence.setup.mixed = None)?;
+        self.attempt(|sequence| sequence.setup.snapshot_count = None)?;
+        for flag in self.sequence.setup.flags.clone() {
+            self.attempt(|sequence| sequence.setup.flags.retain(|other| *other != flag))?;
+        }
+        Ok(())
+    }
+
+    /// Tries the last request with little else, and then without what takes its time at every try.
+    fn kinds(&mut self) -> anyhow::Result<()> {
+        let last = self.sequence.lines.len().saturating_sub(1);
+        // The first lines make keys and leases.
+        for first in [0, 7] {
+            if self.attempt(|sequence| drop(sequence.lines.drain(first.min(last)..last)))? {
+                return Ok(());
+            }
+        }
+        let slow: [fn(&Line) -> bool; 3] = [
+            |line| line.fault().is_some(),
+            |line| line.fault() == Some(Fault::Wait),
+            |line| {
+                !line.call.starts_with("KV/")
+                    && line.call != "Lease/LeaseGrant"
+                    && line.fault().is_none()
+            },
+        ];
+        for is_slow in slow {
+            self.attempt(|sequence| sequence.lines.retain(|line| !is_slow(line)))?;
+        }
+        Ok(())
+    }
+
+    /// Leaves out halves, then quarters, and so on down to single lines.
+    fn lines(&mut self) -> anyhow::Result<()> {
+        let mut size = self.sequence.lines.len();
+        while size > 1 {
+            size = size.min(self.sequence.lines.len()).div_ceil(2);
+            let mut end = self.sequence.lines.len();
+            while end > 0 {
+                let start = end.saturating_sub(size);
+                self.attempt(|sequence| drop(sequence.lines.drain(start..end)))?;
+                end = start.min(self.sequence.lines.len());
+            }
+        }
+        Ok(())
+    }
+
+    fn fields(&mut self) -> anyhow::Result<()> {
+        for number in (0..self.sequence.lines.len()).rev() {
+            for inner in within(&self.sequence.lines[number]) {
+                if self.attempt(|sequence| sequence.lines[number] = inner)? {
+                    break;
+                }
+            }
+            let mut place = 0;
+            while let Some(line) = without_part(&self.sequence.lines[number], place)
+                && Instant::now() < self.until
             {
-                sequence = rest;
-            }
-            end = start;
-        }
-        if size <= 1 {
-            break;
-        }
-        size = size.div_ceil(2);
-    }
-    for number in (0..sequence.lines.len()).rev() {
-        let mut place = 0;
-        while let Some(line) = without_part(&sequence.lines[number], place) {
-            let mut lines = sequence.lines.clone();
-            lines[number] = line;
-            match smaller(lines, &sequence)? {
-                Some(rest) => sequence = rest,
-                None => place += 1,
+                place += usize::from(!self.attempt(|sequence| sequence.lines[number] = line)?);
             }
         }
+        Ok(())
     }
-    // What did not show it once may do so at the second try, and less is needed now.
-    for number in (0..sequence.lines.len()).rev() {
-        let mut lines = sequence.lines.clone();
-        lines.remove(number);
-        if !lines.is_empty()
-            && let Some(rest) = smaller(lines, &sequence)?
-        {
-            sequence = rest;
-        }
-    }
-    Ok(sequence)
 }
 
-/// Clusters that say more by showing the same, the simplest first.
-fn simpler(setup: &Setup) -> Vec<Setup> {
-    let all = [
-        Setup::of(1, 1),
-        Setup {
-            flags: setup.flags.clone(),
-            ..Setup::of(1, 1)
-        },
-        Setup {
-            clients: 1,
-            ..setup.clone()
-        },
-    ];
-    let mut simpler = Vec::new();
-    for one in all {
-        if one != *setup && !simpler.contains(&one) {
-            simpler.push(one);
-        }
-    }
-    simpler
-}
-
-/// The lines, all to the first member; its id stands for the others'.
-fn for_one(lines: &[Line]) -> Vec<Line> {
-    let to_first = |line: &Line| Line {
-        member: 1,
-        ..line.clone()
-    };
-    lines.iter().map(to_first).collect()
+/// The operations of a transaction as requests of their own, and then its branches without their condition.
+fn within(line: &Line) -> Vec<Line> {
+    let branches = ["success", "failure"].map(|branch| line.request[branch].as_array());
+    let branches = branches.into_iter().flatten();
+    let alone = branches.clone().flatten().filter_map(|operation| {
+        OPERATIONS
+            .iter()
+            .find_map(|(call, name)| Some((*call, operation.get(name)?.clone())))
+    });
+    let whole = branches.map(|branch| ("KV/Txn", json!({"success": branch})));
+    alone
+        .chain(whole)
+        .map(|(call, request)| Line {
+            call: call.into(),
+            request,
+            ..line.clone()
+        })
+        .collect()
 }
 
 /// The line without its part of this number, if it has so many: its user, or a field or element of its request.
@@ -140,7 +184,11 @@ fn without_part(line: &Line, mut place: usize) -> Option<Line> {
 fn remove(value: &mut Value, place: &mut usize) -> bool {
     match value {
         Value::Object(fields) => {
-            let names: Vec<String> = fields.keys().cloned().collect();
+            let names: Vec<String> = fields
+                .keys()
+                .filter(|name| !NEEDED.contains(&name.as_str()))
+                .cloned()
+                .collect();
             for name in names {
                 if *place == 0 {
                     fields.remove(&name);
@@ -174,9 +222,26 @@ fn remove(value: &mut Value, place: &mut usize) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use serde_json::json;
-
     use super::*;
+
+    #[test]
+    fn an_operation_is_taken_out_of_its_transactions() {
+        let put = Line::new("KV/Put", json!({"lease": 7}));
+        let lines = vec![
+            Line::of_fault(Fault::Join, 4),
+            Line {
+                member: 4,
+                ..put.clone().in_txn().in_txn()
+            },
+        ];
+        let sequence = Sequence {
+            setup: Setup::of(3, 8),
+            lines,
+        };
+        let until = Instant::now() + Duration::from_secs(60);
+        let shrunk = shrink(sequence, until, |one| Ok(one.text().contains("lease"))).unwrap();
+        assert_eq!((shrunk.setup, shrunk.lines), (Setup::of(1, 1), vec![put]));
+    }
 
     #[test]
     fn two_requests_and_their_fields_are_left_of_many() {

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::sequence::all_keys;
+use super::sequence::{Line, all_keys};
+
+/// Leases of fewer seconds may expire during a session.
+pub(super) const SHORT_TTL: i64 = 60;
 
 /// The answer of a member that refuses one.
 pub(super) const REFUSED: &str = "refused";
@@ -63,6 +66,29 @@ pub(super) fn further(call: &str, answer: &Value) -> Vec<(&'static str, Value)> 
             .collect(),
         _ => Vec::new(),
     }
+}
+
+/// The requests of one call that show the state which these lines leave.
+pub(super) fn questions_of(call: &str, lines: &[Line]) -> Vec<Line> {
+    let made = |by: &'static str| {
+        lines
+            .iter()
+            .filter(move |line| line.call == by)
+            .map(|line| &line.request)
+    };
+    let names = |by| {
+        made(by)
+            .map(|request| request["name"].clone())
+            .collect::<Value>()
+    };
+    let leases: Vec<_> = made("Lease/LeaseGrant").collect();
+    let lists =
+        json!({"leases": leases, "users": names("Auth/UserAdd"), "roles": names("Auth/RoleAdd")});
+    let further = LISTS.iter().flat_map(|(list, _)| further(list, &lists));
+    let all = questions().into_iter().chain(further);
+    all.filter(|(of, _)| *of == call)
+        .map(|(call, request)| Line::new(call, request))
+        .collect()
 }
 
 /// The answer without what is another each time: its header, what is left of a lease's time, and the order of lists
@@ -129,7 +155,7 @@ pub(super) fn differences(one: &State, other: &State) -> Vec<Difference> {
 }
 
 /// The first field that differs, and both values.
-fn difference(one: &Value, other: &Value) -> Option<(String, Value, Value)> {
+pub(super) fn difference(one: &Value, other: &Value) -> Option<(String, Value, Value)> {
     match (one, other) {
         (Value::Object(fields), Value::Object(others)) => {
             let names = fields.keys().chain(others.keys());

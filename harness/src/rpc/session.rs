@@ -77,6 +77,11 @@ impl Credentials {
         }
     }
 
+    /// The user whom the harness gives this password.
+    pub(crate) fn with_password(password: &str) -> Option<Self> {
+        password.strip_prefix(PASSWORD).map(Self::of)
+    }
+
     pub(crate) fn password(&self) -> &str {
         &self.password
     }

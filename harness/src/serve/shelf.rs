@@ -20,7 +20,7 @@ use reports::browse::{self, Entry, Going, Hunt, Search, Side};
 use reports::suite::{Outcome, Suite};
 use scenarios::plan::Plan;
 
-use crate::hunt::finds;
+use crate::hunt::find::Find;
 use crate::hunt::progress::{self, Progress};
 use crate::run_dir;
 
@@ -115,7 +115,7 @@ impl Shelf {
             .filter_map(|entry| {
                 let dir = joined(&finds, entry.file_name().to_str()?);
                 let find = self.read(&joined(&dir, "find.json"))?;
-                let find: finds::Find = serde_json::from_slice(&find).ok()?;
+                let find: Find = serde_json::from_slice(&find).ok()?;
                 let run = joined(&dir, "run");
                 let has_run = self.open(&joined(&run, "report.html")).is_some();
                 Some((find, has_run.then_some(run)))

@@ -77,8 +77,18 @@ impl Drawer {
         fields.remove("hashedPassword");
     }
 
-    /// How often a field is given, in per cent.
+    /// How often a field is given, in per cent. A sequence has some optional fields often and others never: bugs that
+    /// need several at once are found sooner so than by an even mix.
     fn chance(&mut self, field: &FieldDescriptor) -> u64 {
+        let usual = self.usual_chance(field);
+        if usual > 50 {
+            return usual;
+        }
+        let share = self.shares.entry(field.full_name().to_owned());
+        *share.or_insert_with(|| [0, usual, usual, usual + 35][self.stream.below(4) as usize])
+    }
+
+    fn usual_chance(&self, field: &FieldDescriptor) -> u64 {
         match field.name() {
             "key" | "value" | "name" | "user" | "role" | "id" | "perm" | "peer_urls" | "ttl" => 97,
             "success" => 95,
@@ -127,6 +137,11 @@ impl Drawer {
                 let value = &values[self.stream.below(values.len() as u64) as usize];
                 value.name().into()
             }
+            // The keys that locks and campaigns put.
+            Kind::Bytes if !odd && field.name() == "key" && of.package_name().starts_with("v3") => {
+                let lease = LEASES[self.stream.below(2) as usize];
+                base64(format!("{}/{lease:x}", self.pick(&["lock", "seat"])))
+            }
             Kind::Bytes => self.bytes(field.name(), odd),
             Kind::String => self.text(field.name(), of.name(), odd).into(),
             _ => self.number(field.name(), of.name(), odd).into(),
@@ -146,7 +161,7 @@ impl Drawer {
     }
 
     fn key(&mut self) -> String {
-        let at = match self.near || self.one_in(4) {
+        let at = match self.near || self.per_cent(self.first_share) {
             true => self.first,
             false => self.stream.below(self.keys.len() as u64) as usize,
         };
@@ -238,6 +253,9 @@ impl Drawer {
             "ttl" => self.ttl().to_owned(),
             "limit" | "version" => self.stream.below(4).to_string(),
             "watch_id" => "0".to_owned(),
+            "start_revision" if self.one_in(6) => {
+                format!("$revision+{}", 2 + self.stream.below(80))
+            }
             _ => match self.stream.below(10) {
                 0 => "$compacted".to_owned(),
                 1 => "$compacted+1".to_owned(),

@@ -11,7 +11,8 @@ use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
 use super::calls::{self, Call};
-use super::sequence::{Fault, Line, Names, Sequence, Setup};
+use super::sequence::{Fault, Line, Names, Sequence, Setup, Twin};
+use super::{state, twin};
 use crate::rpc::{Credentials, recorded};
 
 /// Users and roles; the first of each is root.
@@ -31,7 +32,12 @@ const FLAGS: &[(&str, u64)] = &[
     ("--max-txn-ops=4", 6),
     ("--pre-vote=false", 6),
     ("--auth-token-ttl=1", 6),
+    ("--max-request-bytes=4000", 4),
+    (COMMIT_AT_ONCE, 30),
 ];
+
+/// After a restart a member then has what it saved, and not what it makes of its log once more.
+const COMMIT_AT_ONCE: &str = "--backend-batch-limit=1";
 
 /// How often calls are drawn, beside each other. Those that are not listed have 2.
 const WEIGHTS: &[(&str, u64)] = &[
@@ -64,6 +70,9 @@ const FOCUS: [&str; 6] = ["KV/", "Watch/", "Lease/", "Auth/", "Maintenance/", ""
 /// Half seconds of a session that waits for leases to end: some more than a store may take.
 const WAITS: usize = 16;
 
+/// Requests that are drawn for each that is wanted, at most.
+const DRAWS_MAX: usize = 10;
+
 /// Draws one sequence.
 struct Drawer {
     stream: Stream,
@@ -85,6 +94,11 @@ struct Drawer {
     values: u64,
     /// The request in hand may have values that no client of etcd's sends.
     odd: bool,
+    /// How many of a hundred requests are odd, and how many keys are the first.
+    odd_share: u64,
+    first_share: u64,
+    /// How often each optional field is given in this sequence, in per cent.
+    shares: BTreeMap<String, u64>,
 }
 
 /// Draws the cluster for a seed: mostly one member and one client, so that every answer can be judged.
@@ -102,11 +116,29 @@ pub(crate) fn setup(seed: u64, mixed: Option<&str>) -> Setup {
             setup.flags.push((*flag).to_owned());
         }
     }
-    if several && per_cent(65) {
+    if per_cent(if several { 65 } else { 25 }) {
         setup.snapshot_count = Some(SNAPSHOT_COUNT);
         setup.flags.push(CATCH_UP.to_owned());
     }
     setup
+}
+
+/// Draws the cluster for a sequence that is played twice: on this store, too, where there is one.
+pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
+    let mut stream = Stream::new(seed, "hunt/twin");
+    let own = [
+        Twin::InTxn,
+        Twin::InNestedTxn,
+        Twin::Restarted,
+        Twin::WithoutRefused,
+    ];
+    let own = own[stream.below(own.len() as u64) as usize].clone();
+    let commits = own == Twin::Restarted && stream.below(2) == 0;
+    Setup {
+        flags: Vec::from_iter(commits.then(|| COMMIT_AT_ONCE.into())),
+        twin: Some(other.map_or(own, |store| Twin::Store(store.into()))),
+        ..Setup::of(1, 1)
+    }
 }
 
 /// Draws the requests of a seed, but none that is `unwanted`, and faults between them.
@@ -119,6 +151,9 @@ pub(crate) fn sequence(
     let mut stream = Stream::new(seed, "hunt/requests");
     let keys = if stream.below(3) == 0 { 30 } else { 8 };
     let focus = FOCUS[stream.below(FOCUS.len() as u64) as usize];
+    let mut one_of = |values: [u64; 4]| values[stream.below(4) as usize];
+    let (odd_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
+    let fault_every = one_of([50, 100, 100, 300]);
     let mut drawer = Drawer {
         waits: focus == "Lease/" && stream.below(3) != 0,
         focus,
@@ -131,8 +166,15 @@ pub(crate) fn sequence(
         near: false,
         values: 0,
         odd: false,
+        odd_share,
+        first_share,
+        shares: BTreeMap::new(),
     };
+    let is_twin = drawer.setup.twin.is_some();
+    drawer.waits &= !is_twin;
+    let unwanted = |line: &Line| unwanted(line) || is_twin && !twin::is_repeatable(line);
     let mut lines = drawer.first_lines();
+    lines.retain(|line| !unwanted(line));
     let calls = drawer.some_calls();
     let sum: u64 = calls.iter().map(|(_, weight)| weight).sum();
     // Lines that have their place, and those that come next.
@@ -145,7 +187,10 @@ pub(crate) fn sequence(
         let places = (1..=WAITS).map(|number| number * requests / (WAITS + 1));
         later.extend(places.map(|at| (at, vec![Line::of_fault(Fault::Wait, 1)])));
     }
-    while lines.len() < requests {
+    for _ in 0..requests * DRAWS_MAX {
+        if lines.len() >= requests {
+            break;
+        }
         if next.is_empty()
             && let Some(due) = later.first_entry().filter(|due| *due.key() <= lines.len())
         {
@@ -159,8 +204,7 @@ pub(crate) fn sequence(
                 None => break,
             },
         };
-        // Now and then it is seen whether a request still does what it did.
-        if unwanted(&line) && (line.fault().is_some() || !drawer.one_in(100)) {
+        if unwanted(&line) {
             continue;
         }
         if !is_recorded(&line, &names) {
@@ -168,7 +212,7 @@ pub(crate) fn sequence(
             continue;
         }
         let mut follow = drawer.follow(&line);
-        if is_drawn && drawer.one_in(100) {
+        if is_drawn && drawer.one_in(fault_every) {
             follow.extend(drawer.faults());
         }
         drawer.passed(&line);
@@ -182,6 +226,10 @@ pub(crate) fn sequence(
         }
     }
     lines.extend(last);
+    if is_twin {
+        let questions = state::questions().map(|(call, request)| Line::new(call, request));
+        lines.extend(questions.into_iter().filter(|line| !unwanted(line)));
+    }
     Sequence {
         setup: drawer.setup,
         lines,
@@ -322,7 +370,7 @@ impl Drawer {
     }
 
     fn line(&mut self, call: &Call) -> Line {
-        self.odd = self.per_cent(10);
+        self.odd = self.per_cent(self.odd_share);
         let request = match call.name.as_str() {
             "Watch/Watch" if !self.odd => {
                 let create = call.input.get_field_by_name("create_request");
