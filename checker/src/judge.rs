@@ -1,4 +1,4 @@
-//! The judgement of a run: every check, combined.
+//! Runs every check on a run and combines the verdicts.
 
 mod causes;
 mod known;

@@ -1,4 +1,4 @@
-//! Verdicts: what a check says, and what the run says once all have spoken.
+//! Verdicts and findings of single checks, and the judgement of a whole run.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Files of bbolt: two pages that say where the tree begins, and pages of keys and values.
+//! Reads bbolt files: two meta pages that point to the root, and pages of keys and values.
 
 use std::fs::File;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The log: entries that members agreed on, in files of frames, each with a checksum over all before it.
+//! Reads the write-ahead log: raft entries in frames with a running checksum.
 
 use std::collections::BTreeMap;
 use std::fs::File;

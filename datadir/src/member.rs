@@ -1,4 +1,4 @@
-//! A member's files, wherever people have them.
+//! Locates and reads a member's files.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,4 +1,4 @@
-//! Draws that are the same in every build.
+//! Seeded random numbers that are the same in every build.
 
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 

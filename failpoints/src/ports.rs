@@ -1,4 +1,4 @@
-//! Loopback TCP ports that stay ours.
+//! Reserves loopback TCP ports.
 //!
 //! A member's port must survive its death: if it lay in the range the kernel
 //! takes outgoing ports from, another connection could get it before the

@@ -1,4 +1,4 @@
-//! Tries what a plan needs of the machine beyond processes and loopback.
+//! Probes the machine for what a plan needs beyond processes and loopback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

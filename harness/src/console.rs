@@ -1,4 +1,4 @@
-//! Printing that ends nothing, and that data cannot steer.
+//! Prints without panicking on write errors, and escapes control characters in data.
 //!
 //! `println!` and `eprintln!` panic where nobody reads any more. After
 //! `gauntlet run steady 2>&1 | head` the run would end in its middle, without a

@@ -1,4 +1,4 @@
-//! A store that is out of space: making room, and whether there can be any.
+//! Frees space in a store that has reached its quota, where that is possible.
 
 use checker::history::{MaintenanceRequest, Purpose, Request, StatusResponse};
 use scenarios::plan::Plan;

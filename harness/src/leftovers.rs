@@ -1,4 +1,4 @@
-//! Takes back what the harness itself may have left in the store. A request that it gave up on may take effect at any
+//! Cleans up what the harness itself may have left in the store. A request that it gave up on may take effect at any
 //! later time: who takes things back has to think of those as well.
 
 use std::collections::BTreeMap;

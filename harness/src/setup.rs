@@ -1,4 +1,4 @@
-//! Bringing a cluster to the state in which traffic starts.
+//! Prepares a cluster for traffic.
 
 use std::time::Duration;
 

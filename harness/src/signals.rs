@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM. They end runs in order; where no run is under way they end the process, and what
+//! Handles Ctrl-C and SIGTERM. They end runs cleanly; where no run is under way they end the process, and what
 //! it started ends with it. So does a second one.
 
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Keeping members' data without its empty space.
+//! Stores members' data as sparse files.
 //!
 //! etcd allocates WAL files of 64 MiB each and bbolt grows in steps, so that the data of three
 //! members takes hundreds of megabytes of which a run fills a few. Blocks of zeros are given back to

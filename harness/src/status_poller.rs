@@ -1,4 +1,4 @@
-//! Status of each member, again and again while clients run: who leads, and how far each has come. What
+//! Polls each member's Status during traffic, for the leader and each member's progress. What
 //! clients are answered shows that only where they ask.
 
 use std::collections::BTreeSet;

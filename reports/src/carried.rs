@@ -1,4 +1,4 @@
-//! Plan and verdict that travel in the page, so that whoever is sent a report can run it again.
+//! Embeds plan and verdict in the page, so that a run can be reproduced from its report.
 
 use checker::judge::Shown;
 use checker::verdict::{Guarantee, Judgement, Verdict};

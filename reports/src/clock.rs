@@ -1,4 +1,4 @@
-//! Times as readers see them.
+//! Formats times for reports.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! The document around every page: its style, its script, and the policy that lets nothing else act.
+//! Wraps every page with its style, its script and a content security policy.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

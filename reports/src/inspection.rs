@@ -1,4 +1,4 @@
-//! What members' files say of their cluster, for terminals and pages.
+//! Renders the inspection of members' files, for terminals and pages.
 
 use checker::history::words::and;
 use maud::{Markup, html};

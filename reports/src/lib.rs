@@ -1,4 +1,4 @@
-//! A run, explained to whoever has to debug it: `report.html`, one page that opens from disk, and
+//! Explains a run for debugging: `report.html`, one page that opens from disk, and
 //! `witness.txt`, the same core for terminals and logs.
 //!
 //! Both are functions of what the run directory holds, so a directory that a crash cut short is

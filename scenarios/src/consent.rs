@@ -1,4 +1,4 @@
-//! Plans may come from strangers: parts of them that are run only by leave.
+//! Lists the parts of an untrusted plan that run only with the user's consent.
 
 use semver::Version;
 

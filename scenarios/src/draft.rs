@@ -1,4 +1,4 @@
-//! A scenario's file and a seed in, a plan out.
+//! Draws a plan from a scenario file and a seed.
 
 use std::cell::RefCell;
 

@@ -1,4 +1,4 @@
-//! Closed lists of names, and the nearest of them to a name that is in none.
+//! Looks up names in fixed lists, and suggests the nearest for an unknown one.
 
 /// The end of an error about an unknown name: the nearest known ones, and all of them.
 pub(crate) fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {

@@ -1,4 +1,4 @@
-//! Plans with less in them, to find out what of a plan matters.
+//! Derives smaller plans from a plan, for shrinking.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Files, which may come from anywhere.
+//! Opens files that may be untrusted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

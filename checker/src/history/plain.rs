@@ -1,4 +1,4 @@
-//! Text as people save it, made plain: unpacked, in UTF-8, without a byte order mark.
+//! Normalises text files: decompressed, in UTF-8, without a byte order mark.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};

@@ -1,4 +1,4 @@
-//! Reading a stream back, line by line, from a whole file or from the prefix a crash left.
+//! Reads a stream back, line by line, from a whole file or from the prefix a crash left.
 
 use std::io::{BufRead, ErrorKind, Read as _};
 

@@ -1,4 +1,4 @@
-//! Finds in the records what marks of known bugs name as done before.
+//! Searches the records for the earlier events that a known bug's mark requires.
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds as _;

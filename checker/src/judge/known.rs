@@ -1,4 +1,4 @@
-//! Known bugs among what was found.
+//! Matches findings with known bugs.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Marks: by what a known bug is recognised in every scenario.
+//! Marks: signatures that identify a known bug in any scenario.
 
 use serde::{Deserialize, Deserializer};
 

@@ -1,4 +1,4 @@
-//! Runs in which less happened than their plan says. A promise that was not put to the test was not
+//! Detects runs that did not complete their plan. A promise that was not put to the test was not
 //! kept.
 //!
 //! Runs in which the plan made disks lie. A store that keeps no checksum of its values, as etcd, cannot notice, so

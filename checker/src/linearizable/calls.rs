@@ -1,4 +1,4 @@
-//! Both streams, with each request beside its answer.
+//! Pairs the requests of both streams with their responses.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Answers to be checked against the state at one revision.
+//! Collects the responses to check against the state at each revision.
 
 use super::operation::{Operation, Operations, Role};
 use super::revisions::Op;

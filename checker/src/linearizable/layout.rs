@@ -1,4 +1,4 @@
-//! Laying all operations out in one order: the chain of revisions first, then what has no exact
+//! Lays all operations out in one order: the chain of revisions first, then what has no exact
 //! revision (compactions, and errors that tell of compacted or future revisions) at its earliest
 //! possible place.
 //!

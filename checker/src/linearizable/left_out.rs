@@ -1,4 +1,4 @@
-//! Answers that fit no order are left out, so that they hide nothing else.
+//! Excludes responses that fit no order, so that they hide no other violation.
 //!
 //! Answers only restrict the orders that are possible. So a history without some of them has every
 //! order that it had with them: a contradiction found in the rest is one of the whole.

@@ -1,4 +1,4 @@
-//! The revisions of a history: who made each, by when it must have existed, and which are gaps.
+//! Indexes a history's revisions: the write that made each, by when it existed, and which are gaps.
 
 use super::operation::{NEVER, Operations, Role};
 

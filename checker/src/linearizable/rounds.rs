@@ -1,4 +1,4 @@
-//! Round after round: what fits no order is reported and left out, and the rest is judged again.
+//! Checks in rounds: reports and excludes operations that fit no order, then checks the rest again.
 
 use super::calls::Calls;
 use super::candidates::Domains;

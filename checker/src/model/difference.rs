@@ -1,4 +1,4 @@
-//! In what a recorded answer differs from the model's.
+//! Describes how a recorded response differs from the model's.
 
 use std::fmt;
 

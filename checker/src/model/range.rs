@@ -1,4 +1,4 @@
-//! Ranges: which key-values, in which order, and the counts beside them.
+//! Evaluates range requests: selection, order and counts.
 
 use std::cmp::Ordering;
 use std::ops::Bound;

@@ -1,4 +1,4 @@
-//! The sequential store against what etcd's source says.
+//! Tests the sequential store against the behaviour of etcd's source.
 
 use super::*;
 use crate::history::*;

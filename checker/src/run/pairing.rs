@@ -1,4 +1,4 @@
-//! Calls and their returns.
+//! Pairs calls with their returns.
 
 use hashbrown::HashMap;
 

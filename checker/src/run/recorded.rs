@@ -1,4 +1,4 @@
-//! A run directory's three streams, read as far as they go.
+//! Reads the three streams of a run directory, which may be truncated.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Members that were given another binary for their next start, and whether that came.
+//! Tracks members whose binary was swapped, and whether they have restarted with it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Streams that were cut short, made to end at one time.
+//! Cuts truncated streams to a common end time.
 //!
 //! Each stream is the prefix of its own records, and the ends need not match. What is missing from
 //! one shows in the other: a revision that nobody seems to have made. So both are cut at a time up

@@ -1,4 +1,4 @@
-//! Anomalies as sentences.
+//! Explains anomalies in sentences.
 
 use super::{Anomaly, Dependency, Names, Step};
 

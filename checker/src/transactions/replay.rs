@@ -1,4 +1,4 @@
-//! The proof of an order: every read of it, replayed.
+//! Verifies an order of transactions by replaying every read.
 
 use std::collections::HashMap;
 

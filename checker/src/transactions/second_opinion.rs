@@ -1,4 +1,4 @@
-//! The check of a recorded history.
+//! Checks a recorded history for list-append anomalies, as a second opinion.
 
 use super::projection::{Projection, project};
 use super::{Anomaly, Figures, Names, Options, Outcome, Status, check};

@@ -1,4 +1,4 @@
-//! Clusters, and the sweep over their zones.
+//! Groups each write with its reads into a cluster, and sweeps over the clusters' zones.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

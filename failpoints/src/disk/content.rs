@@ -1,4 +1,4 @@
-//! A file's bytes: what it holds, and what of that is durable.
+//! Tracks a file's content, and which of it is durable.
 //!
 //! The backing file always holds what readers see. For everything that is not
 //! durable two things are kept in memory: the durable bytes it replaced

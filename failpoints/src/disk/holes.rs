@@ -1,4 +1,4 @@
-//! Holes in backing files: found, kept and made.
+//! Finds, preserves and punches holes in backing files.
 
 use std::fs::File;
 use std::io;

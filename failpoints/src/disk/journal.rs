@@ -1,4 +1,4 @@
-//! Changes of names that are not durable yet.
+//! Journals directory operations that are not durable yet.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;

@@ -1,4 +1,4 @@
-//! Power losses: what of the un-synced data survives.
+//! Simulates a power loss: decides which unsynced data survives.
 
 use std::collections::HashMap;
 use std::io;

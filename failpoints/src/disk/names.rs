@@ -1,4 +1,4 @@
-//! Changes of names: create, link, rename, unlink.
+//! Directory operations: create, link, rename, unlink.
 
 use std::ffi::OsStr;
 use std::fs;

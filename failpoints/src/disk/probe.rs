@@ -1,4 +1,4 @@
-//! Tries whether disks work on this machine.
+//! Probes whether FUSE disks work on this machine.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Faults of single operations: rules, and which of them an operation meets.
+//! Matches file operations against fault rules.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

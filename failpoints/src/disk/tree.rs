@@ -1,4 +1,4 @@
-//! Names: which directory entry leads to which inode.
+//! Maps directory entries to inodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

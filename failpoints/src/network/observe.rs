@@ -1,4 +1,4 @@
-//! Somebody who sees what clients and members say to each other, before it goes on.
+//! Hooks that observe traffic between clients and members before it is forwarded.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! One direction of one connection, under the rules of its link.
+//! Forwards one direction of a connection, applying the faults of its link.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,4 @@
-//! Carrying one member's connections.
+//! Accepts and relays one member's connections.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! The launcher: the short life between fork and exec.
+//! The launcher: sets up a child process between fork and exec.
 //!
 //! `PR_SET_PDEATHSIG` and `setpgid` have to be called in the child. Doing so
 //! between fork and exec needs unsafe code; instead the spawner starts *our

@@ -1,4 +1,4 @@
-//! One connection looked up in the kernel's hash table.
+//! Looks up one connection in the kernel's socket table.
 //!
 //! `/proc/net/tcp` walks that table whole, milliseconds each time, and a cut
 //! member dials many times a second. `NETLINK_SOCK_DIAG` without `NLM_F_DUMP`

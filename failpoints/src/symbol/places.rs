@@ -1,4 +1,4 @@
-//! The places of a function's results, and what an instruction does to them.
+//! Models the locations of a function's results, and each instruction's effect on them.
 //!
 //! Source: Go's `src/cmd/compile/abi-internal.md`: registers since Go 1.17, and
 //! the caller's stack for what does not fit them; before, the stack alone.

@@ -1,4 +1,4 @@
-//! The harness's end of tracers.
+//! The client by which the harness controls tracer processes.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Tries whether tracing works on this machine, on a child of ours.
+//! Probes whether tracing works on this machine, on a child process.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

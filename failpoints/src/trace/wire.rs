@@ -1,4 +1,4 @@
-//! Orders to a tracer, and what it reports unasked.
+//! The tracer's protocol: commands and events.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Configurations, and sets of them without those that others make superfluous.
+//! Search configurations, and sets of them that drop dominated ones.
 
 use std::collections::HashMap;
 

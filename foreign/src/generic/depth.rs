@@ -1,4 +1,4 @@
-//! Depth first, with what was seen remembered: for histories with so many orders that keeping all
+//! Depth-first search with memoisation: for histories with so many orders that keeping all
 //! of them in step is too much, while finding one is not (Wing & Gong 1993, with Lowe's memory).
 //!
 //! It works on the same configurations as the walk, whose sets are as wide as operations overlap

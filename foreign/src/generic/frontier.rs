@@ -1,4 +1,4 @@
-//! Breadth first: all configurations after each event, and nothing else.
+//! Breadth-first search, which holds only the configurations after the current event.
 
 use super::Model;
 use super::budget::{Exhausted, Purse};

@@ -1,4 +1,4 @@
-//! Engine A: is a history of any object linearizable?
+//! Checks linearizability against any sequential model.
 //!
 //! # A tour
 //!

@@ -1,4 +1,4 @@
-//! The check itself: parts on a bounded number of threads, and their answers as one.
+//! Checks independent parts of a history on a bounded number of threads, and merges the verdicts.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

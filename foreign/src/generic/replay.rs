@@ -1,4 +1,4 @@
-//! Orders: how one is read off a search, and how it is confirmed without one.
+//! Extracts an order from a search, and verifies it by replay.
 
 use super::plan::{Event, Kind, Number, Plan};
 use super::tables::Placed;

@@ -1,4 +1,4 @@
-//! Cores: few operations that are not linearizable by themselves.
+//! Shrinks a violation to a core: a few operations that are not linearizable by themselves.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! Histories that begin in the middle.
+//! Wraps a model so that it starts from a given state.
 
 use super::{Model, Operation};
 

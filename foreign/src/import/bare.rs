@@ -1,4 +1,4 @@
-//! Puts and gets of an etcd-like store, straight from a file into little memory.
+//! Loads puts and gets of an etcd-like store from a file into a compact form.
 //!
 //! The format is `compact-jsonl`, with revisions and one object a line. Whatever else a file holds
 //! is left to the reader that keeps records, and says what is wrong where.

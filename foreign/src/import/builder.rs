@@ -1,4 +1,4 @@
-//! Operations from invocations and completions.
+//! Builds operations from invocations and completions.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

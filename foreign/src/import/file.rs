@@ -1,4 +1,4 @@
-//! Histories in files.
+//! Reads histories from files.
 
 use std::fmt::Display;
 use std::io::{self, BufRead, Read as _};

@@ -1,4 +1,4 @@
-//! Jepsen's histories, whichever way they are written.
+//! Imports Jepsen's histories in each of their formats.
 
 use std::io::BufRead;
 

@@ -1,4 +1,4 @@
-//! JSON objects one after the other, each with its place.
+//! Reads a sequence of JSON objects, each with its position.
 
 use std::io::BufRead;
 

@@ -1,4 +1,4 @@
-//! Notes what each run came to in a file, so that a campaign that was stopped goes on from there.
+//! Journals the outcome of each run, so that an interrupted campaign can resume.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead as _, BufReader, Write as _};

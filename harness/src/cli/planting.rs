@@ -1,4 +1,4 @@
-//! Bugs that a store can be run with.
+//! Resolves the bugs that can be planted in a store.
 
 use scenarios::bugs::{self, Planting};
 use scenarios::plan::{Plan, PlantedBy, StoreKind};

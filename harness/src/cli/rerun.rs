@@ -1,4 +1,4 @@
-//! Runs a plan again that somebody has: its own store is found, and nothing is run that the user has not named,
+//! Reruns a stored plan: its own store is found, and nothing is run that the user has not named,
 //! but releases.
 
 use std::path::{Path, PathBuf};

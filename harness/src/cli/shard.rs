@@ -1,4 +1,4 @@
-//! Parts of work that is shared by several machines.
+//! Splits work into shards for several machines.
 
 use std::env::VarError;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! Sends directories to where somebody collects them, each by one HTTP PUT.
+//! Uploads directories, each by one HTTP PUT.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Finds members in what people have: directories at any depth, and archives of them.
+//! Finds members' files in directories at any depth, and in archives.
 
 use std::fs;
 use std::io::{BufReader, Read as _};

@@ -1,4 +1,4 @@
-//! Names the known bugs that leave members' files as they are.
+//! Matches the state of members' files with known bugs.
 
 use api::pb::storagepb::InternalRequest;
 use checker::verdict::Guarantee;

@@ -1,4 +1,4 @@
-//! Who may change what at each entry of a log: the embedded store's users and roles, changed as the log says.
+//! Tracks permissions at each log entry, by applying auth changes to the embedded store's users and roles.
 
 use std::time::Duration;
 

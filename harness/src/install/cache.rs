@@ -1,4 +1,4 @@
-//! The directory of installed versions, each of which appears whole or not at all.
+//! Caches installed versions; each is added atomically.
 //!
 //! ```text
 //! <cache>/3.5.1/etcd              the binary

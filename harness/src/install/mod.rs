@@ -1,4 +1,4 @@
-//! Real etcd, by version.
+//! Installs etcd releases by version.
 //!
 //! A run names its store as `etcd@3.5.1` or as the path of a binary. [`Store::parse`] reads
 //! either, and [`Store::resolve`] turns it into a [`Resolved`]: a binary that has been run, has

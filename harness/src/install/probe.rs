@@ -1,4 +1,4 @@
-//! Is this file an etcd, and which one?
+//! Probes whether a file is an etcd binary, and of which version.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

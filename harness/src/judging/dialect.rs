@@ -1,4 +1,4 @@
-//! Stores that answer otherwise than etcd in details that their clients do not mind. Their records stay as they
+//! Normalises responses of stores that differ from etcd in harmless details. Their records stay as they
 //! are, and are judged as if etcd had answered so.
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,4 +1,4 @@
-//! Users and roles that come and go.
+//! Steps that add and remove users and roles.
 
 use std::time::Instant;
 

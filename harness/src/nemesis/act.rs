@@ -1,4 +1,4 @@
-//! Doing what a step says.
+//! Runs one step of the plan.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Faults that wait in a process: armed, hit, taken back.
+//! Arms faults in a process, follows their hits, and disarms them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Steps on links: which ones are meant, and what becomes of them.
+//! Selects the links of a network step, and applies its fault to them.
 
 use std::collections::BTreeSet;
 

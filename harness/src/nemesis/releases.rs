@@ -1,4 +1,4 @@
-//! Members that go from one release of etcd to another.
+//! Steps that upgrade or downgrade members.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Steps that ask the store for something.
+//! Steps that send requests to the store.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What a client did that etcd's answers do not bear out, where its requests prove it.
+//! Detects client behaviour that etcd's responses do not justify, where the requests prove it.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound;

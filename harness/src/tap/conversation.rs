@@ -1,4 +1,4 @@
-//! One connection of a client: the calls in it, and their answers.
+//! Decodes the calls and responses on one client connection.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! Records what other people's clients ask, and changes nothing of it.
+//! Records the traffic of external clients without changing it.
 //!
 //! The client proxies carry bytes as they come. A copy is read here: frames of HTTP/2 ([`http2`]), the calls in them
 //! ([`conversation`]). An invocation is recorded before its bytes go on, so histories are as sound as those of our own

@@ -1,4 +1,4 @@
-//! Drawing the next request from a client's sub-seed and from what it has seen.
+//! Draws the next request from a client's sub-seed and from what it has seen.
 
 mod wide;
 

@@ -1,4 +1,4 @@
-//! A gate that every request of a client passes, and that steps shut.
+//! Lets steps block all client requests.
 
 use std::sync::Arc;
 

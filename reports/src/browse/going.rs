@@ -1,4 +1,4 @@
-//! A run that is not over, as far as its files tell.
+//! Renders the page of a run in progress from its files.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Two runs side by side: what they came to, in which promises and settings they differ, and their reports.
+//! Compares two runs side by side: outcomes, guarantees and settings that differ, and reports.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! One quiet line a check; it unfolds to everything that the check found.
+//! Renders one line per check, which expands to its findings.
 
 use checker::history::words::{Detail, answer, printable};
 use checker::run::Op;

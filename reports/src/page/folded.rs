@@ -1,4 +1,4 @@
-//! The folded sections: the members' last words, what was done, settings, the harness, the plan.
+//! The collapsed sections: the members' last log lines, the faults, settings, the harness, the plan.
 
 use std::collections::BTreeMap;
 

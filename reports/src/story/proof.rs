@@ -1,4 +1,4 @@
-//! The few requests that prove it, in a few words each.
+//! Selects the few requests that prove a finding, and describes each briefly.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Many runs, summed up: what a suite came to, by scenario and store.
+//! Summarises the outcomes of a suite's runs, by scenario and store.
 //!
 //! [`Suite`] is `results.json`, and everything else is made of it: [`text()`] for terminals and logs,
 //! [`html()`] for people, [`junit()`] for Jenkins and Prow, [`github`] for GitHub.

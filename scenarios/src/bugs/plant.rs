@@ -1,4 +1,4 @@
-//! Known bugs put back into releases that have their fix.
+//! Plants known bugs in releases that have their fix.
 //!
 //! A harness earns trust by catching what is known to be there. A fix is often one call; where a
 //! stock binary has that call as a function of its own, it can be skipped at run time, and the bug

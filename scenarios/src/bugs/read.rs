@@ -1,4 +1,4 @@
-//! Files of known bugs.
+//! Parses files of known bugs.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Checking a model, and what was found, in sentences.
+//! Checks a model, and describes the result in sentences.
 
 use std::fmt::Debug;
 use std::hash::Hash;

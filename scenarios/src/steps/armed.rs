@@ -1,4 +1,4 @@
-//! Faults that wait in a process until it comes by.
+//! Faults that are armed in a process and fire when it reaches a given point.
 
 use failpoints::trace::{Act, Edge, Returns};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Disks of our own below members' data: what they lose, and how they fail.
+//! Disk faults: data loss and failing operations under members' data directories.
 
 use failpoints::disk::{Effect, Metadata, Op, Rule, Survival};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Steps that cannot do what they are there for, by what the steps before them have certainly done. Plans
+//! Detects steps that can have no effect, given what earlier steps have certainly done. Plans
 //! of runs that are over may have some: they are refused where a plan is drawn, not where one is read.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The steps in order, and what state each may find the members in.
+//! Validates the sequence of steps against the states that members may be in.
 
 use std::collections::{BTreeMap, BTreeSet};
 

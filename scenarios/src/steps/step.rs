@@ -1,4 +1,4 @@
-//! Steps, in order, and what files say of each.
+//! A step of a plan, and its form in files.
 
 use serde::{Deserialize, Serialize};
 

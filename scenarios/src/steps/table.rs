@@ -1,4 +1,4 @@
-//! The table of actions: [`actions!`] makes everything of its rows.
+//! The [`actions!`] macro, which generates the code for each row of the table of actions.
 
 use crate::stores::Feature;
 

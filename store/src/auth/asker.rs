@@ -1,4 +1,4 @@
-//! What a request for keys asks of its user, when it is applied (server/etcdserver/apply_auth.go).
+//! Checks the permissions that a key-value request needs when it is applied (server/etcdserver/apply_auth.go).
 
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::request_op::Request;

@@ -1,4 +1,4 @@
-//! Raft's own log lines, written as this store's.
+//! Forwards raft's log lines to the store's log.
 
 use slog::{Drain, Level, Logger, OwnedKVList, Record, o};
 

@@ -1,4 +1,4 @@
-//! Linearizable reads: who waits for a read index, and which answer is whose (etcd's
+//! Linearizable reads: matches read index responses with waiting requests (etcd's
 //! `linearizableReadLoop`, server/etcdserver/v3_server.go).
 //!
 //! One round is under way at a time; who comes meanwhile waits for the next. A round that gets no

@@ -1,4 +1,4 @@
-//! Compactions, and who waits until everything is deleted.
+//! Runs compactions, and lets callers wait until the deletion is complete.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! Follows the leader, and switches what only the leader does.
+//! Tracks leadership, and starts or stops the leader's duties.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Up to which entry of the log the database holds every effect.
+//! The consistent index: the log entry up to which the database holds every effect.
 
 use std::sync::Mutex;
 

@@ -1,4 +1,4 @@
-//! Requests on their way through the log.
+//! Proposes requests to raft, and waits until they are applied.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! The two threads behind the writer: one reads history for whoever is behind, one offers full
+//! Two background threads: one reads history for unsynced watchers, one offers full
 //! streams again what they had no room for.
 
 use std::io;

@@ -1,4 +1,4 @@
-//! Watchers: who is up to date is notified by the writer, who is behind catches up from the backend, as
+//! Watchers: synced ones are notified by the writer, unsynced ones catch up from the backend, as
 //! in etcd's server/mvcc/watchable_store.go.
 //!
 //! A watcher is in one of four places. *Synced*: it was offered everything up to the revision that

@@ -1,4 +1,4 @@
-//! One watch: what it is for, and how far it got.
+//! The state of one watch: its request and its progress.
 
 use api::pb::mvccpb::Event;
 use api::pb::mvccpb::event::EventType;

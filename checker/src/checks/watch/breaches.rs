@@ -1,4 +1,4 @@
-//! Broken promises of a watch, by etcd's names, and their findings.
+//! Names the guarantees of a watch as etcd does, and reports their violations.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,4 +1,4 @@
-//! Answers in a line.
+//! Formats a response as one line.
 
 use crate::history::{
     DeleteResponse, ErrorOrigin, KeyValue, Outcome, PutResponse, RangeResponse, Response,

@@ -1,4 +1,4 @@
-//! Requests and answers in a line.
+//! Formats requests and responses, one line each.
 //!
 //! Keys and values come from the store under test: control characters are escaped, so that a value
 //! cannot move a terminal's cursor, and long ones are cut with a note of how much is gone.

@@ -1,4 +1,4 @@
-//! Requests in a line.
+//! Formats a request as one line.
 
 use crate::history::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, Compare, CompareResult, CompareTarget,

@@ -1,4 +1,4 @@
-//! Proofs from two or three operations alone.
+//! Explains violations that two or three operations prove by themselves.
 
 use super::super::facts::Shown;
 use super::super::leases::time_to_live;

@@ -1,4 +1,4 @@
-//! Findings in plain sentences.
+//! Explains linearizability violations in sentences.
 
 mod evidence;
 mod kind;

@@ -1,4 +1,4 @@
-//! Proofs from a replay of the whole order.
+//! Explains violations found by replaying the whole order.
 
 use super::super::layout::Conflict;
 use super::super::operation::Role;

@@ -1,4 +1,4 @@
-//! Making one revision.
+//! Applies the write that made a revision, or tries candidates if none is known.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! Threads at a point: what is done to them, and how they go on.
+//! Applies faults to threads stopped at an armed point, and resumes them.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Puts and gets with revisions that hold: settled without keeping records.
+//! Fast path for linearizable histories of puts and gets with revisions: retains no records.
 
 use std::io::{self, BufRead};
 

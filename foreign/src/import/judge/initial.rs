@@ -1,4 +1,4 @@
-//! Registers that hold something before the first operation.
+//! Handles registers that have a value before the first operation.
 
 use crate::import::{Atom, Objects, Values};
 use crate::models::{CasRegisterOp, Value};

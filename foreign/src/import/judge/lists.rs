@@ -1,4 +1,4 @@
-//! Transactions on lists: by the anomalies that Elle names.
+//! Checks list-append transactions for the anomalies that Elle names.
 
 use std::collections::HashMap;
 

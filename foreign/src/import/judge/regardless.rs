@@ -1,4 +1,4 @@
-//! Contradictions between answers alone: no request that a file may lack can explain them.
+//! Finds contradictions between responses that no request missing from the file could explain.
 
 use std::collections::{HashMap, HashSet};
 

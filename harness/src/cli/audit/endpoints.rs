@@ -1,4 +1,4 @@
-//! The version of a running cluster.
+//! Queries the version of a running cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Known bugs shown by running the release that has them.
+//! Demonstrates known bugs by running the affected release.
 
 use std::collections::BTreeMap;
 use std::fmt;

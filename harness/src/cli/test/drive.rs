@@ -1,4 +1,4 @@
-//! A run whose clients are a command's, or a test's that takes the cluster for one etcd.
+//! Drives a run with external clients: a command, or a test that uses the cluster as one etcd.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

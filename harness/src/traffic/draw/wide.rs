@@ -1,4 +1,4 @@
-//! Requests with the fields that all others leave alone, and requests that are wrong.
+//! Draws requests with rarely used fields, and invalid requests.
 
 use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request,

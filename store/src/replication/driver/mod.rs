@@ -1,4 +1,4 @@
-//! The thread that runs raft: takes what has come, lets raft decide, writes the log, sends.
+//! The thread that runs raft: receives events, steps raft, writes the log, sends messages.
 
 mod ready;
 mod step;

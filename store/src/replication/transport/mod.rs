@@ -1,4 +1,4 @@
-//! Members talking to each other: gRPC, with TLS where the URLs are https.
+//! Peer transport: gRPC, with TLS where the URLs are https.
 //!
 //! Each member keeps one stream open to each other one, dialled by its URLs in turn. A stream that
 //! breaks, or falls silent, is dialled again; what cannot be sent now is dropped, as raft allows.

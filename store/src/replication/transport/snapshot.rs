@@ -1,4 +1,4 @@
-//! A database on its way to a peer.
+//! Sends a database snapshot to a peer.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

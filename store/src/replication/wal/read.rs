@@ -1,4 +1,4 @@
-//! Reading the log back.
+//! Reads the write-ahead log.
 
 use std::fs;
 use std::path::{Path, PathBuf};
