@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_seen_breaks_a_promise_that_holds_by_the_records() {
+    fn outside_evidence_violates_a_guarantee_that_holds_by_the_records() {
         let mut check = report(Verdict::Holds);
         accuse(&mut check, &stale());
         accuse(&mut check, &stale());

@@ -13,7 +13,7 @@ pub struct Compared {
     /// The first revision in which they differ.
     pub first: Option<Difference>,
     /// The places of those that differ from what most have.
-    parted: BTreeSet<usize>,
+    diverged: BTreeSet<usize>,
 }
 
 /// A revision that members have otherwise, or that one lacks.
@@ -33,7 +33,7 @@ impl Compared {
     pub fn majority(&self) -> Option<Vec<usize>> {
         let places = 0..self.revisions.len();
         let most: Vec<_> = places
-            .filter(|place| !self.parted.contains(place))
+            .filter(|place| !self.diverged.contains(place))
             .collect();
         (2 * most.len() > self.revisions.len()).then_some(most)
     }
@@ -74,7 +74,7 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
     let mut rows: Vec<Peekable<_>> = rows.collect::<Result<_, Error>>()?;
     let mut revisions = vec![1; members.len()];
     let mut first: Option<Difference> = None;
-    let mut parted = BTreeSet::new();
+    let mut diverged = BTreeSet::new();
     // Keys that some lack at a compacted revision, until a later one is seen.
     let mut lacking: BTreeMap<Vec<u8>, Difference> = BTreeMap::new();
     let mut held: Vec<Vec<Revision>> = vec![Vec::new(); members.len()];
@@ -102,7 +102,7 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
         let mut here = Vec::with_capacity(members.len());
         for (place, row) in rows.iter_mut().enumerate() {
             let has_ended = held[place].is_empty() && row.peek().is_none();
-            if !has_ended && !parted.contains(&place) {
+            if !has_ended && !diverged.contains(&place) {
                 here.push(place);
             }
         }
@@ -114,7 +114,7 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
                 let contents = here
                     .iter()
                     .map(|place| (*place, content(&held[*place]).collect::<Vec<_>>()));
-                parted.extend(minority(contents, members.len()));
+                diverged.extend(minority(contents, members.len()));
                 first.get_or_insert_with(|| at(&held));
             }
             continue;
@@ -148,12 +148,12 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
     let missing = kept.min_by_key(|first| first.revision);
     if let Some(missing) = &missing {
         let held = missing.written.iter().enumerate();
-        parted.extend(minority(held, members.len()));
+        diverged.extend(minority(held, members.len()));
     }
     Ok(Compared {
         revisions,
         first: missing.or(first),
-        parted,
+        diverged,
     })
 }
 

@@ -20,7 +20,7 @@ const BUCKETS: [&str; 10] = [
     "meta",
 ];
 /// Errors that are listed.
-const TOLD: usize = 10;
+const LISTED_MAX: usize = 10;
 
 /// What came of it.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub struct Salvaged {
 impl Salvaged {
     fn skipped(&mut self, error: Error) {
         self.damages += 1;
-        if self.damaged.len() < TOLD {
+        if self.damaged.len() < LISTED_MAX {
             self.damaged.push(error);
         }
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_read_is_in_the_new_file_and_the_rest_is_told() {
+    fn readable_data_is_salvaged_and_the_rest_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let row = |n: u32| {
             let value = if n % 100 == 7 {

@@ -30,7 +30,7 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const MAX_ORDER: usize = 32 * 1024;
 
 /// No line that a helper writes is longer.
-const MAX_SAID: u64 = 16 << 20;
+const MAX_MESSAGE: u64 = 16 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Order<O> {
@@ -42,7 +42,7 @@ pub(crate) type Answer = Result<Value, String>;
 
 /// A line that a helper writes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Said<E> {
+pub(crate) enum Message<E> {
     /// To the order of this id. The first, to id 0, comes unasked once the helper is ready.
     Answer(u64, Answer),
     Event(E),
@@ -217,8 +217,8 @@ fn keep<E: DeserializeOwned>(
     // What is no line of a helper's ends it too.
     while let Some(line) = read(&mut output) {
         match line {
-            Said::Event(event) => on_event(event),
-            Said::Answer(id, answer) => {
+            Message::Event(event) => on_event(event),
+            Message::Answer(id, answer) => {
                 let waiting = lock(&shared.waiting)
                     .as_mut()
                     .and_then(|all| all.remove(&id));
@@ -241,9 +241,9 @@ fn keep<E: DeserializeOwned>(
     }
 }
 
-fn read<E: DeserializeOwned>(output: &mut impl BufRead) -> Option<Said<E>> {
+fn read<E: DeserializeOwned>(output: &mut impl BufRead) -> Option<Message<E>> {
     let mut line = Vec::new();
-    output.take(MAX_SAID).read_until(b'\n', &mut line).ok()?;
+    output.take(MAX_MESSAGE).read_until(b'\n', &mut line).ok()?;
     serde_json::from_slice(&line).ok()
 }
 
@@ -295,7 +295,7 @@ pub(crate) fn serve<O: DeserializeOwned>(
 }
 
 fn say(id: u64, answer: Answer) -> io::Result<()> {
-    let mut line = serde_json::to_vec(&Said::<()>::Answer(id, answer))?;
+    let mut line = serde_json::to_vec(&Message::<()>::Answer(id, answer))?;
     line.push(b'\n');
     let mut out = io::stdout().lock();
     out.write_all(&line)?;

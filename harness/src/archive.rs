@@ -10,7 +10,7 @@ use tar::EntryType;
 use zip::ZipArchive;
 
 /// Bytes of what is taken from an archive, and of a name in it.
-const KEPT_MAX: u64 = 1 << 30;
+const EXTRACTED_MAX: u64 = 1 << 30;
 const NAME_MAX: u64 = 1 << 16;
 /// A header of a tar archive, and where it says that it is one.
 const HEADER: u64 = 512;
@@ -104,9 +104,9 @@ impl Archive {
             "it holds more than one run: unpack it, and give the directory of one"
         );
         anyhow::ensure!(
-            size <= KEPT_MAX - self.bytes,
+            size <= EXTRACTED_MAX - self.bytes,
             "its records have more than {} MiB: unpack it, and give the directory",
-            KEPT_MAX >> 20
+            EXTRACTED_MAX >> 20
         );
         let mut bytes = Vec::with_capacity(usize::try_from(size)?);
         content.take(size).read_to_end(&mut bytes)?;

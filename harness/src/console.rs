@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_that_was_said_is_not_said_again() {
+    fn a_cause_is_printed_once() {
         let cause = anyhow::anyhow!("no such file").context("x.toml: no such file");
         assert_eq!(
             causes(&cause.context("--known")),

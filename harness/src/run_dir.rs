@@ -55,7 +55,7 @@ pub fn named(name: &str) -> Option<(SystemTime, &str)> {
 /// Points `out/<name>` at a run directory, atomically. Where that fails it is reported, once: the link is for
 /// comfort, and no run is worth less without it.
 pub fn point(out: &Path, name: &str, dir: &Path) {
-    static SAID: AtomicBool = AtomicBool::new(false);
+    static WARNED: AtomicBool = AtomicBool::new(false);
     let target = dir.strip_prefix(out).unwrap_or(dir);
     let link = out.join(name);
     let pointed = tempfile::Builder::new()
@@ -63,7 +63,7 @@ pub fn point(out: &Path, name: &str, dir: &Path) {
         .make_in(out, |fresh| std::os::unix::fs::symlink(target, fresh))
         .and_then(|fresh| fresh.persist(&link).map_err(|error| error.error));
     let Err(error) = pointed else { return };
-    if SAID.swap(true, Ordering::Relaxed) {
+    if WARNED.swap(true, Ordering::Relaxed) {
         return;
     }
     let link = link.display();
@@ -182,12 +182,12 @@ mod tests {
     #[test]
     fn a_folder_in_the_place_of_the_link_stays() {
         let out = tempfile::tempdir().unwrap();
-        let kept = out.path().join("latest/plan.toml");
+        let stored = out.path().join("latest/plan.toml");
         std::fs::create_dir(out.path().join("latest")).unwrap();
-        std::fs::write(&kept, "a run that was unzipped").unwrap();
+        std::fs::write(&stored, "a run that was unzipped").unwrap();
         let dir = create(out.path(), "steady", 1, false).unwrap();
         point(out.path(), "latest", &dir);
-        assert!(kept.is_file());
+        assert!(stored.is_file());
         let names = std::fs::read_dir(out.path()).unwrap().count();
         assert_eq!(names, 2, "nothing is left of the attempt");
     }

@@ -20,7 +20,7 @@ static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
 
 /// Waits for a signal, unless there was one already, and gives its name. Whoever waits has to see to the end.
 pub(crate) async fn ended() -> &'static str {
-    if KEPT.load(Ordering::Relaxed) {
+    if INTERCEPTED.load(Ordering::Relaxed) {
         return std::future::pending().await;
     }
     let mut signals = SIGNALS.subscribe();
@@ -32,15 +32,15 @@ pub(crate) async fn ended() -> &'static str {
 }
 
 /// Set where one part sees to signals, and runs go on.
-static KEPT: AtomicBool = AtomicBool::new(false);
+static INTERCEPTED: AtomicBool = AtomicBool::new(false);
 
 /// From now on signals end no run: whoever waits for [`own`] sees to them.
-pub(crate) fn keep() {
-    KEPT.store(true, Ordering::Relaxed);
+pub(crate) fn intercept() {
+    INTERCEPTED.store(true, Ordering::Relaxed);
     heed();
 }
 
-/// Waits for a signal that was [kept](keep).
+/// Waits for a signal that was [intercepted](intercept).
 pub(crate) async fn own() {
     let _ = SIGNALS.subscribe().wait_for(|name| !name.is_empty()).await;
 }

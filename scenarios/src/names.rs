@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_told_from_a_name_of_ones_own() {
+    fn a_typo_is_distinguished_from_a_custom_name() {
         let known = ["steady", "power-loss", "power-cycle"];
         assert_eq!(meant("power-los", &known), Some("power-loss"));
         assert_eq!(meant("stedy", &known), Some("steady"));

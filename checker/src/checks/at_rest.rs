@@ -40,9 +40,9 @@ impl<'a> Quiet<'a> {
         for asked in run.asked_for(Purpose::ConvergenceStatus) {
             if members.contains(asked.member.as_str()) {
                 let round = rounds.entry(asked.round).or_default();
-                let kept = round.entry(&asked.member).or_insert(asked);
-                if asked.outcome.response().is_some() || kept.outcome.response().is_none() {
-                    *kept = asked;
+                let chosen = round.entry(&asked.member).or_insert(asked);
+                if asked.outcome.response().is_some() || chosen.outcome.response().is_none() {
+                    *chosen = asked;
                 }
             }
         }

@@ -60,8 +60,8 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             findings.broken(what, still_alive(gone, op, of_kind.count()));
         }
     }
-    if let Some((promise, gone)) = early.iter().min_by_key(|(_, gone)| answered(gone)) {
-        findings.broken("ended-early", found_early(promise, gone, early.len() - 1));
+    if let Some((renewal, gone)) = early.iter().min_by_key(|(_, gone)| answered(gone)) {
+        findings.broken("ended-early", found_early(renewal, gone, early.len() - 1));
     }
     if let Some((last, op, by)) = late.iter().min_by_key(|(_, op, _)| op.call) {
         findings.broken("outlived", found_late(last, op, *by, late.len() - 1));
@@ -192,7 +192,7 @@ fn says_gone(outcome: &Outcome) -> bool {
 }
 
 /// Seconds that an answer to a grant or keep-alive promises from when it was sent on.
-fn promised(op: &Op<'_>) -> Option<u64> {
+fn granted_ttl(op: &Op<'_>) -> Option<u64> {
     match op.response()? {
         Response::LeaseGrant { ttl, .. } | Response::LeaseKeepAlive { ttl, .. } => {
             u64::try_from(*ttl).ok()
@@ -225,9 +225,9 @@ impl<'a> Lease<'a> {
     /// the promise and the answer. The time left is asked of whoever leads, who may know less than the
     /// one that answers a grant: it counts only where nobody else can be meant.
     fn ended_early(&self) -> Option<(&'a Op<'a>, &'a Op<'a>)> {
-        let promises = self.granted.iter().chain(&self.renewed);
-        let promises: Vec<_> = promises
-            .filter_map(|op| Some((*op, op.call + promised(op)? * SECOND)))
+        let deadlines = self.granted.iter().chain(&self.renewed);
+        let deadlines: Vec<_> = deadlines
+            .filter_map(|op| Some((*op, op.call + granted_ttl(op)? * SECOND)))
             .collect();
         let mut gone: Vec<_> = self.gone.clone();
         gone.sort_by_key(|op| answered(op));
@@ -236,10 +236,10 @@ impl<'a> Lease<'a> {
             if revoked.any(|one| one.call <= answered(gone)) {
                 return None;
             }
-            let promises = promises.iter();
-            promises
-                .filter(|(promise, until)| promise.latest() < gone.call && answered(gone) < *until)
-                .map(|(promise, _)| (*promise, gone))
+            let deadlines = deadlines.iter();
+            deadlines
+                .filter(|(renewal, until)| renewal.latest() < gone.call && answered(gone) < *until)
+                .map(|(renewal, _)| (*renewal, gone))
                 .next()
         })
     }
@@ -255,7 +255,7 @@ impl<'a> Lease<'a> {
             let last = before
                 .filter(|op| op.call < answered(alive))
                 .max_by_key(|op| op.latest())?;
-            let seconds = self.granted.iter().filter_map(|op| promised(op)).max()?;
+            let seconds = self.granted.iter().filter_map(|op| granted_ttl(op)).max()?;
             let due = last.latest().checked_add(seconds * SECOND)?;
             let late = served.between(due, alive.call);
             let same_leader = term(last)? == term(alive)?;
@@ -267,7 +267,7 @@ impl<'a> Lease<'a> {
 
     /// An answer about the time left that cannot be, and why. `extra` is what a new leader may have added.
     fn untrue(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
-        let granted = self.granted.iter().filter_map(|op| promised(op));
+        let granted = self.granted.iter().filter_map(|op| granted_ttl(op));
         let granted: Vec<_> = granted.collect();
         let mut asked = self.asked.iter();
         asked.find_map(|op| {
@@ -328,17 +328,17 @@ fn finding(title: String, explanation: Vec<String>, ops: &[&Op<'_>], more: usize
     Finding { at, ..found }
 }
 
-fn found_early(promise: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
-    let seconds = promised(promise).unwrap_or_default();
-    let left = (promise.call + seconds * SECOND).saturating_sub(answered(gone));
-    let (id, left, member) = (id(promise), ms(left), gone.member);
+fn found_early(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
+    let seconds = granted_ttl(renewal).unwrap_or_default();
+    let left = (renewal.call + seconds * SECOND).saturating_sub(answered(gone));
+    let (id, left, member) = (id(renewal), ms(left), gone.member);
     let title = format!("lease {id} ended at least {left} early, as {member} says");
     let explanation = vec![
         format!(
             "The {} was sent to {} at {}, and the answer promised {} from then on.",
-            promise.name(),
-            promise.member,
-            ms(promise.call),
+            renewal.name(),
+            renewal.member,
+            ms(renewal.call),
             count(seconds as usize, "second"),
         ),
         format!(
@@ -347,7 +347,7 @@ fn found_early(promise: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
             ms(answered(gone)),
         ),
     ];
-    finding(title, explanation, &[promise, gone], more).by_rule(
+    finding(title, explanation, &[renewal, gone], more).by_rule(
         "Nobody asked for its end. Keys of a living client are gone: locks, leaders, service records.",
     )
 }
@@ -393,7 +393,7 @@ fn found_untrue(asked: &Op<'_>, why: &str, more: usize) -> Finding {
 fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
     let (done, left) = match op.response() {
         Some(Response::LeaseTimeToLive { ttl, .. }) => ("shown as alive", ttl.unsigned_abs()),
-        _ => ("renewed", promised(op).unwrap_or_default()),
+        _ => ("renewed", granted_ttl(op).unwrap_or_default()),
     };
     let (id, member, other) = (id(gone), op.member, gone.member);
     let (after, reply) = match gone.request {

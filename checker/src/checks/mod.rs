@@ -33,12 +33,12 @@ use crate::verdict::CheckReport;
 /// the function that decides it. Rows stand in the order of reports.
 macro_rules! checks {
     ($(
-        #[doc = $promise:literal]
+        #[doc = $statement:literal]
         $guarantee:ident $name:literal $($engine:literal = $judge:path)?;
     )+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Guarantee {$(
-            #[doc = $promise]
+            #[doc = $statement]
             #[serde(rename = $name)]
             $guarantee,
         )+}
@@ -54,7 +54,7 @@ macro_rules! checks {
 
             /// The promise, in a sentence.
             pub fn promise(self) -> &'static str {
-                match self { $(Self::$guarantee => $promise.trim_ascii()),+ }
+                match self { $(Self::$guarantee => $statement.trim_ascii()),+ }
             }
         }
 

@@ -49,7 +49,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     for line in &lines {
-        if was_removed(&roster, &line.member, line.at) || told_with_an_end(line, &events) {
+        if was_removed(&roster, &line.member, line.at) || reported_with_an_exit(line, &events) {
             continue;
         }
         if in_planned_end(line, &events) {
@@ -96,7 +96,7 @@ fn end_of<'a>(line: &LogLine, events: &[&'a ProcessEvent]) -> Option<&'a Process
 }
 
 /// True if the line is part of an unplanned end, which is reported with it.
-fn told_with_an_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
+fn reported_with_an_exit(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     let announces =
         |end: &ProcessEvent| !end.is_planned() && (near(end.at, line.at) || end.logged(&line.line));
     // A member that ends by itself at each start may be stopped while it does so again.

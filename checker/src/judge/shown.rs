@@ -65,13 +65,13 @@ impl Shown {
     /// Whether both are the same, as far as is known. This is what commands go by that look for something
     /// again: `reproduce`, `shrink` and `bisect`.
     pub fn is(&self, other: &Self) -> bool {
-        let told_alike =
+        let compatible =
             |one: &String, two: &String| one == two || one.is_empty() || two.is_empty();
         (self.guarantee, &self.kind) == (other.guarantee, &other.kind)
             && (self.is_new() && other.is_new()
                 || self.known.iter().any(|bug| other.known.contains(bug)))
-            && told_alike(&self.role, &other.role)
-            && told_alike(&self.says, &other.says)
+            && compatible(&self.role, &other.role)
+            && compatible(&self.says, &other.says)
     }
 }
 
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_show_the_same_by_what_was_found_not_by_the_promise() {
+    fn runs_are_compared_by_findings_not_by_guarantee() {
         let crash = judged(&[("exit", "voter", "index 3 out of range at 0xc0", None)]);
         for (found, is_same) in [
             (

@@ -81,7 +81,7 @@ impl Domains {
             for shown in values {
                 let writers = facts.maybe_puts.get(&(&shown.kv.key, &shown.kv.value));
                 if let Some([only]) = writers.map(Vec::as_slice)
-                    && !facts.maybe_kept.contains(&shown.kv.key)
+                    && !facts.maybe_ignore_value.contains(&shown.kv.key)
                 {
                     tied.insert(*only, *gap);
                 }

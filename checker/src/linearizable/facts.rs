@@ -54,7 +54,7 @@ pub(super) struct Facts<'a> {
     /// Unknown writes that put a value to a key, in some branch.
     pub maybe_puts: HashMap<(&'a Bytes, &'a Bytes), Vec<Op>>,
     /// Keys that an unknown write may put to while it keeps the value.
-    pub maybe_kept: HashSet<&'a Bytes>,
+    pub maybe_ignore_value: HashSet<&'a Bytes>,
     /// Refused writes likewise: to be named when their value is seen after all.
     pub refused_puts: HashMap<(&'a Bytes, &'a Bytes), Vec<Op>>,
     /// For each gap that shows a key-value with its value: what it shows.
@@ -67,7 +67,7 @@ impl<'a> Facts<'a> {
             keys: HashMap::new(),
             shown: Vec::new(),
             maybe_puts: HashMap::new(),
-            maybe_kept: HashSet::new(),
+            maybe_ignore_value: HashSet::new(),
             refused_puts: HashMap::new(),
             gap_values: HashMap::new(),
         };
@@ -92,7 +92,7 @@ impl<'a> Facts<'a> {
                         .push(index);
                 }
                 Role::Maybe => {
-                    this.maybe_kept.insert(&put.key);
+                    this.maybe_ignore_value.insert(&put.key);
                 }
                 _ if refused => {
                     this.refused_puts

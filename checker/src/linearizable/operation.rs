@@ -7,8 +7,8 @@ use api::errors::{is_compacted, is_future_revision};
 use super::calls::{Call, Calls};
 use super::revisions::Op;
 use crate::history::{
-    Bytes, ErrorOrigin, Event, Outcome as Heard, PutRequest, RangeRequest, RangeResponse, Request,
-    Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+    Bytes, ErrorOrigin, Event, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response,
+    ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::model::is_serializable;
 pub use crate::run::OperationId;
@@ -173,10 +173,10 @@ pub(super) fn is_local(request: &Request) -> bool {
     }
 }
 
-pub(super) fn interpret<'a>(request: &Request, returned: &'a Heard) -> Seen<'a> {
+pub(super) fn interpret<'a>(request: &Request, returned: &'a Outcome) -> Seen<'a> {
     let (code, message, origin) = match returned {
-        Heard::Ok { response } => return Seen::Answer(response),
-        Heard::Error {
+        Outcome::Ok { response } => return Seen::Answer(response),
+        Outcome::Error {
             code,
             message,
             origin,

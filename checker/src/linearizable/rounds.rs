@@ -3,7 +3,7 @@
 use super::calls::Calls;
 use super::candidates::Domains;
 use super::content::Checks;
-use super::explain::Teller;
+use super::explain::Explainer;
 use super::facts::Facts;
 use super::footprint::Footprints;
 use super::gaps::{self, Hints};
@@ -41,7 +41,7 @@ enum Round {
 
 /// A history, whole or without what was left out.
 #[derive(Clone, Copy)]
-struct Heard<'a> {
+struct Streams<'a> {
     history: &'a [Record],
     observations: &'a [ObservationRecord],
 }
@@ -58,11 +58,11 @@ pub(super) fn judge(
     let mut order = Err((1, format!("more than {ROUNDS_MAX} rounds were needed")));
     for _ in 0..ROUNDS_MAX {
         let result = match &rest {
-            Some((history, observations)) => Heard {
+            Some((history, observations)) => Streams {
                 history,
                 observations,
             },
-            None => Heard {
+            None => Streams {
                 history,
                 observations,
             },
@@ -160,7 +160,7 @@ fn count(finding: &mut Finding) {
 
 /// Judges a history, and leaves out what the findings accuse.
 fn round(
-    result: Heard<'_>,
+    result: Streams<'_>,
     options: &Options,
     progress: &mut Progress,
     out: &mut LeftOut,
@@ -203,14 +203,14 @@ fn round(
 fn malformed(operations: &Operations, out: &mut LeftOut) -> Vec<Finding> {
     let revisions = Revisions::of(operations);
     let facts = Facts::of(operations, |_| false);
-    let teller = Teller {
+    let explainer = Explainer {
         operations,
         revisions: &revisions,
         facts: &facts,
     };
     let lines = operations.malformed.iter().map(|(op, why)| {
         out.answer(operations.all[*op].id, Part::Whole);
-        teller.malformed(*op, why)
+        explainer.malformed(*op, why)
     });
     lines.collect()
 }
@@ -233,13 +233,13 @@ fn by_search(
     let facts = Facts::of(operations, is_gap);
     let domains = Domains::of(operations, &facts);
     let leases = Leases::of(operations);
-    let teller = Teller {
+    let explainer = Explainer {
         operations,
         revisions: &revisions,
         facts: &facts,
     };
 
-    let witness = statics::contradictions(&teller, &domains, out);
+    let witness = statics::contradictions(&explainer, &domains, out);
     if !witness.is_empty() {
         return Round::Violated(witness);
     }
@@ -248,7 +248,7 @@ fn by_search(
         Ok(_) => {}
         Err(Stuck::Conflict(conflict)) => {
             accused_by(conflict, operations, out);
-            return Round::Violated(vec![teller.conflict(conflict)]);
+            return Round::Violated(vec![explainer.conflict(conflict)]);
         }
         Err(Stuck::BeyondLast) => {
             return Round::Undecided {
@@ -296,7 +296,7 @@ fn by_search(
     let mut witness = Vec::new();
     let mut note = |mismatch: &Mismatch, choices: usize| {
         accused(mismatch, operations, out);
-        add(&mut witness, teller.mismatch(mismatch, choices));
+        add(&mut witness, explainer.mismatch(mismatch, choices));
     };
     noted.iter().for_each(|mismatch| note(mismatch, 0));
     if let Found::Contradiction(mismatch) = &found {

@@ -3,7 +3,7 @@
 use std::collections::BinaryHeap;
 
 use super::candidates::Domains;
-use super::explain::{Teller, push_once};
+use super::explain::{Explainer, push_once};
 use super::leases::time_to_live;
 use super::left_out::{LeftOut, Part};
 use super::members::shift;
@@ -52,7 +52,7 @@ impl Kind {
 }
 
 struct Statics<'a, 's> {
-    teller: Teller<'a, 's>,
+    explainer: Explainer<'a, 's>,
     found: Vec<Group>,
     out: &'s mut LeftOut,
     /// Operations whose answers are in doubt: nothing else is held against them.
@@ -62,15 +62,15 @@ struct Statics<'a, 's> {
 
 /// All of them, grouped, and what they accuse is left out; empty if there are none.
 pub(super) fn contradictions(
-    teller: &Teller,
+    explainer: &Explainer,
     domains: &Domains,
     out: &mut LeftOut,
 ) -> Vec<Finding> {
     let mut statics = Statics {
-        teller: *teller,
+        explainer: *explainer,
         found: Vec::new(),
         out,
-        accused: vec![false; teller.operations.all.len()],
+        accused: vec![false; explainer.operations.all.len()],
         writes: Vec::new(),
     };
     statics.first_revision();
@@ -89,13 +89,13 @@ pub(super) fn contradictions(
         found, out, writes, ..
     } = statics;
     if !writes.is_empty() {
-        out.writes(teller.operations, &writes);
+        out.writes(explainer.operations, &writes);
     }
-    describe(teller, found)
+    describe(explainer, found)
 }
 
 /// In the order of reports, with the member that every contradiction involves.
-fn describe(teller: &Teller, mut found: Vec<Group>) -> Vec<Finding> {
+fn describe(explainer: &Explainer, mut found: Vec<Group>) -> Vec<Finding> {
     found.sort_by_key(|group| (group.kind, group.first.at));
     // Such a member may be shifted against the others.
     let mut suspects = found
@@ -106,7 +106,7 @@ fn describe(teller: &Teller, mut found: Vec<Group>) -> Vec<Finding> {
             suspects.retain(|member| group.members.contains(member));
         }
     }
-    let shift = shift(teller.operations, &suspects);
+    let shift = shift(explainer.operations, &suspects);
     let mut findings = Vec::new();
     for Group {
         mut first, members, ..
@@ -126,7 +126,7 @@ fn describe(teller: &Teller, mut found: Vec<Group>) -> Vec<Finding> {
 }
 
 impl Statics<'_, '_> {
-    fn add(&mut self, kind: Kind, ops: &[Op], word: impl FnOnce(&Teller) -> Finding) {
+    fn add(&mut self, kind: Kind, ops: &[Op], word: impl FnOnce(&Explainer) -> Finding) {
         let named = verdict::Kind {
             what: kind.name().to_owned(),
             ..verdict::Kind::default()
@@ -139,11 +139,11 @@ impl Statics<'_, '_> {
         kind: Kind,
         ops: &[Op],
         named: verdict::Kind,
-        word: impl FnOnce(&Teller) -> Finding,
+        word: impl FnOnce(&Explainer) -> Finding,
     ) {
         let mut members: Vec<String> = Vec::new();
         for op in ops {
-            push_once(&mut members, self.teller.op(*op).member.to_owned());
+            push_once(&mut members, self.explainer.op(*op).member.to_owned());
         }
         members.sort_unstable();
         let same = |group: &&mut Group| {
@@ -153,7 +153,7 @@ impl Statics<'_, '_> {
         match self.found.iter_mut().find(same) {
             Some(group) => group.first.more += 1,
             None if room => {
-                let mut first = word(&self.teller);
+                let mut first = word(&self.explainer);
                 first.kind = Some(named);
                 self.found.push(Group {
                     kind,
@@ -170,15 +170,15 @@ impl Statics<'_, '_> {
         if std::mem::replace(&mut self.accused[op], true) {
             return;
         }
-        match self.teller.op(op).role {
+        match self.explainer.op(op).role {
             Role::Write(_) => self.writes.push(op),
-            _ => self.out.answer(self.teller.op(op).id, Part::Whole),
+            _ => self.out.answer(self.explainer.op(op).id, Part::Whole),
         }
     }
 
     /// Leaves out what an answer shows.
     fn accuse_shown(&mut self, op: Op) {
-        let (id, role) = (self.teller.op(op).id, self.teller.op(op).role);
+        let (id, role) = (self.explainer.op(op).id, self.explainer.op(op).role);
         let part = match role {
             Role::Write(_) => Part::Shown,
             _ => Part::Whole,
@@ -189,7 +189,7 @@ impl Statics<'_, '_> {
     /// The empty store is at revision 1: no write can have made that.
     fn first_revision(&mut self) {
         for op in 0..self.accused.len() {
-            if self.teller.op(op).role == Role::Write(1) {
+            if self.explainer.op(op).role == Role::Write(1) {
                 self.add(Kind::FirstRevision, &[op], |t| t.made_first_revision(op));
                 self.accuse(op);
             }
@@ -197,7 +197,7 @@ impl Statics<'_, '_> {
     }
 
     fn duplicates(&mut self) {
-        let revisions = self.teller.revisions;
+        let revisions = self.explainer.revisions;
         for (revision, first, second) in &revisions.duplicates {
             self.add(Kind::Duplicate, &[*first, *second], |t| {
                 t.duplicate(*revision, *first, *second)
@@ -210,7 +210,7 @@ impl Statics<'_, '_> {
     /// The place of an operation in the order of revisions: a write stands before the reads of its
     /// revision.
     fn place(&self, op: Op) -> Option<(i64, bool)> {
-        let operation = self.teller.op(op);
+        let operation = self.explainer.op(op);
         let revision = operation.order_revision()?;
         Some((revision, !matches!(operation.role, Role::Write(_))))
     }
@@ -220,7 +220,7 @@ impl Statics<'_, '_> {
         let is_one =
             |op: &Op| !self.accused[*op] && self.place(*op).is_some_and(|(_, read)| read == reads);
         let mut placed: Vec<Op> = (0..self.accused.len()).filter(is_one).collect();
-        placed.sort_by_key(|op| (self.teller.op(*op).call, *op));
+        placed.sort_by_key(|op| (self.explainer.op(*op).call, *op));
         placed
     }
 
@@ -234,7 +234,7 @@ impl Statics<'_, '_> {
     fn reads_against_writes(&mut self) {
         let by_call = self.placed(false);
         let mut by_return = by_call.clone();
-        by_return.sort_by_key(|op| (self.teller.op(*op).ret, *op));
+        by_return.sort_by_key(|op| (self.explainer.op(*op).ret, *op));
         let mut furthest = by_return.clone();
         for at in 1..furthest.len() {
             if self.place(furthest[at - 1]) > self.place(furthest[at]) {
@@ -248,9 +248,9 @@ impl Statics<'_, '_> {
             }
         }
         for read in self.placed(true) {
-            let (call, ret) = (self.teller.op(read).call, self.teller.op(read).ret);
-            let before = by_return.partition_point(|op| self.teller.op(*op).ret < call);
-            let after = by_call.partition_point(|op| self.teller.op(*op).call <= ret);
+            let (call, ret) = (self.explainer.op(read).call, self.explainer.op(read).ret);
+            let before = by_return.partition_point(|op| self.explainer.op(*op).ret < call);
+            let after = by_call.partition_point(|op| self.explainer.op(*op).call <= ret);
             let seen = before.checked_sub(1).map(|last| furthest[last]);
             let to_come = nearest.get(after).copied();
             if let Some(seen) = seen.filter(|seen| self.place(read) < self.place(*seen)) {
@@ -276,12 +276,14 @@ impl Statics<'_, '_> {
     /// way into the trouble.
     fn pair_off(&mut self, by_call: &[Op]) {
         let mut by_return = by_call.to_vec();
-        by_return.sort_by_key(|op| (self.teller.op(*op).ret, *op));
+        by_return.sort_by_key(|op| (self.explainer.op(*op).ret, *op));
         let mut returned = by_return.into_iter().peekable();
         let mut seen: BinaryHeap<((i64, bool), Op)> = BinaryHeap::new();
         for op in by_call {
-            let call = self.teller.op(*op).call;
-            while let Some(before) = returned.next_if(|before| self.teller.op(*before).ret < call) {
+            let call = self.explainer.op(*op).call;
+            while let Some(before) =
+                returned.next_if(|before| self.explainer.op(*before).ret < call)
+            {
                 if let Some(place) = self.place(before) {
                     seen.push((place, before));
                 }
@@ -303,11 +305,11 @@ impl Statics<'_, '_> {
 
     /// What answers show of single key-values, against the writes at their revisions.
     fn values(&mut self) {
-        let Teller {
+        let Explainer {
             operations,
             revisions,
             facts,
-        } = self.teller;
+        } = self.explainer;
         for shown in &facts.shown {
             let (kv, revision) = (shown.kv, shown.kv.mod_revision);
             if revision < 2 || revision > revisions.last || self.accused[shown.op] {
@@ -332,9 +334,9 @@ impl Statics<'_, '_> {
                         });
                     } else if !leased {
                         let kind = Kind::WrongLease;
-                        let named = self
-                            .teller
-                            .kind(kind.name(), shown.op, Some(&kv.key), "lease");
+                        let named =
+                            self.explainer
+                                .kind(kind.name(), shown.op, Some(&kv.key), "lease");
                         self.add_named(kind, &[shown.op], named, |t| t.wrong_lease(*shown, writer));
                     } else {
                         continue;
@@ -343,11 +345,11 @@ impl Statics<'_, '_> {
                 }
                 None if shown.with_value => {
                     let known = facts.maybe_puts.contains_key(&(&kv.key, &kv.value))
-                        || facts.maybe_kept.contains(&kv.key);
+                        || facts.maybe_ignore_value.contains(&kv.key);
                     if known {
                         continue;
                     }
-                    let elsewhere = self.teller.wrote_elsewhere(*shown).map(|(_, op)| op);
+                    let elsewhere = self.explainer.wrote_elsewhere(*shown).map(|(_, op)| op);
                     if elsewhere.is_some_and(|writer| self.accused[writer]) {
                         continue;
                     }
@@ -365,7 +367,7 @@ impl Statics<'_, '_> {
 
     /// Acknowledged puts that answers do not show.
     fn lost_writes(&mut self) {
-        let facts = self.teller.facts;
+        let facts = self.explainer.facts;
         let mut unseen: Vec<(i64, Op, super::facts::Shown)> = Vec::new();
         for (key, key_facts) in &facts.keys {
             for (revision, op) in &key_facts.puts {
@@ -388,7 +390,7 @@ impl Statics<'_, '_> {
 
     /// Reads pinned to a revision above the one they were answered at.
     fn pins(&mut self) {
-        let operations = self.teller.operations;
+        let operations = self.explainer.operations;
         for (op, operation) in operations.all.iter().enumerate() {
             let Some(header) = operation.proves_revision().filter(|_| !self.accused[op]) else {
                 continue;
@@ -408,7 +410,7 @@ impl Statics<'_, '_> {
 
     /// Transactions of which a part was answered at another revision than the whole.
     fn strange_parts(&mut self) {
-        let operations = self.teller.operations;
+        let operations = self.explainer.operations;
         for (op, operation) in operations.all.iter().enumerate() {
             if let Some(revision) = operation.strange_part() {
                 self.add(Kind::StrangePart, &[op], |t| t.strange_part(op, revision));
@@ -420,11 +422,11 @@ impl Statics<'_, '_> {
     /// Revisions that no acknowledged write made, against all that can have made them by time:
     /// which candidates there are only grows with the revision, so counting decides.
     fn phantom(&mut self, domains: &Domains) {
-        let Teller {
+        let Explainer {
             operations,
             revisions,
             ..
-        } = self.teller;
+        } = self.explainer;
         let mut expiries: Vec<u64> = operations
             .all
             .iter()
@@ -445,7 +447,7 @@ impl Statics<'_, '_> {
             let writes = domains.called_by(operations, deadline);
             let candidates = writes + expiries.partition_point(|time| *time <= deadline);
             if gaps > candidates {
-                let (.., proof) = self.teller.must_exist(gap);
+                let (.., proof) = self.explainer.must_exist(gap);
                 self.add(Kind::Phantom, &[proof], |t| {
                     t.phantom(gap, gaps, candidates)
                 });

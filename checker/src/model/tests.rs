@@ -247,8 +247,8 @@ fn the_past_is_kept_until_compacted() {
     assert_eq!(store.revision(), 7);
     let mut forgetful = Store::new();
     forgetful.apply(&put("a", "1")).unwrap();
-    let elsewhen = forgetful.apply(&Request::Range(at(1)));
-    assert_eq!(elsewhen, Ok(Answer::Elsewhen { revision: 1 }));
+    let past_read = forgetful.apply(&Request::Range(at(1)));
+    assert_eq!(past_read, Ok(Answer::Elsewhen { revision: 1 }));
 }
 
 fn guard(key: &str, end: &str, result: CompareResult, target: CompareTarget) -> Compare {

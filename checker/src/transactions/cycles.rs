@@ -50,7 +50,7 @@ pub(super) fn search(
         index,
         steps: steps_max,
         distance: vec![NONE; 2 * graph.nodes()],
-        came_by: vec![(NONE, NONE); 2 * graph.nodes()],
+        reached_by: vec![(NONE, NONE); 2 * graph.nodes()],
         touched: Vec::new(),
         queue: VecDeque::new(),
     };
@@ -120,7 +120,7 @@ struct Walk<'a> {
     steps: u64,
     distance: Vec<u32>,
     /// State before, and edge.
-    came_by: Vec<(u32, u32)>,
+    reached_by: Vec<(u32, u32)>,
     touched: Vec<u32>,
     queue: VecDeque<u32>,
 }
@@ -202,7 +202,7 @@ impl Walk<'_> {
         let to = self.graph.edge(first).to;
         let start = 2 * to + u32::from(wanted.nonadjacent);
         self.distance[start as usize] = u32::from(self.graph.is_transaction(to));
-        self.came_by[start as usize] = (NONE, first as u32);
+        self.reached_by[start as usize] = (NONE, first as u32);
         self.touched.push(start);
         self.queue.push_back(start);
         while let Some(state) = self.queue.pop_front() {
@@ -242,7 +242,7 @@ impl Walk<'_> {
                         self.touched.push(next);
                     }
                     self.distance[next as usize] = distance + step;
-                    self.came_by[next as usize] = (state, at as u32);
+                    self.reached_by[next as usize] = (state, at as u32);
                     if step == 0 {
                         self.queue.push_front(next);
                     } else {
@@ -259,7 +259,7 @@ impl Walk<'_> {
         let mut edges = vec![last];
         let mut nodes = Vec::new();
         while state != NONE {
-            let (before, edge) = self.came_by[state as usize];
+            let (before, edge) = self.reached_by[state as usize];
             edges.push(edge as usize);
             nodes.push(state / 2);
             state = before;

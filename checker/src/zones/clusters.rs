@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::hash::Hash;
 
 use super::hash::Fast;
-use super::witness::came_back;
+use super::witness::value_reappeared;
 use super::{Contradiction, Figures, Kind, Operation, Violation};
 
 /// The return of what never returned.
@@ -255,5 +255,5 @@ fn sweep<K, V>(
         })
     };
     let (a, b) = overlap.or_else(inside)?;
-    Some(came_back(a, b, operations))
+    Some(value_reappeared(a, b, operations))
 }

@@ -5,7 +5,7 @@ use super::{Contradiction, Operation, Violation};
 
 /// Of the operations that can show that each of two clusters precedes the other, those that need
 /// the fewest besides the two writes.
-pub(super) fn came_back<K, V>(
+pub(super) fn value_reappeared<K, V>(
     a: &Cluster,
     b: &Cluster,
     operations: &[Operation<K, V>],

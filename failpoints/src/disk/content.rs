@@ -53,7 +53,7 @@ impl Action {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Lost,
-    Kept,
+    Survived,
     /// Of a write, only these parts of the file.
     Torn(Vec<Range<u64>>),
 }
@@ -239,14 +239,14 @@ impl Content {
             };
             loss.counts[match &fate {
                 Fate::Lost => 0,
-                Fate::Kept => 1,
+                Fate::Survived => 1,
                 Fate::Torn(_) => 2,
             }] += 1;
             loss.lost.add(range.clone());
             loss.survived.remove(range.clone());
             match &fate {
                 Fate::Lost => blocked |= barrier,
-                Fate::Kept => {
+                Fate::Survived => {
                     loss.lost.remove(range.clone());
                     loss.survived.add(range);
                     replay(&mut saved, &mut size, &record.action, None);

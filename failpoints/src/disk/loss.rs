@@ -40,7 +40,7 @@ fn tear(record: &Record, draw: &mut Draw) -> Fate {
     let left: u64 = parts.iter().map(|part| part.end - part.start).sum();
     match left {
         0 => Fate::Lost,
-        left if left == range.end - range.start => Fate::Kept,
+        left if left == range.end - range.start => Fate::Survived,
         _ => Fate::Torn(parts),
     }
 }
@@ -72,17 +72,17 @@ impl Verdict {
         // Drawn in any case, so that one draw does not move the others.
         let fate = match self.survival {
             Survival::SyncedOnly => Fate::Lost,
-            Survival::Torn if record.seq < self.cut => Fate::Kept,
+            Survival::Torn if record.seq < self.cut => Fate::Survived,
             Survival::Torn if record.seq == self.cut => tear(record, &mut self.draw),
             Survival::Torn => Fate::Lost,
             Survival::Subset => match (self.draw.coin(), self.tears) {
                 (false, _) => Fate::Lost,
-                (true, false) => Fate::Kept,
+                (true, false) => Fate::Survived,
                 (true, true) => tear(record, &mut self.draw),
             },
         };
         match self.flushed.get(&ino) {
-            Some(seq) if record.seq <= *seq => Fate::Kept,
+            Some(seq) if record.seq <= *seq => Fate::Survived,
             _ => fate,
         }
     }

@@ -191,8 +191,8 @@ impl Volume {
             inodes.push(other);
         }
         if let Err(error) = fs::rename(self.backing.at(&from), self.backing.at(&to)) {
-            if let Some(&kept) = inodes.get(1) {
-                self.backing.discard(kept);
+            if let Some(&replaced) = inodes.get(1) {
+                self.backing.discard(replaced);
             }
             return Err(error);
         }

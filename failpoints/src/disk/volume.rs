@@ -237,8 +237,8 @@ impl Volume {
         let mut space = self.space();
         let permissions = fs::Permissions::from_mode(mode & 0o7777);
         fs::set_permissions(self.location(&space, ino), permissions)?;
-        if let Some(kept) = space.modes.get_mut(&ino) {
-            *kept = mode & 0o7777;
+        if let Some(stored) = space.modes.get_mut(&ino) {
+            *stored = mode & 0o7777;
         }
         Ok(())
     }

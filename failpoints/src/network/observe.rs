@@ -19,7 +19,7 @@ pub trait Observer: Send + Sync {
 /// One connection. It is dropped when the connection is over.
 pub trait Conversation: Send + Sync {
     /// The bytes go on when this is done.
-    fn hear<'a>(
+    fn observe<'a>(
         &'a self,
         from: Side,
         bytes: &'a [u8],
@@ -27,4 +27,4 @@ pub trait Conversation: Send + Sync {
 }
 
 /// One direction of a conversation.
-pub(super) type Heard = (Arc<dyn Conversation>, Side);
+pub(super) type Observed = (Arc<dyn Conversation>, Side);

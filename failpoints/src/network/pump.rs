@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Link;
 use super::effect::Slow;
-use super::observe::Heard;
+use super::observe::Observed;
 use super::wire::{Rules, Wire};
 
 /// Read at once, and kept back by a hold: beyond that the sender waits.
@@ -82,7 +82,7 @@ impl<'a> Pump<'a> {
 
     /// To the direction's end: the other may go on when this one is closed. Whoever is to hear what is sent does so
     /// first.
-    pub(super) async fn run(mut self, heard: Option<Heard>) -> Result<(), End> {
+    pub(super) async fn run(mut self, observed: Option<Observed>) -> Result<(), End> {
         let mut buffer = vec![0; BUFFER];
         loop {
             let rules = *self.changes.borrow_and_update();
@@ -111,8 +111,8 @@ impl<'a> Pump<'a> {
                 read = self.from.read(&mut buffer[..room]), if room > 0 => match read {
                     Ok(0) => self.end(),
                     Ok(read) => {
-                        if let Some((conversation, side)) = &heard {
-                            conversation.hear(*side, &buffer[..read]).await;
+                        if let Some((conversation, side)) = &observed {
+                            conversation.observe(*side, &buffer[..read]).await;
                         }
                         if self.take(&buffer[..read]).is_err() {
                             return self.receiver_is_gone().await;

@@ -193,12 +193,12 @@ impl Route<'_> {
         let ((there, there_wire), (back, back_wire)) = (self.there, self.back);
         let member = there.to.as_deref().unwrap_or_default();
         let conversation = self.observer.map(|observer| observer.connected(member));
-        let heard = |side| Some((conversation.clone()?, side));
+        let observed = |side| Some((conversation.clone()?, side));
         tokio::try_join!(
             Pump::new((from_dialler, to_target), there, there_wire, back_wire)
-                .run(heard(Side::Client)),
+                .run(observed(Side::Client)),
             Pump::new((from_target, to_dialler), back, back_wire, there_wire)
-                .run(heard(Side::Member)),
+                .run(observed(Side::Member)),
         )?;
         Ok(())
     }

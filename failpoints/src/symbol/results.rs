@@ -59,7 +59,7 @@ const STEPS: usize = 1_000_000;
 /// How many callers up a result is followed that is handed on.
 const DEPTH: usize = 4;
 /// Decoded functions that are kept.
-const KEPT: usize = 2048;
+const CACHED_MAX: usize = 2048;
 
 /// A function that gets places handed: as arguments (no depth), or back from it
 /// to its callers (at a depth).
@@ -190,7 +190,7 @@ impl<'a> Calls<'a> {
             return Some(Rc::clone(all));
         }
         let all = Rc::new(self.symbols.decode(self.symbols.function(entry)).ok()?);
-        if decoded.len() >= KEPT {
+        if decoded.len() >= CACHED_MAX {
             decoded.clear();
         }
         decoded.insert(entry.entry, Rc::clone(&all));

@@ -195,9 +195,9 @@ impl Shelf {
             }
             let with = branch.iter().rev().filter(|one| affected.affects(one));
             if let Some(last) = self.first(with) {
-                let is_mended = |one: &&Version| **one > last && !affected.affects(one);
-                let mended = branch.iter().filter(is_mended);
-                if let Some(first) = self.first(mended) {
+                let is_fixed = |one: &&Version| **one > last && !affected.affects(one);
+                let fixed = branch.iter().filter(is_fixed);
+                if let Some(first) = self.first(fixed) {
                     found.entry(first).or_insert(Place::Without);
                 }
                 found.entry(last).or_insert(Place::With);
@@ -394,9 +394,9 @@ mod tests {
         let reads = row("14110", "reads-given-up", Version::new(3, 5, 5));
         assert!(!shows(&reads, &seen(&[], 1, "process-stays-up")));
 
-        let mended = row("14685", "defrag-crash", Version::new(3, 5, 36));
+        let fixed = row("14685", "defrag-crash", Version::new(3, 5, 36));
         let affected = row("14685", "defrag-crash", Version::new(3, 5, 5));
-        for row in [mended, affected] {
+        for row in [fixed, affected] {
             assert_eq!(as_recorded(&row, &[Outcome::default()]), None);
         }
     }

@@ -55,11 +55,11 @@ impl Rate {
 
     /// Wald's sequential test: whether it still shows nearly as often, or clearly less. `None` where more
     /// runs are needed.
-    pub(super) fn is_kept(self, seen: Count) -> Option<bool> {
-        let (kept, lost) = (0.9 * self.0, 0.6 * self.0);
+    pub(super) fn is_sustained(self, seen: Count) -> Option<bool> {
+        let (sustained, lost) = (0.9 * self.0, 0.6 * self.0);
         let missed = (seen.runs - seen.shown) as f64;
-        let evidence =
-            seen.shown as f64 * (kept / lost).ln() + missed * ((1.0 - kept) / (1.0 - lost)).ln();
+        let evidence = seen.shown as f64 * (sustained / lost).ln()
+            + missed * ((1.0 - sustained) / (1.0 - lost)).ln();
         let enough = (SURE / (1.0 - SURE)).ln();
         (evidence.abs() >= enough).then_some(evidence > 0.0)
     }
@@ -88,14 +88,14 @@ mod tests {
 
     #[test]
     fn a_clear_case_takes_few_runs_and_a_rare_one_many() {
-        let kept = |rate: f64, shown, runs| Rate(rate).is_kept(Count { shown, runs });
-        assert_eq!(kept(0.95, 7, 7), None);
-        assert_eq!(kept(0.95, 8, 8), Some(true));
-        assert_eq!(kept(0.95, 0, 2), None);
-        assert_eq!(kept(0.95, 0, 3), Some(false));
-        assert_eq!(kept(0.95, 14, 20), None);
-        assert_eq!(kept(0.2, 0, 40), None);
-        assert_eq!(kept(0.2, 0, 42), Some(false));
+        let sustained = |rate: f64, shown, runs| Rate(rate).is_sustained(Count { shown, runs });
+        assert_eq!(sustained(0.95, 7, 7), None);
+        assert_eq!(sustained(0.95, 8, 8), Some(true));
+        assert_eq!(sustained(0.95, 0, 2), None);
+        assert_eq!(sustained(0.95, 0, 3), Some(false));
+        assert_eq!(sustained(0.95, 14, 20), None);
+        assert_eq!(sustained(0.2, 0, 40), None);
+        assert_eq!(sustained(0.2, 0, 42), Some(false));
     }
 
     #[test]

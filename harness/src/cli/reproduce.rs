@@ -10,7 +10,7 @@ use scenarios::plan::Plan;
 use super::KnownBugs;
 use super::campaign::{Jobs, Outcome, run};
 use super::odds::Count;
-use super::rerun::{Again, came_back, leave};
+use super::rerun::{Again, is_reproduced, leave};
 use crate::console::outln;
 use crate::progress::Progress;
 
@@ -66,7 +66,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let out = &ready.options.out;
     run(args.jobs, out, attempts, make, |number, outcome| {
         seen.runs += 1;
-        if came_back(&before, &outcome) {
+        if is_reproduced(&before, &outcome) {
             seen.shown += 1;
             found.set(true);
         }

@@ -202,7 +202,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
 
 /// Whether a run came to the same as the one that is run again: to the same verdict, and by one of the same
 /// findings. Where something was new, it has to be that; where only the promises are known, one of them.
-pub(super) fn came_back(before: &Outcome, now: &Outcome) -> bool {
+pub(super) fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
     let new = before.shown.iter().any(Shown::is_new);
     let mut wanted = before.shown.iter().filter(|one| one.is_new() || !new);
     let found = |one: &Shown| now.shown.iter().any(|other| one.is(other));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_found_wherever_it_was_kept() {
+    fn a_plan_is_found_wherever_it_is_stored() {
         let text = text();
         let long = format!("{}/plan.toml", "runs/".repeat(40));
         for name in ["plan.toml", "runs/steady/1/plan.toml", &long] {
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_no_plan_is_said_to() {
+    fn a_source_without_a_plan_is_reported() {
         let text = text();
         let refused = |content: &[u8], says: &str| {
             let error = format!("{:#}", given("given", content).unwrap_err());

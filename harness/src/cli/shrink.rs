@@ -12,7 +12,7 @@ use scenarios::plan::Plan;
 
 use super::campaign::{Jobs, Outcome, Ready, run};
 use super::odds::{Count, Rate, SURE};
-use super::rerun::{Again, came_back};
+use super::rerun::{Again, is_reproduced};
 use super::run::duration;
 use super::{KnownBugs, reproduce, usage};
 use crate::console::outln;
@@ -54,7 +54,7 @@ const ORIGINAL_MAX: u64 = 30;
 const ORIGINAL_SHOWN: u64 = 10;
 
 /// Runs with and without each fault, at the end.
-const TOLD_MAX: u64 = 20;
+const LISTED_MAX: u64 = 20;
 
 /// Why a search ends early: the time is up, or else an error, which may be that somebody ended it.
 type Early = Option<anyhow::Error>;
@@ -94,7 +94,7 @@ impl Lab<'_> {
         };
         let make = |_: &mut u64| ready.run(&Progress::new("", true));
         let note = |_, mut outcome: Outcome| {
-            let shows = came_back(self.before, &outcome);
+            let shows = is_reproduced(self.before, &outcome);
             let Count { shown, runs } = seen.get();
             let (shown, runs) = (shown + u64::from(shows), runs + 1);
             seen.set(Count { shown, runs });
@@ -118,10 +118,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let Some((mut ready, before)) = args.again.ready()? else {
         return Ok(Exit::NothingRan);
     };
-    let came = reproduce::with_broken(&before);
+    let verdict_text = reproduce::with_broken(&before);
     if before.verdict != Some(Verdict::Violated) {
         return Err(usage(format!(
-            "the run's verdict is {came}: there is no broken promise to keep"
+            "the run's verdict is {verdict_text}: there is no broken promise to keep"
         )));
     }
     let mut plan = ready.plan.clone();
@@ -143,7 +143,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let original = match lab.runs(&plan, ORIGINAL_MAX, enough, &mut found) {
         Ok(seen) if seen.shown > 0 => seen,
         Ok(Count { runs, .. }) => {
-            outln!("{came} did not come back in {runs} runs: there is nothing to go by");
+            outln!("{verdict_text} did not come back in {runs} runs: there is nothing to go by");
             return Ok(Exit::Violated);
         }
         Err(early) => {
@@ -151,21 +151,21 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
             let why = early.map_or_else(up, signal)?;
             match &found {
                 Some(run) => {
-                    outln!("{why}: {came} came back, and nothing smaller was tried");
+                    outln!("{why}: {verdict_text} came back, and nothing smaller was tried");
                     keep(run, &plan, &out)?;
                 }
-                None => outln!("{why}: {came} had not come back, and nothing is kept"),
+                None => outln!("{why}: {verdict_text} had not come back, and nothing is kept"),
             }
             return Ok(Exit::Inconclusive);
         }
     };
-    outln!("{}: {came} in {original}", size(&plan));
+    outln!("{}: {verdict_text} in {original}", size(&plan));
     let rate = Rate::of(original);
     let (least, end) = smallest(plan, |smaller, change| {
         let mut run = None;
-        let enough = |seen| rate.is_kept(seen).is_some();
+        let enough = |seen| rate.is_sustained(seen).is_some();
         let seen = lab.runs(smaller, rate.runs_max(), enough, &mut run)?;
-        let kept = rate.is_kept(seen) == Some(true);
+        let kept = rate.is_sustained(seen) == Some(true);
         if kept {
             std::mem::swap(&mut found, &mut run);
         }
@@ -184,7 +184,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         }
         end => end,
     };
-    let exit = match end.and_then(|()| tell_what_matters(&lab, &least)) {
+    let exit = match end.and_then(|()| print_what_matters(&lab, &least)) {
         Err(Some(error)) => {
             outln!("{}: a smaller plan may do, too", signal(error)?);
             Exit::Inconclusive
@@ -219,12 +219,12 @@ fn keep(run: &Path, plan: &Plan, out: &Path) -> anyhow::Result<()> {
 
 /// Counts how often the plan shows it whole, and without each of its faults. Time that was set for the
 /// search does not end this: without it nothing is printed.
-fn tell_what_matters(lab: &Lab<'_>, plan: &Plan) -> Result<(), Early> {
+fn print_what_matters(lab: &Lab<'_>, plan: &Plan) -> Result<(), Early> {
     let lab = Lab {
         deadline: Instant::now() + Duration::from_secs(600),
         ..*lab
     };
-    let count = |plan: &Plan| match lab.runs(plan, TOLD_MAX, |_| false, &mut None) {
+    let count = |plan: &Plan| match lab.runs(plan, LISTED_MAX, |_| false, &mut None) {
         Ok(seen) => Ok(seen.to_string()),
         Err(None) => Ok("not counted: it took too long".to_owned()),
         Err(error) => Err(error),

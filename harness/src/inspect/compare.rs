@@ -67,8 +67,8 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
         found.members[*at].revision = *revision;
     }
     let logs = || members.iter().map(|(_, member)| member.log.as_ref());
-    let parted = split(members);
-    if let Some(index) = parted {
+    let diverged_at = split(members);
+    if let Some(index) = diverged_at {
         found.split = true;
         found.missing.push(format!(
             "Their logs have different entries at {index}, though both were agreed on: acknowledged writes were replaced, and some are on one side alone."
@@ -78,7 +78,7 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
     let branches = members.iter().filter_map(|(_, member)| branch(member));
     let minds_reads = branches.min().is_some_and(|branch| branch >= (3, 7));
     // One log for all, or each by its own where those are of different histories.
-    let replays: Vec<_> = match parted {
+    let replays: Vec<_> = match diverged_at {
         None => vec![Replay::of(logs().flatten(), minds_reads)],
         Some(_) => {
             let own = logs().map(|log| Replay::of(log.into_iter(), minds_reads));
@@ -128,7 +128,7 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
         });
     }
     if rows.differ() || found.members.iter().any(|member| member.wrong.is_some()) {
-        let truth = match parted {
+        let truth = match diverged_at {
             None => replay_of(0).ok().map(Replay::truth),
             Some(_) => None,
         };

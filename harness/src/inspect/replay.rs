@@ -160,7 +160,7 @@ impl Replay<'_> {
         let meta = &member.meta;
         let compacted = meta.scheduled_compaction.max(meta.finished_compaction);
         let place_of = |revision: i64| self.revisions.partition_point(|after| *after < revision);
-        let (mut fits, mut parted) = (compacted == 0, Vec::<Written>::new());
+        let (mut fits, mut diverged) = (compacted == 0, Vec::<Written>::new());
         let mut rows = member.revisions()?.peekable();
         while let Some(row) = rows.next() {
             let row = row?;
@@ -178,26 +178,26 @@ impl Replay<'_> {
                 let put = more.key_value().filter(|_| !more.is_delete);
                 written.extend(put.map(|kv| (kv.key, kv.value)));
             }
-            if parted.is_empty() && self.wrote(place_of(row.main), &written) {
+            if diverged.is_empty() && self.wrote(place_of(row.main), &written) {
                 fits = true;
                 continue;
             }
-            parted.push((row.main, written));
-            if parted.len() == FIT {
+            diverged.push((row.main, written));
+            if diverged.len() == FIT {
                 break;
             }
         }
         let lost = |revision: i64| Wrong::Lost {
             entry: place_of(revision) as u64 + 1,
         };
-        let Some((revision, _)) = parted.first() else {
+        let Some((revision, _)) = diverged.first() else {
             // It has nothing that is wrong, so what is missing was the last.
             return Ok((fits && has < self.truth.revision()).then(|| lost(has + 1)));
         };
         let at = place_of(*revision);
         let follows = |from: &usize| {
             let mut next = *from;
-            parted.iter().enumerate().all(|(number, (_, written))| {
+            diverged.iter().enumerate().all(|(number, (_, written))| {
                 let gap = if number == 0 { 1 } else { GAP };
                 let place = (next..next + gap).find(|place| self.wrote(*place, written));
                 next = place.map_or(next, |place| place + 1);
@@ -215,7 +215,7 @@ impl Replay<'_> {
                 },
             }));
         }
-        if parted.len() < FIT || !fits {
+        if diverged.len() < FIT || !fits {
             return Ok(None);
         }
         Ok((0..at).find(follows).map(|from| Wrong::Again {

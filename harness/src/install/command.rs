@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 /// How much of each stream is kept: its end, which is where commands say what went wrong.
-const KEPT: usize = 256 * 1024;
+const TAIL_BYTES: usize = 256 * 1024;
 /// How much of stderr goes into an error message.
 const TAIL_LINES: usize = 6;
 const TAIL_CHARS: usize = 900;
@@ -196,15 +196,15 @@ fn kill_group(child: &mut Child) {
 /// Reads a stream to its end on a thread, so that a full pipe never blocks the command and a
 /// descendant that keeps the pipe open never blocks the caller.
 struct Capture {
-    kept: Arc<Mutex<Vec<u8>>>,
+    captured: Arc<Mutex<Vec<u8>>>,
     ended: Receiver<()>,
 }
 
 impl Capture {
     fn of(mut stream: impl Read + Send + 'static) -> Self {
-        let kept = Arc::new(Mutex::new(Vec::new()));
+        let captured = Arc::new(Mutex::new(Vec::new()));
         let (sender, ended) = mpsc::channel();
-        let sink = Arc::clone(&kept);
+        let sink = Arc::clone(&captured);
         thread::spawn(move || {
             let mut buffer = [0; 8192];
             loop {
@@ -213,8 +213,8 @@ impl Capture {
                     Ok(read) => {
                         let mut sink = sink.lock().unwrap_or_else(PoisonError::into_inner);
                         sink.extend_from_slice(&buffer[..read]);
-                        if sink.len() > 2 * KEPT {
-                            let excess = sink.len() - KEPT;
+                        if sink.len() > 2 * TAIL_BYTES {
+                            let excess = sink.len() - TAIL_BYTES;
                             sink.drain(..excess);
                         }
                     }
@@ -224,13 +224,13 @@ impl Capture {
             }
             let _ = sender.send(());
         });
-        Self { kept, ended }
+        Self { captured, ended }
     }
 
     fn finish(self) -> String {
         let _ = self.ended.recv_timeout(STRAGGLERS);
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        String::from_utf8_lossy(&kept).into_owned()
+        let captured = self.captured.lock().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(&captured).into_owned()
     }
 }
 
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_bound_ends_as_itself_and_with_whoever_started_it() {
+    fn a_bound_command_ends_as_itself_and_with_its_parent() {
         let bound = |script| run_bound(&sh(script), Duration::from_secs(10));
         let started = Instant::now();
         assert_eq!(bound("cat; echo done").unwrap().stdout, "done\n");
@@ -322,6 +322,6 @@ mod tests {
     fn endless_output_is_bounded() {
         let finished = run(&mut sh("yes | head -c 5000000"), Duration::from_secs(10)).unwrap();
         assert!(finished.status.success());
-        assert!(finished.stdout.len() <= 2 * KEPT);
+        assert!(finished.stdout.len() <= 2 * TAIL_BYTES);
     }
 }

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_and_events_are_told_as_etcd_tells_them() {
+    fn answers_and_events_are_normalised_to_those_of_etcd() {
         let unrevised = RangeResponse {
             kvs: vec![kv("a", 0)],
             ..Default::default()

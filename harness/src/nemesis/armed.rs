@@ -196,7 +196,7 @@ impl Nemesis {
             }
         }
         drop(table);
-        self.tell_idle_disk_faults().await
+        self.report_idle_disk_faults().await
     }
 
     /// Takes every fault back that is armed, in processes and on disks.

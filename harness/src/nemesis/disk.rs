@@ -17,7 +17,7 @@ use super::Nemesis;
 const LOOK: Duration = Duration::from_millis(2);
 
 /// Of a loss so many files and changes of names are listed, each; the rest is counted.
-const TOLD: usize = 12;
+const LISTED_MAX: usize = 12;
 
 /// Of a file so many ranges.
 const RANGES: usize = 4;
@@ -151,7 +151,7 @@ impl Nemesis {
     }
 
     /// Records the faults that never acted though the plan counts on them.
-    pub(super) async fn tell_idle_disk_faults(&self) -> anyhow::Result<()> {
+    pub(super) async fn report_idle_disk_faults(&self) -> anyhow::Result<()> {
         let table = self.disk_faults.0.lock().await;
         for (name, armed) in &*table {
             if armed.needed && armed.acted == 0 {
@@ -186,16 +186,16 @@ fn describe(member: &str, lost: &PowerLoss) -> String {
         .map(|(count, what)| format!("{count} {what}"))
         .collect();
     text.push_str(&words.join(", "));
-    for file in lost.files.iter().take(TOLD) {
+    for file in lost.files.iter().take(LISTED_MAX) {
         let _ = write!(text, "; {}", of_file(file));
     }
-    for change in lost.unsynced.changes.iter().take(TOLD) {
+    for change in lost.unsynced.changes.iter().take(LISTED_MAX) {
         let survived = lost.survived.contains(change);
         let what = if survived { "survived" } else { "lost" };
         let _ = write!(text, "; {change} ({what})");
     }
-    let more = lost.files.len().saturating_sub(TOLD)
-        + lost.unsynced.changes.len().saturating_sub(TOLD)
+    let more = lost.files.len().saturating_sub(LISTED_MAX)
+        + lost.unsynced.changes.len().saturating_sub(LISTED_MAX)
         + usize::try_from(lost.unsynced.omitted).unwrap_or(usize::MAX);
     if more > 0 {
         let _ = write!(text, "; and {more} more");
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loss_is_told_file_by_file_and_bounded() {
+    fn a_loss_is_reported_file_by_file_and_bounded() {
         let lost = PowerLoss {
             unsynced: Unsynced {
                 files: vec![UnsyncedFile::default()],

@@ -156,8 +156,8 @@ impl Nemesis {
             self.given_up.store(true, Ordering::Relaxed);
         }
         let is_done = done.is_ok();
-        let came_of = done.map_or_else(failed, |detail| (FaultPhase::End, detail));
-        self.record(index, action, &targets, came_of).await?;
+        let outcome = done.map_or_else(failed, |detail| (FaultPhase::End, detail));
+        self.record(index, action, &targets, outcome).await?;
         Ok(is_done)
     }
 

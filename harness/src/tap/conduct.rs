@@ -13,7 +13,7 @@ use checker::run::{Class, class_of};
 /// Unanswered writes and broken watches that are remembered, keys whose writes are, and observations that are kept.
 const REMEMBERED: usize = 1_000;
 const KEYS: usize = 100_000;
-const KEPT: usize = 100;
+const TRACKED_MAX: usize = 100;
 
 /// What requests came to, and what is worth a look.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +54,7 @@ impl Conduct {
     pub(crate) fn observations(&self) -> Vec<String> {
         let missed = self.missed.iter().map(|(_, what)| what);
         let all = self.observations.iter().chain(missed);
-        all.take(KEPT).cloned().collect()
+        all.take(TRACKED_MAX).cloned().collect()
     }
 
     pub(super) fn asks(&mut self, id: u64, request: Request) {
@@ -143,7 +143,7 @@ impl Conduct {
         };
         let add = |(count, first): &mut (u64, Vec<String>), why: &str| {
             *count += 1;
-            if first.len() < KEPT {
+            if first.len() < TRACKED_MAX {
                 let request = in_words(&request, Detail::SHORT);
                 first.push(format!("{request}: {why} (operation {id})"));
             }
@@ -219,7 +219,7 @@ impl Conduct {
     }
 
     fn observe(&mut self, observation: Option<String>) {
-        let room = self.observations.len() < KEPT;
+        let room = self.observations.len() < TRACKED_MAX;
         self.observations.extend(observation.filter(|_| room));
     }
 }
@@ -304,11 +304,11 @@ mod tests {
         conduct.asks(2, put("b"));
         assert!(conduct.observations().is_empty());
         conduct.asks(3, put("a"));
-        let said = conduct.observations();
-        let [said] = said.as_slice() else {
+        let observed = conduct.observations();
+        let [observed] = observed.as_slice() else {
             panic!("{conduct:?}");
         };
-        assert!(said.contains("(operation 3)") && said.contains("(operation 1)"));
+        assert!(observed.contains("(operation 3)") && observed.contains("(operation 1)"));
         assert_eq!(conduct.unanswered.0, 1);
     }
 
@@ -368,8 +368,12 @@ mod tests {
             if lists {
                 read(&mut conduct, 5, false, 7);
             }
-            let said = conduct.observations();
-            assert_eq!(said.len(), usize::from(misses), "{from} {lists}: {said:?}");
+            let observed = conduct.observations();
+            assert_eq!(
+                observed.len(),
+                usize::from(misses),
+                "{from} {lists}: {observed:?}"
+            );
         }
     }
 
@@ -382,8 +386,8 @@ mod tests {
             put(&mut conduct, 2, 7);
             read(&mut conduct, 3, local, revision);
             put(&mut conduct, 4, 8);
-            let said = conduct.observations();
-            assert_eq!(said.len(), usize::from(is_old), "{said:?}");
+            let observed = conduct.observations();
+            assert_eq!(observed.len(), usize::from(is_old), "{observed:?}");
         }
     }
 }

@@ -13,7 +13,7 @@ use prost::bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::http2::{Fields, Messages, Reader, Said, Unreadable};
+use super::http2::{Fields, Messages, Reader, StreamEvent, Unreadable};
 use super::{Operation, Tap};
 use crate::hunt::calls;
 use crate::rpc::{recorded, watch_response};
@@ -84,14 +84,14 @@ impl Connection {
         }
         let state = &mut *self.state.lock().await;
         if !state.is_other {
-            let said = match from {
+            let decoded = match from {
                 Side::Client => state.client.read(bytes),
                 Side::Member => state.member.read(bytes),
             };
-            match said {
-                Ok(said) => {
-                    for (stream, said) in said {
-                        self.said(&mut state.streams, from, stream, said).await;
+            match decoded {
+                Ok(decoded) => {
+                    for (stream, event) in decoded {
+                        self.handle(&mut state.streams, from, stream, event).await;
                     }
                     return;
                 }
@@ -105,16 +105,22 @@ impl Connection {
         }
     }
 
-    async fn said(&self, streams: &mut HashMap<u32, Stream>, from: Side, id: u32, said: Said) {
-        if let (Side::Client, Said::Headers { fields, .. }) = (from, &said) {
+    async fn handle(
+        &self,
+        streams: &mut HashMap<u32, Stream>,
+        from: Side,
+        id: u32,
+        event: StreamEvent,
+    ) {
+        if let (Side::Client, StreamEvent::Headers { fields, .. }) = (from, &event) {
             streams.extend(Some(id).zip(self.opened(fields)));
             return;
         }
         let Some(stream) = streams.get_mut(&id) else {
             return;
         };
-        let end = match (from, said) {
-            (Side::Client, Said::Data { bytes, .. }) => {
+        let end = match (from, event) {
+            (Side::Client, StreamEvent::Data { bytes, .. }) => {
                 match stream.asked.read(&bytes) {
                     Ok(messages) => {
                         for message in messages {
@@ -125,7 +131,7 @@ impl Connection {
                 }
                 return;
             }
-            (Side::Member, Said::Data { bytes, .. }) => {
+            (Side::Member, StreamEvent::Data { bytes, .. }) => {
                 match stream.answered.read(&bytes) {
                     Ok(messages) => {
                         for message in messages {
@@ -136,12 +142,12 @@ impl Connection {
                 }
                 return;
             }
-            (Side::Member, Said::Headers { fields, ends }) => match status(&fields) {
+            (Side::Member, StreamEvent::Headers { fields, ends }) => match status(&fields) {
                 Some(status) if ends => End::Status(status),
                 _ => return,
             },
-            (Side::Client, Said::Reset) => End::GivenUp,
-            (_, Said::Reset | Said::Headers { .. }) => End::Broken,
+            (Side::Client, StreamEvent::Reset) => End::GivenUp,
+            (_, StreamEvent::Reset | StreamEvent::Headers { .. }) => End::Broken,
         };
         if let Some(stream) = streams.remove(&id) {
             ended(&self.tap, stream, &end).await;
@@ -258,7 +264,7 @@ impl Connection {
 }
 
 impl Conversation for Connection {
-    fn hear<'a>(
+    fn observe<'a>(
         &'a self,
         from: Side,
         bytes: &'a [u8],

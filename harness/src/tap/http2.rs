@@ -38,7 +38,7 @@ pub(super) type Fields = Vec<(String, String)>;
 
 /// What one side sent on a stream.
 #[derive(Debug, PartialEq)]
-pub(super) enum Said {
+pub(super) enum StreamEvent {
     Headers { fields: Fields, ends: bool },
     Data { bytes: Bytes, ends: bool },
     Reset,
@@ -82,7 +82,7 @@ impl Reader {
     }
 
     /// Takes the next bytes, and gives what is whole by then: stream and message.
-    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<(u32, Said)>, Unreadable> {
+    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<(u32, StreamEvent)>, Unreadable> {
         self.buffer.extend_from_slice(bytes);
         let common = self.preface.len().min(self.buffer.len());
         if self.buffer[..common] != self.preface[..common] {
@@ -90,7 +90,7 @@ impl Reader {
         }
         self.preface = &self.preface[common..];
         self.buffer.advance(common);
-        let mut said = Vec::new();
+        let mut decoded = Vec::new();
         while let Some(header) = self.buffer.first_chunk::<FRAME_HEADER>() {
             let &[a, b, c, kind, flags, ref stream @ ..] = header;
             let length = u32::from_be_bytes([0, a, b, c]) as usize;
@@ -101,9 +101,9 @@ impl Reader {
             self.buffer.advance(FRAME_HEADER);
             let payload = self.buffer.split_to(length).freeze();
             let frame = self.frame(kind, flags, stream, payload)?;
-            said.extend(frame.map(|said| (stream, said)));
+            decoded.extend(frame.map(|decoded| (stream, decoded)));
         }
-        Ok(said)
+        Ok(decoded)
     }
 
     fn frame(
@@ -112,10 +112,10 @@ impl Reader {
         flags: u8,
         stream: u32,
         payload: Bytes,
-    ) -> Result<Option<Said>, Unreadable> {
+    ) -> Result<Option<StreamEvent>, Unreadable> {
         let ends = flags & END_STREAM != 0;
         Ok(match kind {
-            DATA => Some(Said::Data {
+            DATA => Some(StreamEvent::Data {
                 bytes: unpadded(payload, flags)?,
                 ends,
             }),
@@ -130,7 +130,7 @@ impl Reader {
                 block.extend_from_slice(&payload);
                 self.headers(of, ends, block, flags)?
             }
-            RST_STREAM => Some(Said::Reset),
+            RST_STREAM => Some(StreamEvent::Reset),
             // etcd's server pushes nothing, and its headers would be lost.
             PUSH_PROMISE => return Err(Unreadable::Damaged),
             _ => None,
@@ -143,7 +143,7 @@ impl Reader {
         ends: bool,
         block: Vec<u8>,
         flags: u8,
-    ) -> Result<Option<Said>, Unreadable> {
+    ) -> Result<Option<StreamEvent>, Unreadable> {
         if block.len() > MESSAGE_MAX {
             return Err(Unreadable::Damaged);
         }
@@ -159,7 +159,7 @@ impl Reader {
             }
         });
         read.map_err(|_| Unreadable::Damaged)?;
-        Ok(Some(Said::Headers { fields, ends }))
+        Ok(Some(StreamEvent::Headers { fields, ends }))
     }
 }
 
@@ -237,26 +237,30 @@ mod tests {
         let expected = vec![
             (
                 3,
-                Said::Headers {
+                StreamEvent::Headers {
                     fields: vec![(":path".into(), "/a".into())],
                     ends: false,
                 },
             ),
             (
                 3,
-                Said::Data {
+                StreamEvent::Data {
                     bytes: Bytes::from_static(&[0, 0, 0, 0, 1, 9]),
                     ends: true,
                 },
             ),
-            (3, Said::Reset),
+            (3, StreamEvent::Reset),
         ];
         for size in [1, 7, bytes.len()] {
             let mut reader = Reader::of_client();
-            let said = bytes
+            let decoded = bytes
                 .chunks(size)
                 .flat_map(|some| reader.read(some).unwrap());
-            assert_eq!(said.collect::<Vec<_>>(), expected, "{size} bytes at a time");
+            assert_eq!(
+                decoded.collect::<Vec<_>>(),
+                expected,
+                "{size} bytes at a time"
+            );
         }
         assert_eq!(
             Reader::of_client().read(b"GET /health"),
@@ -302,8 +306,8 @@ mod tests {
                 let place = PREFACE.len() + draw(bytes.len() - PREFACE.len());
                 bytes[place] = draw(256) as u8;
             }
-            for (_, said) in Reader::of_client().read(&bytes).unwrap_or_default() {
-                if let Said::Data { bytes, .. } = said {
+            for (_, decoded) in Reader::of_client().read(&bytes).unwrap_or_default() {
+                if let StreamEvent::Data { bytes, .. } = decoded {
                     let _ = Messages::default().read(&bytes);
                 }
             }

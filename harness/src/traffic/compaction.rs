@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use checker::history::{Outcome, Request, Response};
 
 /// Puts of one's own that are kept, at most: the older are forgotten first.
-const PUTS_KEPT_MAX: usize = 64;
+const RECENT_PUTS_MAX: usize = 64;
 
 /// The revisions a client may compact at.
 #[derive(Default)]
@@ -38,13 +38,13 @@ impl Compaction {
             let revision = answer.header.revision;
             // A store that is broken may go backwards.
             if self.puts.back().is_none_or(|&newest| newest < revision) {
-                if self.puts.len() == PUTS_KEPT_MAX {
+                if self.puts.len() == RECENT_PUTS_MAX {
                     self.puts.pop_front();
                 }
                 self.puts.push_back(revision);
             }
         }
-        debug_assert!(self.puts.len() <= PUTS_KEPT_MAX);
+        debug_assert!(self.puts.len() <= RECENT_PUTS_MAX);
         debug_assert!(self.puts.iter().is_sorted());
     }
 }

@@ -24,7 +24,7 @@ use super::lists::Lists;
 use super::tombstone::Tombstone;
 
 /// Leases a client keeps for puts, at most.
-const LEASES_KEPT_MAX: usize = 3;
+const LEASES_HELD_MAX: usize = 3;
 
 /// How long an owner waits until a lease is revoked.
 const REVOKED_WAIT: Duration = Duration::from_millis(100);
@@ -588,7 +588,7 @@ impl Draw {
                 self.seen.remove(&delete.key);
             }
             (Request::LeaseGrant { .. }, Response::LeaseGrant { id, .. }) => {
-                if self.held.len() == LEASES_KEPT_MAX {
+                if self.held.len() == LEASES_HELD_MAX {
                     self.held.remove(0);
                 }
                 self.held.push(*id);

@@ -46,7 +46,7 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
             tbody {
                 @for (name, values) in &facts { (row(name, values)) }
                 tr.group { th colspan="3" { "Promises" } }
-                @for guarantee in Guarantee::ALL { (promise(guarantee, sides)) }
+                @for guarantee in Guarantee::ALL { (guarantee_row(guarantee, sides)) }
                 @if !settings.is_empty() {
                     tr.group { th colspan="3" { "Settings that differ" } }
                     @for (name, values) in settings.iter().take(SETTINGS_MAX) { (row(name, values)) }
@@ -83,7 +83,7 @@ fn requests(side: Side<'_>) -> String {
 }
 
 /// What both say of a promise; nothing where neither has checked it.
-fn promise(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
+fn guarantee_row(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
     let checks = sides.map(|side| {
         let mut checks = side.judgement?.checks.iter();
         checks.find(|check| check.guarantee == guarantee)

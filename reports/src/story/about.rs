@@ -224,7 +224,7 @@ fn costs(recorded: &Recorded<'_>) -> Option<String> {
 const ETCD: &str = "https://github.com/etcd-io/etcd";
 
 /// Whether what broke is known, and which release fixes it; and the bugs that this names.
-pub(super) fn mend(report: &Report<'_>) -> (String, Vec<Bug>) {
+pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     let judgement = report.judgement;
     if judgement.broken().next().is_none() {
         return (String::new(), Vec::new());

@@ -95,7 +95,7 @@ impl Story {
     pub fn of(report: &Report<'_>) -> Self {
         let recorded = Recorded::new(report);
         let judgement = report.judgement;
-        let (mend, bugs) = about::mend(report);
+        let (mend, bugs) = about::fix(report);
         let mut story = Self {
             mend,
             bugs,
@@ -126,10 +126,10 @@ impl Story {
             ..Self::default()
         };
         if judgement.verdict == Verdict::Holds {
-            let kept = format!("{} kept every promise in {}", story.store, plan.scenario);
+            let passed = format!("{} kept every promise in {}", story.store, plan.scenario);
             story.sentence = match plan.store.kind {
-                StoreKind::Embedded => format!("{}.", capital(&kept)),
-                StoreKind::Etcd | StoreKind::Command => format!("{kept}."),
+                StoreKind::Embedded => format!("{}.", capital(&passed)),
+                StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
             return story;
         }

@@ -12,7 +12,7 @@ use crate::recorded::Recorded;
 use crate::text::capital;
 
 /// The promises, the one first whose breach says most to a user.
-const TELLING: [Guarantee; Guarantee::ALL.len()] = [
+const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::ProcessStaysUp,
     Guarantee::Live,
     Guarantee::AuthConsistent,
@@ -40,7 +40,7 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     let first = |check: &&CheckReport| {
         let finding = check.findings.first();
         let known = finding.is_some_and(|finding| finding.issue.is_some());
-        let rank = TELLING.iter().position(|one| *one == check.guarantee);
+        let rank = BY_RELEVANCE.iter().position(|one| *one == check.guarantee);
         let rank = rank.unwrap_or(usize::MAX);
         (finding.is_none(), known, rank)
     };
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_that_misses_a_delete_is_told_of_as_such() {
+    fn a_cache_that_misses_a_delete_is_reported_as_such() {
         let key = "/registry/pods/default/3";
         let mut finding = Finding::default();
         finding.facts.missing = Some(EventKind::Delete);

@@ -97,7 +97,7 @@ fn more(run: &Run) -> String {
 
 /// The table, and what kept every promise.
 fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
-    let kept: Vec<_> = rows
+    let passed: Vec<_> = rows
         .iter()
         .filter(|row| row.outcome() == Outcome::Kept)
         .collect();
@@ -136,9 +136,9 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
             escaped(why)
         );
     }
-    if !kept.is_empty() {
-        let names: Vec<_> = kept.iter().map(|row| escaped(row.scenario)).collect();
-        let count = count(kept.len(), "scenario");
+    if !passed.is_empty() {
+        let names: Vec<_> = passed.iter().map(|row| escaped(row.scenario)).collect();
+        let count = count(passed.len(), "scenario");
         let names = names.join(", ");
         let _ = writeln!(
             text,

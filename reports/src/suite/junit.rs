@@ -109,10 +109,10 @@ fn control(suite: &Suite) -> Markup {
 
 /// What a log of failures shows.
 fn details(run: &Run) -> String {
-    let (sentence, mend) = describe(run);
+    let (sentence, fix) = describe(run);
     let mut text = format!("{}\n", plain(sentence));
     let about = run.story.as_ref().map(|story| story.about.as_str());
-    for more in mend.into_iter().chain(about) {
+    for more in fix.into_iter().chain(about) {
         let _ = writeln!(text, "{}", plain(more));
     }
     for (label, value) in [("Report", &run.dir), ("Run again", &run.command)] {

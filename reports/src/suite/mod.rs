@@ -191,9 +191,9 @@ impl Cell {
 
     /// How many of its runs came out as it did, as `3 of 10 runs`; nothing where there is only one.
     pub fn often(&self) -> Option<String> {
-        let as_told = self.runs.iter().filter(|run| run.outcome == self.outcome);
+        let alike = self.runs.iter().filter(|run| run.outcome == self.outcome);
         let all = self.runs.len();
-        (all > 1).then(|| format!("{} of {all} runs", as_told.count()))
+        (all > 1).then(|| format!("{} of {all} runs", alike.count()))
     }
 
     /// [`often`](Self::often) behind a comma, or nothing.

@@ -67,15 +67,15 @@ fn surprise(suite: &Suite, cell: &Cell, place: &str) -> String {
     };
     let store = &suite.stores[cell.store].name;
     let often = cell.how_often();
-    let (sentence, mend) = rows::describe(run);
+    let (sentence, fix) = rows::describe(run);
     let mut text = Text::new(WIDTH);
     text.end();
     text.paragraph(
         "  ",
         &format!("{} on {store}{often}: {sentence}", cell.scenario),
     );
-    if let Some(mend) = mend {
-        text.paragraph("  ", mend);
+    if let Some(fix) = fix {
+        text.paragraph("  ", fix);
     }
     if let Some(dir) = &run.dir {
         text.line(&format!("  Report     {place}/{dir}/report.html"));
@@ -125,16 +125,16 @@ fn not_run(suite: &Suite) -> String {
 
 /// What held, and where the rest is.
 fn end(suite: &Suite, rows: &[Row<'_>], place: &str) -> String {
-    let kept = rows.iter().filter(|row| row.outcome() == Outcome::Kept);
+    let passed = rows.iter().filter(|row| row.outcome() == Outcome::Kept);
     let everywhere = match suite.stores.len() {
         1 => "",
         _ => " on every store",
     };
-    let kept = match kept.count() {
+    let passed = match passed.count() {
         0 => String::new(),
         1 => format!("One scenario kept every promise{everywhere}. "),
         many => format!("{many} scenarios kept every promise{everywhere}. "),
     };
     let took = rows::took(suite);
-    format!("\n  {kept}{took}.\n  All of it  {place}/index.html\n")
+    format!("\n  {passed}{took}.\n  All of it  {place}/index.html\n")
 }

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_planted_is_told_from_what_is_there() {
+    fn what_cannot_be_planted_is_distinguished_from_what_is_there() {
         let mut plan = plan_for("defrag-crash", "3.5.1");
         assert_eq!(plant(&mut plan, "14685").unwrap(), Planting::AlreadyPresent);
         assert_eq!(plan.planted, None);

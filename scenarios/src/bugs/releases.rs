@@ -44,7 +44,7 @@ impl Releases {
     }
 
     /// The release of this branch that was the first to be none of them any more.
-    pub fn mended_in(&self, major: u64, minor: u64) -> Option<&Version> {
+    pub fn fixed_in(&self, major: u64, minor: u64) -> Option<&Version> {
         let mut ends = self.0.iter().filter_map(|range| range.to.as_ref());
         ends.find(|to| (to.major, to.minor) == (major, minor))
     }
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_ends_before_the_release_that_mends_it() {
+    fn a_range_ends_before_the_release_that_fixes_it() {
         let bug = releases(&["3.4.20..3.4.22", "3.5.5..3.5.6", "3.6.0..3.7.0", "3.7.2.."]).unwrap();
         for (version, affected) in [
             ("3.4.19", false),
@@ -161,8 +161,8 @@ mod tests {
             let version = version.parse().unwrap();
             assert_eq!(bug.affects(&version), affected, "{version}");
         }
-        assert_eq!(bug.mended_in(3, 5), Some(&Version::new(3, 5, 6)));
-        assert_eq!(bug.mended_in(3, 6), None);
+        assert_eq!(bug.fixed_in(3, 5), Some(&Version::new(3, 5, 6)));
+        assert_eq!(bug.fixed_in(3, 6), None);
         let states: Vec<_> = bug.ranges().iter().map(Range::state).collect();
         assert_eq!(states[1], "since 3.5.5, fixed in 3.5.6");
         assert_eq!(states[3], "since 3.7.2, open");

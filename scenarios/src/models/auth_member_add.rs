@@ -22,7 +22,7 @@
 use stateright::{Model as _, Property};
 
 use super::Bug;
-use super::trace::{Told, pairs};
+use super::trace::{Described, pairs};
 
 pub(super) const TITLE: &str = "permissions, the cache of them, and joining by snapshot";
 
@@ -308,7 +308,7 @@ fn describe(entry: Entry) -> &'static str {
     }
 }
 
-impl Told for Model {
+impl Described for Model {
     fn only(self, property: &'static str) -> Self {
         Self {
             only: Some(property),

@@ -22,7 +22,7 @@
 use stateright::{Model as _, Property};
 
 use super::Bug;
-use super::trace::{Told, pairs};
+use super::trace::{Described, pairs};
 
 pub(super) const TITLE: &str =
     "applying, committing in batches, the consistent index, defragmenting, crashing, replaying";
@@ -307,7 +307,7 @@ impl stateright::Model for Model {
     }
 }
 
-impl Told for Model {
+impl Described for Model {
     fn only(self, property: &'static str) -> Self {
         Self {
             only: Some(property),

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use stateright::{Checker as _, Expectation, Model, Path};
 
 /// A model whose actions and states can be described in sentences.
-pub(super) trait Told: Model + Clone {
+pub(super) trait Described: Model + Clone {
     /// The same model with this property alone.
     fn only(self, property: &'static str) -> Self;
 
@@ -57,7 +57,7 @@ pub struct Step {
 
 pub(super) fn check<M>(model: M) -> Checked
 where
-    M: Told + Send + Sync + 'static,
+    M: Described + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
@@ -93,7 +93,7 @@ where
 /// state it saw for each.
 fn shortest<M>(model: M, property: &'static str) -> Option<Counterexample>
 where
-    M: Told + Send + Sync + 'static,
+    M: Described + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
@@ -105,7 +105,7 @@ where
     ))
 }
 
-fn counterexample<M: Told>(
+fn counterexample<M: Described>(
     model: &M,
     property: &'static str,
     path: Path<M::State, M::Action>,
@@ -141,7 +141,7 @@ fn counterexample<M: Told>(
 
 pub(super) fn explore<M>(model: M, address: SocketAddr)
 where
-    M: Told + Send + Sync + 'static,
+    M: Described + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
@@ -164,7 +164,7 @@ mod tests {
     /// Visits the states breadth first by hand, until each property is broken.
     fn by_hand<M>(model: &M) -> (usize, usize, Vec<usize>)
     where
-        M: Told,
+        M: Described,
         M::State: Clone + Eq + Hash,
     {
         let mut depths = HashMap::new();
@@ -198,7 +198,7 @@ mod tests {
 
     fn agrees<M>(bugs: &'static [Bug], model: impl Fn(Option<&'static Bug>) -> M)
     where
-        M: Told + Send + Sync + 'static,
+        M: Described + Send + Sync + 'static,
         M::State: Clone + Debug + Eq + Hash + Send + Sync,
         M::Action: Clone + Debug + PartialEq + Send + Sync,
     {

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn traffic_is_left_out_and_said() {
+    fn traffic_is_left_out_and_reported() {
         let mut plan = plan_of("steady");
         assert!(
             without(&["lease", "txn", "watch", "compact"])

@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_too_long_is_told() {
+    fn a_read_that_waits_too_long_times_out() {
         let now = Instant::now();
         let mut reads = reads(false);
         let mut first = ask(&mut reads, now);

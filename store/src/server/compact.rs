@@ -19,16 +19,16 @@ pub(crate) struct Compactions(Mutex<BTreeMap<i64, oneshot::Receiver<()>>>);
 
 impl Compactions {
     pub(crate) fn keep(&self, rev: i64, done: oneshot::Receiver<()>) {
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
-        kept.insert(rev, done);
-        while kept.len() > MOST {
-            kept.pop_first();
+        let mut scheduled = self.0.lock().expect("nobody panics while holding it");
+        scheduled.insert(rev, done);
+        while scheduled.len() > MOST {
+            scheduled.pop_first();
         }
     }
 
     fn take(&self, rev: i64) -> Option<oneshot::Receiver<()>> {
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
-        kept.remove(&rev)
+        let mut scheduled = self.0.lock().expect("nobody panics while holding it");
+        scheduled.remove(&rev)
     }
 }
 

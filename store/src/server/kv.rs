@@ -153,11 +153,11 @@ pub(super) fn put(
     if previous.is_none() && keeps(request) {
         return Err(Error::KeyNotFound);
     }
-    let kept = previous.as_ref();
-    let value = kept
+    let existing = previous.as_ref();
+    let value = existing
         .filter(|_| request.ignore_value)
         .map_or(&request.value, |kv| &kv.value);
-    let lease = kept
+    let lease = existing
         .filter(|_| request.ignore_lease)
         .map_or(request.lease, |kv| kv.lease);
     let revision = txn.put(&request.key, value, lease);

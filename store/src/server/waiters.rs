@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_leaves_is_forgotten() {
+    fn a_dropped_waiter_is_removed() {
         let waiters = Waiters::<u8>::new(7);
         let first = waiters.register().unwrap();
         let mut second = waiters.register().unwrap();

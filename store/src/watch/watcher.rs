@@ -53,12 +53,13 @@ impl Watcher {
     /// Those of these events that it is for and has not been offered.
     pub(super) fn pick(&self, events: &[Event]) -> Vec<Event> {
         let wanted = |event: &&Event| {
-            let kept = match event.r#type() {
+            let passes_filter = match event.r#type() {
                 EventType::Put => !self.no_put,
                 EventType::Delete => !self.no_delete,
             };
             let kv = event.kv.as_ref();
-            kept && kv.is_some_and(|kv| kv.mod_revision >= self.min_rev && self.covers(&kv.key))
+            passes_filter
+                && kv.is_some_and(|kv| kv.mod_revision >= self.min_rev && self.covers(&kv.key))
         };
         events.iter().filter(wanted).cloned().collect()
     }

@@ -22,7 +22,7 @@ pub(super) struct Write<'a> {
 enum Lease {
     None,
     Attached(i64),
-    Kept,
+    Unchanged,
 }
 
 /// A delete, alone or in a transaction, that took effect or can have.
@@ -107,8 +107,8 @@ impl<'a> Events<'a> {
                     .unwrap_or(0)
                     .saturating_mul(1_000_000_000);
                 let earliest = op.call.saturating_add(ttl);
-                let kept = self.expires.entry(id).or_insert(earliest);
-                *kept = (*kept).min(earliest);
+                let expiry = self.expires.entry(id).or_insert(earliest);
+                *expiry = (*expiry).min(earliest);
             }
             _ => {}
         }
@@ -137,7 +137,7 @@ impl<'a> Events<'a> {
 
     fn put(&mut self, op: &Op<'a>, put: &'a PutRequest, acknowledged: bool) {
         let lease = match (put.ignore_lease, put.lease) {
-            (true, _) => Lease::Kept,
+            (true, _) => Lease::Unchanged,
             (false, 0) => Lease::None,
             (false, id) => Lease::Attached(id),
         };
@@ -206,7 +206,7 @@ impl<'a> Events<'a> {
         match write.lease {
             Lease::None => None,
             Lease::Attached(id) => self.end_of(id, read_until),
-            Lease::Kept => writes
+            Lease::Unchanged => writes
                 .iter()
                 .filter_map(|other| match other.lease {
                     Lease::Attached(id) => self.end_of(id, read_until),

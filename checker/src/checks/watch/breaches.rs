@@ -41,7 +41,7 @@ impl Property {
         }
     }
 
-    fn promise(self) -> &'static str {
+    fn statement(self) -> &'static str {
         match self {
             Self::Filtered => {
                 "A watch delivers only events of the keys, kinds and revisions that were asked for."
@@ -107,8 +107,8 @@ impl Breaches {
                 found.facts.watch = std::mem::take(&mut found.title);
                 found.title = format!("{}: {name} {}", property.name(), found.facts.watch);
                 let mut found = match found.facts.rule {
-                    None => found.by_rule(property.promise()),
-                    Some(_) => found.because(property.promise()),
+                    None => found.by_rule(property.statement()),
+                    Some(_) => found.because(property.statement()),
                 };
                 if more > 0 {
                     found = found.because(format!("{more} more of this kind on this watch."));

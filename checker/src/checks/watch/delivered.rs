@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 
 use super::breaches::{Breaches, Property, content, event_words};
-use super::truth::{AtOdds, Difference, Fact, Reached, Teller, Truth};
+use super::truth::{AtOdds, Difference, Fact, Origin, Reached, Truth};
 use crate::checks::at_rest::in_range;
 use crate::history::words::{ms, quote};
 use crate::history::{Bytes, Event, EventKind, KeyValue, WatchDelivery, WatchResponse};
@@ -248,14 +248,14 @@ impl<'a> Delivered<'a> {
                 .because(format!("The second arrived at {}.", ms(at)));
             self.breaches.add(Property::Unique, found);
         }
-        if let Some((progress, told_at)) =
+        if let Some((progress, progress_at)) =
             self.progress.filter(|(progress, _)| revision <= *progress)
         {
             let title = format!("was told of progress to revision {progress}, then got {words}");
-            let (told_at, at_event) = (ms(told_at), ms(at));
+            let (progress_at, at_event) = (ms(progress_at), ms(at));
             let found = of_event(event, at, title)
                 .because(format!(
-                    "The progress arrived at {told_at}, the event at {at_event}."
+                    "The progress arrived at {progress_at}, the event at {at_event}."
                 ))
                 .of_revisions(&[progress, revision]);
             self.breaches.add(Property::Bookmarkable, found);
@@ -299,7 +299,7 @@ impl<'a> Delivered<'a> {
                 .of_revisions(&[before.kv.mod_revision, revision]);
             self.breaches.add(property, found);
         }
-        let fact = Fact::of_event(event, Teller::Watch(watch.op));
+        let fact = Fact::of_event(event, Origin::Watch(watch.op));
         match truth.compare(revision, &kv.key, fact) {
             None => {}
             Some(AtOdds::Writer(op)) => {
@@ -323,11 +323,11 @@ impl<'a> Delivered<'a> {
                     .because(format!("It delivered {}.", content(&fact)))
                     .because(format!(
                         "By {} that revision is {} of {}.",
-                        known.teller.words(),
+                        known.origin.words(),
                         content(&known),
                         kv.key
                     ))
-                    .citing([known.teller.source()]);
+                    .citing([known.origin.source()]);
                 self.breaches.add(property, found);
             }
         }
@@ -412,13 +412,13 @@ fn wrong_previous<'a>(
         return Some(("The two do not follow each other.".into(), None));
     }
     if let Some((other, fact)) = truth.between(&kv.key, before.mod_revision, kv.mod_revision) {
-        let teller = fact.teller.words();
-        let why = format!("By {teller} the key changed at revision {other}, in between.");
-        return Some((why, Some(fact.teller.source())));
+        let origin = fact.origin.words();
+        let why = format!("By {origin} the key changed at revision {other}, in between.");
+        return Some((why, Some(fact.origin.source())));
     }
     let (revision, fact) = (
         before.mod_revision,
-        Fact::shown(before, Teller::Watch(watch.op)),
+        Fact::shown(before, Origin::Watch(watch.op)),
     );
     Some(match truth.compare(revision, &kv.key, fact)? {
         AtOdds::Writer(op) => {
@@ -429,9 +429,9 @@ fn wrong_previous<'a>(
             (why, Some(op.id))
         }
         AtOdds::Fact(_, fact) => {
-            let (teller, content) = (fact.teller.words(), content(&fact));
-            let why = format!("By {teller} revision {revision} is {content}.");
-            (why, Some(fact.teller.source()))
+            let (origin, content) = (fact.origin.words(), content(&fact));
+            let why = format!("By {origin} revision {revision} is {content}.");
+            (why, Some(fact.origin.source()))
         }
     })
 }

@@ -150,7 +150,7 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
         let mut found = Finding::new(title, Vec::new())
             .because(format!(
                 "By {} revision {revision} is {} of {key}.",
-                fact.teller.words(),
+                fact.origin.words(),
                 content(fact)
             ))
             .because(format!(
@@ -158,7 +158,7 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
                 ms(at)
             ))
             .seen(at)
-            .citing([fact.teller.source()])
+            .citing([fact.origin.source()])
             .of_revisions(&[revision, high])
             .of_key(key);
         found.facts.missing = Some(fact.kind);

@@ -176,7 +176,7 @@ pub(super) fn prompt<'a>(
                 let found = Finding::new(title, Vec::new())
                     .because(format!(
                         "By {} revision {revision} is {} of {key}, which the watch asks for.",
-                        fact.teller.words(),
+                        fact.origin.words(),
                         content(fact)
                     ))
                     .because(format!(
@@ -186,7 +186,7 @@ pub(super) fn prompt<'a>(
                         ms(at)
                     ))
                     .seen(at)
-                    .citing([fact.teller.source()])
+                    .citing([fact.origin.source()])
                     .of_revisions(&[revision])
                     .of_key(key);
                 delivered.breaches.add(Property::Prompt, found);

@@ -18,7 +18,7 @@ use crate::model::is_serializable;
 use crate::run::{Class, Op, OperationId, Run, Watch};
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Teller<'a> {
+pub(super) enum Origin<'a> {
     /// The answer to a request that did it.
     Write(Op<'a>),
     /// An answer that shows a key-value.
@@ -26,7 +26,7 @@ pub(super) enum Teller<'a> {
     Watch(Op<'a>),
 }
 
-impl Teller<'_> {
+impl Origin<'_> {
     pub(super) fn source(&self) -> OperationId {
         match self {
             Self::Write(op) | Self::Answer(op) | Self::Watch(op) => op.id,
@@ -51,7 +51,7 @@ pub(super) struct Fact<'a> {
     pub(super) lease: Option<i64>,
     pub(super) create: Option<i64>,
     pub(super) version: Option<i64>,
-    pub(super) teller: Teller<'a>,
+    pub(super) origin: Origin<'a>,
 }
 
 /// A field that is recorded as 0 where nothing is known of it.
@@ -60,18 +60,18 @@ fn known(field: i64) -> Option<i64> {
 }
 
 impl<'a> Fact<'a> {
-    fn deleted(teller: Teller<'a>) -> Self {
+    fn deleted(origin: Origin<'a>) -> Self {
         Self {
             kind: EventKind::Delete,
             value: None,
             lease: None,
             create: None,
             version: None,
-            teller,
+            origin,
         }
     }
 
-    pub(super) fn shown(kv: &'a KeyValue, teller: Teller<'a>) -> Self {
+    pub(super) fn shown(kv: &'a KeyValue, origin: Origin<'a>) -> Self {
         // Histories of other tools leave out leases, and with them some of the rest.
         let whole = kv.create_revision > 0 && kv.version > 0;
         Self {
@@ -80,14 +80,14 @@ impl<'a> Fact<'a> {
             lease: (whole || kv.lease != 0).then_some(kv.lease),
             create: known(kv.create_revision),
             version: known(kv.version),
-            teller,
+            origin,
         }
     }
 
-    pub(super) fn of_event(event: &'a Event, teller: Teller<'a>) -> Self {
+    pub(super) fn of_event(event: &'a Event, origin: Origin<'a>) -> Self {
         match event.kind {
-            EventKind::Put => Self::shown(&event.kv, teller),
-            EventKind::Delete => Self::deleted(teller),
+            EventKind::Put => Self::shown(&event.kv, origin),
+            EventKind::Delete => Self::deleted(origin),
         }
     }
 
@@ -213,7 +213,7 @@ impl<'a> Truth<'a> {
             if range.keys_only {
                 let fact = Fact {
                     value: None,
-                    ..Fact::shown(kv, Teller::Answer(*op))
+                    ..Fact::shown(kv, Origin::Answer(*op))
                 };
                 self.insert(kv.mod_revision, &kv.key, fact);
             } else {
@@ -223,19 +223,19 @@ impl<'a> Truth<'a> {
     }
 
     fn show(&mut self, op: &Op<'a>, kv: &'a KeyValue) {
-        let teller = Teller::Answer(*op);
-        self.insert(kv.mod_revision, &kv.key, Fact::shown(kv, teller));
-        self.created(kv, teller);
+        let origin = Origin::Answer(*op);
+        self.insert(kv.mod_revision, &kv.key, Fact::shown(kv, origin));
+        self.created(kv, origin);
     }
 
     /// A key-value whose version is above 1 shows that its key was made at an earlier revision.
-    fn created(&mut self, kv: &'a KeyValue, teller: Teller<'a>) {
+    fn created(&mut self, kv: &'a KeyValue, origin: Origin<'a>) {
         if kv.version > 1 && kv.create_revision > 0 {
             let fact = Fact {
                 value: None,
                 lease: None,
                 version: Some(1),
-                ..Fact::shown(kv, teller)
+                ..Fact::shown(kv, origin)
             };
             self.insert(kv.create_revision, &kv.key, fact);
         }
@@ -254,7 +254,7 @@ impl<'a> Truth<'a> {
             lease: (!put.ignore_lease).then_some(put.lease),
             create,
             version: version.map(|version| version + 1),
-            teller: Teller::Write(*op),
+            origin: Origin::Write(*op),
         };
         self.insert(revision, &put.key, fact);
         if let Some(before) = &answer.prev_kv {
@@ -273,7 +273,7 @@ impl<'a> Truth<'a> {
         if answer.deleted == 0 {
             return None;
         }
-        let gone = Fact::deleted(Teller::Write(*op));
+        let gone = Fact::deleted(Origin::Write(*op));
         let shown = match self.left_out.contains(op.id) {
             true => &[],
             false => answer.prev_kvs.as_slice(),
@@ -324,7 +324,7 @@ impl<'a> Truth<'a> {
     }
 
     fn insert(&mut self, revision: i64, key: &'a Bytes, fact: Fact<'a>) {
-        if matches!(fact.teller, Teller::Answer(op) if self.left_out.contains(op.id)) {
+        if matches!(fact.origin, Origin::Answer(op) if self.left_out.contains(op.id)) {
             return;
         }
         let place = self.place(revision, fact.kind);
@@ -335,8 +335,8 @@ impl<'a> Truth<'a> {
             }
             Some(other) => {
                 other.take_in(&fact);
-                if let Teller::Write(_) = fact.teller {
-                    other.teller = fact.teller;
+                if let Origin::Write(_) = fact.origin {
+                    other.origin = fact.origin;
                 }
             }
             None => {

@@ -4,12 +4,12 @@ use super::super::facts::Shown;
 use super::super::leases::time_to_live;
 use super::super::operation::Role;
 use super::super::revisions::Op;
-use super::{Teller, millis, push_once};
+use super::{Explainer, millis, push_once};
 use crate::history::Request;
 use crate::model::describe;
 use crate::verdict::Finding;
 
-impl Teller<'_, '_> {
+impl Explainer<'_, '_> {
     pub(in super::super) fn made_first_revision(&self, op: Op) -> Finding {
         let title = format!(
             "{} made revision 1, which is the empty store's",

@@ -4,14 +4,14 @@ use std::ops::RangeBounds as _;
 
 use super::super::operation::each_answered;
 use super::super::revisions::Op;
-use super::Teller;
+use super::Explainer;
 use crate::history::{
     Bytes, DeleteRequest, PutRequest, RangeRequest, Request, Response, SortTarget, TxnOp,
 };
 use crate::model::bounds;
 use crate::verdict::Kind;
 
-impl Teller<'_, '_> {
+impl Explainer<'_, '_> {
     /// The kind of what is wrong with an operation; `key` and `field` say where it shows, if that
     /// is known. Of a transaction it is the request in its branch that the key is in.
     pub(in super::super) fn kind(

@@ -19,13 +19,13 @@ pub(super) fn millis(nanos: u64) -> String {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Teller<'a, 's> {
+pub(super) struct Explainer<'a, 's> {
     pub operations: &'s Operations<'a>,
     pub revisions: &'s Revisions,
     pub facts: &'s Facts<'a>,
 }
 
-impl<'a> Teller<'a, '_> {
+impl<'a> Explainer<'a, '_> {
     pub(super) fn op(&self, op: Op) -> &Operation<'a> {
         &self.operations.all[op]
     }

@@ -4,12 +4,12 @@ use super::super::layout::Conflict;
 use super::super::operation::Role;
 use super::super::revisions::Op;
 use super::super::search::{Mismatch, Why};
-use super::{Teller, push_once, what};
+use super::{Explainer, push_once, what};
 use crate::history::{Bytes, EventKind};
 use crate::model::{Difference, DifferenceKind, Refusal, Side};
 use crate::verdict::Finding;
 
-impl Teller<'_, '_> {
+impl Explainer<'_, '_> {
     /// An answer that is none of etcd's making.
     pub(in super::super) fn malformed(&self, op: Op, why: &str) -> Finding {
         let title = format!("the answer to {} {why}", self.name(op));

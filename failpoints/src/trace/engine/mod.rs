@@ -21,7 +21,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use serde_json::Value;
 
 use super::wire::{CLEAR, What};
-use crate::helper::{MAX_ORDER, Order, Said};
+use crate::helper::{MAX_ORDER, Message, Order};
 use tracee::Tracee;
 
 /// Seconds that the last detaching may take. It has a limit of its own; this
@@ -60,7 +60,7 @@ fn run(mut args: impl Iterator<Item = String>) -> Result<(), String> {
         let bytes = serde_json::from_str(bytes).map_err(|e| format!("{CLEAR}: {e}"))?;
         return within_limit(|| tracee.clear(bytes));
     }
-    tracee.out.say(&Said::Answer(0, Ok(Value::Null)));
+    tracee.out.say(&Message::Answer(0, Ok(Value::Null)));
 
     let mut orders = Orders::default();
     while !orders.ended {

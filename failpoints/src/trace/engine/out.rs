@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
-use crate::helper::Said;
+use crate::helper::Message;
 use crate::trace::Event;
 use crate::trace::wire::Notice;
 
@@ -42,10 +42,10 @@ impl Out {
             return;
         }
         self.events += 1;
-        self.say(&Said::Event(Notice::Event(event)));
+        self.say(&Message::Event(Notice::Event(event)));
     }
 
-    pub(super) fn say(&mut self, notice: &Said<Notice>) {
+    pub(super) fn say(&mut self, notice: &Message<Notice>) {
         // Plain data: it always serializes.
         let mut line = serde_json::to_vec(notice).unwrap_or_default();
         line.push(b'\n');

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_are_told_apart() {
+    fn wait_statuses_are_classified() {
         let stop = |signal: i32, event: i32| event << 16 | signal << 8 | 0x7f;
         assert_eq!(News::of(7 << 8), News::Exited(7));
         assert_eq!(News::of(9), News::Signaled(9));

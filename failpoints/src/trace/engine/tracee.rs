@@ -10,7 +10,7 @@ use super::out::Out;
 use super::points::{MemoryFile, Points};
 use super::syscalls;
 use super::threads::{self, Thread};
-use crate::helper::{Order, Said};
+use crate::helper::{Message, Order};
 use crate::pattern::Pattern;
 use crate::trace::wire::{Notice, Planted, Refusal, What};
 use crate::trace::{Act, Arm, ArmId, Edge, Event, Point, ReleasedBy};
@@ -136,7 +136,7 @@ impl Tracee {
                 Ok(())
             }
         };
-        self.out.say(&Said::Answer(order.id, Ok(json!(done))));
+        self.out.say(&Message::Answer(order.id, Ok(json!(done))));
     }
 
     fn arm(&mut self, id: ArmId, arm: Arm) -> Result<(), Refusal> {
@@ -158,7 +158,7 @@ impl Tracee {
             self.points
                 .add(id, addresses, *entry, &self.memory)
                 .map_err(Refusal::Bad)?;
-            self.tell_planted();
+            self.report_planted();
         }
         self.arms.insert(id, armed);
         self.change().map_err(Refusal::Kernel)?;
@@ -173,7 +173,7 @@ impl Tracee {
     /// Also right for an arm that is gone already.
     fn disarm(&mut self, id: ArmId) -> Result<(), Refusal> {
         self.points.remove(id, &self.memory);
-        self.tell_planted();
+        self.report_planted();
         let known = self.arms.remove(&id).is_some();
         self.release(id, ReleasedBy::Disarm);
         if self.arms.is_empty() {
@@ -186,10 +186,11 @@ impl Tracee {
     }
 
     /// So that another can put the bytes back if we cannot.
-    fn tell_planted(&mut self) {
+    fn report_planted(&mut self) {
         let planted = self.points.planted();
         if planted != self.announced {
-            self.out.say(&Said::Event(Notice::Planted(planted.clone())));
+            self.out
+                .say(&Message::Event(Notice::Planted(planted.clone())));
             self.announced = planted;
         }
     }
@@ -250,7 +251,7 @@ impl Tracee {
         for id in arms {
             self.points.remove(id, &self.memory);
         }
-        self.tell_planted();
+        self.report_planted();
         self.arms.clear();
         self.restarting.clear();
         self.leaving = true;
@@ -285,7 +286,7 @@ impl Tracee {
         self.parked.clear();
         self.restarting.clear();
         self.points.forget();
-        self.tell_planted();
+        self.report_planted();
         self.memory = MemoryFile::closed();
     }
 }

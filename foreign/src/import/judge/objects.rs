@@ -16,7 +16,7 @@ use checker::zones;
 const ENGINE: &str = "frontier 1";
 
 /// Results of a core, and states, shown at most.
-const TOLD_MAX: usize = 12;
+const LISTED_MAX: usize = 12;
 const STATES_MAX: usize = 4;
 
 /// A history is linearizable if and only if that of each object is (Herlihy and Wing 1990,
@@ -184,27 +184,27 @@ fn violated<M: Words>(
             explanation.push(format!("    {state}{}", done.collect::<String>()));
         }
     }
-    for core in known.iter().take(TOLD_MAX) {
+    for core in known.iter().take(LISTED_MAX) {
         explanation.push(format!(
             "  {}",
             describe(core.index, &core.operation.op, true)
         ));
     }
-    if known.len() > TOLD_MAX {
-        explanation.push(format!("  and {} more", known.len() - TOLD_MAX));
+    if known.len() > LISTED_MAX {
+        explanation.push(format!("  and {} more", known.len() - LISTED_MAX));
     }
     if !open.is_empty() {
         explanation.push(format!(
             "That is so whether or not these took effect ({}), and whenever after their calls:",
             open.len()
         ));
-        for core in open.iter().take(TOLD_MAX) {
+        for core in open.iter().take(LISTED_MAX) {
             let recorded = &all.operations[part[core.index]];
             let line = describe(core.index, &recorded.op, recorded.ret.is_some());
             explanation.push(format!("  {line}"));
         }
-        if open.len() > TOLD_MAX {
-            explanation.push(format!("  and {} more", open.len() - TOLD_MAX));
+        if open.len() > LISTED_MAX {
+            explanation.push(format!("  and {} more", open.len() - LISTED_MAX));
         }
     }
     if !witness.is_minimal {

@@ -292,14 +292,14 @@ fn text(audit: &Audit) -> String {
 /// Its name with the release that fixes it, what is wrong, what it costs, and whether it was shown.
 fn describe(text: &mut String, row: &Row) {
     let name = row.bug.name();
-    let mended = match (&row.mended_in, &row.open_in) {
+    let fix = match (&row.mended_in, &row.open_in) {
         (None, _) if row.bug.source == Source::Report => "reported, cause not known".into(),
         (None, _) => "open".into(),
         (Some(release), None) => format!("fixed in {release}"),
         (Some(release), Some(branch)) => format!("open in {branch}, fixed in {release}"),
     };
     let width = WIDTH - 2 - name.len();
-    let _ = writeln!(text, "\n  {name}{mended:>width$}");
+    let _ = writeln!(text, "\n  {name}{fix:>width$}");
     say(text, 4, row.title);
     say(text, 4, row.costs);
     if let Some(workaround) = row.workaround {
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_has_its_bugs_the_worst_first_with_what_mends_them() {
+    fn a_release_lists_its_bugs_worst_first_with_their_fixes() {
         let (found, exit, text) = audit("3.5.12");
         assert_eq!(exit, Exit::Violated);
         assert_eq!((found.bugs[0].severity, &found.note), ("data", &None));
@@ -363,14 +363,14 @@ mod tests {
             text.contains("New there: etcd #22376, a compaction"),
             "{text}"
         );
-        let mended = |name: &str| lines.iter().find(|line| line.contains(name)).unwrap();
-        assert!(mended("  etcd #17780 ").ends_with(" fixed in 3.5.14"));
-        assert!(mended("  etcd #18667 ").ends_with(" open in 3.5, fixed in 3.7.0"));
-        assert!(mended("  etcd #18055 ").ends_with(" open"));
+        let fix = |name: &str| lines.iter().find(|line| line.contains(name)).unwrap();
+        assert!(fix("  etcd #17780 ").ends_with(" fixed in 3.5.14"));
+        assert!(fix("  etcd #18667 ").ends_with(" open in 3.5, fixed in 3.7.0"));
+        assert!(fix("  etcd #18055 ").ends_with(" open"));
     }
 
     #[test]
-    fn what_the_record_does_not_know_is_said() {
+    fn gaps_in_the_record_are_reported() {
         let (_, exit, text) = audit("3.3.25");
         assert_eq!(exit, Exit::Inconclusive);
         assert!(
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn the_branch_comes_first_and_what_an_upgrade_brings_is_said() {
+    fn the_branch_comes_first_and_new_bugs_of_an_upgrade_are_listed() {
         let found = of("3.5.5");
         let to: Vec<_> = found.iter().map(|one| one.to.as_str()).collect();
         assert_eq!(to, ["3.5.37", "3.7.4"]);

@@ -140,7 +140,7 @@ fn bisect(
         say(&look, Some(&sign));
         let found = match &look.passed_over {
             Some(_) => Found::Nothing,
-            None if (look.shown(&sign) > 0) == sign.mended => Found::LikeOlder,
+            None if (look.shown(&sign) > 0) == sign.fixed => Found::LikeOlder,
             None => Found::LikeNewer,
         };
         search.learn(at, found);
@@ -254,7 +254,7 @@ impl Boundary {
     fn new(scenario: &str, looks: &[Look], sign: &Sign, search: &Search) -> Self {
         let (last, first) = (search.last(), search.first());
         let newest = first[first.len() - 1];
-        let (shown_by, not_shown_by) = match sign.mended {
+        let (shown_by, not_shown_by) = match sign.fixed {
             true => (last, newest),
             false => (newest, last),
         };
@@ -263,11 +263,10 @@ impl Boundary {
         let shows = runs.iter().find(|run| sign.shown_by(run));
         let held = look(not_shown_by).map_or(0, |look| look.held(sign));
         let seen = count(looks, sign);
-        let fits =
-            |&(release, mended, _): &Change| mended == sign.mended && first.contains(&release);
+        let fits = |&(release, fixed, _): &Change| fixed == sign.fixed && first.contains(&release);
         let known = changes(scenario).filter(fits);
         Self {
-            change: if sign.mended { "mended" } else { "broken" },
+            change: if sign.fixed { "mended" } else { "broken" },
             last_before: last.clone(),
             shown_by: shown_by.clone(),
             not_shown_by: not_shown_by.clone(),
@@ -306,8 +305,8 @@ fn changes(scenario: &str) -> impl Iterator<Item = Change> {
     };
     bugs::record().iter().filter(shown).flat_map(|bug| {
         bug.releases.ranges().iter().flat_map(move |range| {
-            let mended = range.to.iter().map(move |to| (to, true, bug));
-            std::iter::once((&range.from, false, bug)).chain(mended)
+            let fixed = range.to.iter().map(move |to| (to, true, bug));
+            std::iter::once((&range.from, false, bug)).chain(fixed)
         })
     })
 }

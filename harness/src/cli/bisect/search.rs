@@ -30,7 +30,7 @@ pub(super) struct Look {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sign {
     /// Whether the older end shows it: then it was fixed, else it came.
-    pub(super) mended: bool,
+    pub(super) fixed: bool,
     /// What the end without it breaks all the same.
     other: Vec<Shown>,
 }
@@ -39,12 +39,12 @@ impl Sign {
     /// Of the older end and the newer.
     pub(super) fn between(ends: &[Look; 2]) -> Option<Self> {
         let [old, new] = [ends[0].all(), ends[1].all()];
-        let (mended, other) = match (are_among(&old, &new), are_among(&new, &old)) {
+        let (fixed, other) = match (are_among(&old, &new), are_among(&new, &old)) {
             (false, _) => (true, new),
             (true, false) => (false, old),
             (true, true) => return None,
         };
-        Some(Self { mended, other })
+        Some(Self { fixed, other })
     }
 
     pub(super) fn shown_by(&self, run: &Outcome) -> bool {
@@ -128,7 +128,7 @@ pub(super) fn next_end(ends: &[Look; 2], most: u64) -> Option<usize> {
     let next = match Sign::between(ends) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
         Some(sign) => {
-            let without = usize::from(sign.mended);
+            let without = usize::from(sign.fixed);
             if count(ends, &sign).missed(ends[without].held(&sign)) < LOW {
                 return None;
             }
@@ -270,11 +270,11 @@ mod tests {
     fn ends_are_told_apart_by_what_only_one_breaks() {
         let (old, new, sign) = ends(&often(&["lost", "lease"]), &often(&["lease"]));
         let sign = sign.unwrap();
-        assert!(sign.mended);
+        assert!(sign.fixed);
         assert_eq!((old.shown(&sign), new.shown(&sign)), (1, 0));
         assert_eq!(new.held(&sign), 5, "enough to be sure, and no more");
         let (.., sign) = ends(&often(&[]), &often(&["lease"]));
-        assert!(!sign.unwrap().mended);
+        assert!(!sign.unwrap().fixed);
         let (old, new, sign) = ends(&often(&["lease"]), &often(&["lease"]));
         assert_eq!(sign, None);
         assert_eq!((old.runs.len(), new.runs.len()), (20, 20));
@@ -305,7 +305,7 @@ mod tests {
 
     /// Looks for the release that fixes something, where only some can be installed. Gives the last that
     /// has it, those that may be the first to fix it, and how many were looked at.
-    fn find(mended: u64, served: &[u64], listed: &[u64], guess: u64) -> (u64, Vec<u64>, usize) {
+    fn find(fixed: u64, served: &[u64], listed: &[u64], guess: u64) -> (u64, Vec<u64>, usize) {
         let release = |patch| Version::new(3, 5, patch);
         let known = Vec::from_iter((0..=36).map(release));
         let likely = |version: &Version| match version.patch {
@@ -320,7 +320,7 @@ mod tests {
             looked += usize::from(served.contains(&patch));
             let found = match served.contains(&patch) {
                 false => Found::Nothing,
-                true if patch < mended => Found::LikeOlder,
+                true if patch < fixed => Found::LikeOlder,
                 true => Found::LikeNewer,
             };
             search.learn(at, found);
@@ -332,10 +332,10 @@ mod tests {
     #[test]
     fn every_release_is_found_where_all_are_served() {
         let all = Vec::from_iter(0..=36);
-        for mended in 1..=36 {
+        for fixed in 1..=36 {
             for listed in [&all[..], &[1, 16]] {
-                let (last, first, looked) = find(mended, &all, listed, 99);
-                assert_eq!((last, first), (mended - 1, vec![mended]));
+                let (last, first, looked) = find(fixed, &all, listed, 99);
+                assert_eq!((last, first), (fixed - 1, vec![fixed]));
                 assert!(looked <= 8, "{looked}");
             }
         }

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_touch_are_told_as_one() {
+    fn adjacent_lines_are_merged() {
         let lines = ["7.2,9.4", "30.1,30.9", "9.4,10.3", "11.2,12.3"].map(|at| lines(at).unwrap());
         assert_eq!(stretches(lines.into()), [(7, 12), (30, 30)]);
     }

@@ -43,7 +43,7 @@ impl Driver {
     }
 }
 
-pub(super) struct Came {
+pub(super) struct ClientOutcome {
     pub(super) status: ExitStatus,
     pub(super) took: Duration,
     pub(super) conduct: Conduct,
@@ -57,7 +57,7 @@ pub(super) async fn drive(
     options: &RunOptions,
     driver: &Driver,
     progress: &Progress,
-) -> anyhow::Result<Driven<Came>> {
+) -> anyhow::Result<Driven<ClientOutcome>> {
     let phases = async |admin: &Admin| phases(plan, options, driver, admin, progress).await;
     record(plan, options, progress, phases).await
 }
@@ -68,7 +68,7 @@ async fn phases(
     driver: &Driver,
     admin: &Admin,
     progress: &Progress,
-) -> anyhow::Result<Came> {
+) -> anyhow::Result<ClientOutcome> {
     let values = matches!(driver, Driver::Command { values: true, .. });
     let tap = Tap::new(admin.recorder().clone(), values);
     let note = match values {
@@ -110,7 +110,7 @@ async fn phases(
         Some(_) => admin.recorder().abandon(),
         None => come_to_rest(plan, admin, progress, &tap.leases()).await?,
     }
-    Ok(Came {
+    Ok(ClientOutcome {
         status,
         took,
         conduct: tap.conduct(),

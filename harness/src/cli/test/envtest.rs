@@ -48,7 +48,7 @@ pub(super) fn serve(args: &Args) -> anyhow::Result<Exit> {
         return Err(store.arg(only).exec().into());
     }
     let driver = Driver::Address(address(&args.command)?);
-    signals::keep();
+    signals::intercept();
     let seed = args.seed.unwrap_or_else(drawn_seed);
     let ready = args.ready(seed)?;
     let tested = Tested::of(&ready.plan, &ready.options, &driver)?;

@@ -12,7 +12,7 @@ use failpoints::process::ExitStatus;
 use reports::Story;
 use scenarios::plan::Plan;
 
-use self::drive::{Came, Driver, drive};
+use self::drive::{ClientOutcome, Driver, drive};
 use super::campaign::{Cell, Ready, drawn_seed, made};
 use super::run::duration;
 use super::{resolve, usage};
@@ -108,7 +108,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     };
     let calm = Tested::of(&calm, options, &driver)?;
     outln!("  undisturbed  {}", calm.words());
-    if calm.came.status != ExitStatus::Code(0) {
+    if calm.client.status != ExitStatus::Code(0) {
         outln!("  It fails on a cluster that nothing happens to: no fault was injected.");
         calm.report(args, seed);
         return Ok(calm.exit(args.strict));
@@ -117,10 +117,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     outln!(
         "  disturbed    {}; {} steps of faults",
         tested.words(),
-        tested.came.faults.done
+        tested.client.faults.done
     );
     tested.report(args, seed);
-    if tested.came.faults.done == 0 {
+    if tested.client.faults.done == 0 {
         outln!("  It ended before the first fault: nothing is known of how it bears one.");
         return Ok(Exit::Inconclusive.merge(tested.exit(args.strict)));
     }
@@ -174,7 +174,7 @@ impl Args {
 
 /// A run whose clients were somebody else's.
 struct Tested {
-    came: Came,
+    client: ClientOutcome,
     dir: PathBuf,
     judged: Exit,
     story: Story,
@@ -188,7 +188,7 @@ impl Tested {
         let (judgement, story) = judging::judge_and_write(&driven.dir, true)?;
         put_away(&driven.dir, options, judgement.verdict)?;
         Ok(Self {
-            came: driven.came_to,
+            client: driven.came_to,
             dir: driven.dir,
             judged: Exit::of(judgement.exit),
             story,
@@ -196,14 +196,14 @@ impl Tested {
     }
 
     fn asked(&self) -> u64 {
-        let conduct = &self.came.conduct;
+        let conduct = &self.client.conduct;
         conduct.answered + conduct.unanswered.0 + conduct.refused.0
     }
 
     fn words(&self) -> String {
-        let took = self.came.took.as_secs_f64();
+        let took = self.client.took.as_secs_f64();
         let requests = self.asked();
-        match self.came.status {
+        match self.client.status {
             ExitStatus::Code(0) => format!("passed in {took:.1} s, {requests} requests"),
             status => format!("failed in {took:.1} s ({status}), {requests} requests"),
         }
@@ -211,9 +211,9 @@ impl Tested {
 
     /// Two facts: how the command ended, and whether the store kept its promises.
     fn exit(&self, strict: bool) -> Exit {
-        let failed = self.came.status != ExitStatus::Code(0)
-            || strict && !self.came.conduct.observations().is_empty();
-        let asked_nothing = self.asked() == 0 && self.came.unrecorded.is_none();
+        let failed = self.client.status != ExitStatus::Code(0)
+            || strict && !self.client.conduct.observations().is_empty();
+        let asked_nothing = self.asked() == 0 && self.client.unrecorded.is_none();
         match self.judged {
             Exit::Violated | Exit::Known => self.judged,
             _ if asked_nothing => Exit::NothingRan,
@@ -223,7 +223,7 @@ impl Tested {
     }
 
     fn report(&self, args: &Args, seed: u64) {
-        let conduct = &self.came.conduct;
+        let conduct = &self.client.conduct;
         if self.asked() == 0 {
             outln!("  Your command asked this cluster nothing. Does it use ETCD_ENDPOINTS?");
         }
@@ -233,7 +233,7 @@ impl Tested {
                 first.iter().take(SHOWN).for_each(|one| outln!("    {one}"));
             }
         };
-        if self.came.status != ExitStatus::Code(0) {
+        if self.client.status != ExitStatus::Code(0) {
             list("requests without an answer", &conduct.unanswered);
             list("requests refused", &conduct.refused);
         }
@@ -242,7 +242,7 @@ impl Tested {
             "things that your clients should not do",
             &(observations.len() as u64, observations),
         );
-        if let Some(why) = self.came.unrecorded {
+        if let Some(why) = self.client.unrecorded {
             outln!("  Not all was recorded: {why}.");
         }
         let report = self.dir.join("report.html").display().to_string();

@@ -157,7 +157,7 @@ total\t\t(statements)\t\t60.0%
     }
 
     #[test]
-    fn what_is_no_block_is_said() {
+    fn a_malformed_block_is_reported() {
         let error = blocks("a.go:1.2,3.4 x 1\n", &functions(FUNCTIONS)).unwrap_err();
         assert!(error.contains("a.go:1.2"), "{error}");
     }
