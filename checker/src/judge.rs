@@ -31,7 +31,7 @@ pub struct Options<'a> {
     pub harness_fault: Option<String>,
     /// Known bugs that were put into the store for this run, a line each.
     pub planted: Vec<String>,
-    /// Promises that the run was for: where one was not put to the test, that is what is missing.
+    /// Guarantees that the run was for: where one was not put to the test, that is what is missing.
     pub tests: Vec<Guarantee>,
     /// What is broken by evidence that is not in the records.
     pub seen: Vec<(Guarantee, Finding)>,
@@ -48,7 +48,7 @@ pub struct Options<'a> {
 /// violated, the run says inconclusive with `guarantee` live and exit code 3, unless a known bug does just
 /// that.
 ///
-/// If a stream is not whole, no check holds: what was kept in a prefix may be broken in the rest.
+/// If a stream is not whole, no check holds: what held in a prefix may be broken in the rest.
 pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     let bounds = linearizable::Options {
         foreign_compactions: run.about.foreign_compactions,
@@ -153,7 +153,7 @@ fn operations(run: &Run<'_>) -> Vec<(String, u64)> {
 }
 
 /// Calls the linearizability engine, in a prefix with what both streams are known to cover. Where it has no order,
-/// the anomalies of transactions on lists may tell more.
+/// the anomalies of transactions on lists may reveal more.
 fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckReport, LeftOut) {
     let cut = run.recorded.whole_part();
     let recorded = cut.as_ref().unwrap_or(run.recorded);

@@ -10,7 +10,7 @@ use crate::run::OperationId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The promise was kept in this run.
+    /// The guarantee held in this run.
     Holds,
     /// It was broken, and a finding proves it.
     Violated,
@@ -47,7 +47,7 @@ pub struct Known {
     /// By what it was recognised, in words that follow "by".
     #[serde(default, skip_serializing_if = "is_default")]
     pub by: String,
-    /// Whether it is known by no more than the promises that are broken: those that it breaks in this
+    /// Whether it is known by no more than the guarantees that are broken: those that it breaks in this
     /// scenario on this release. Something else may break them in the same way.
     #[serde(default, skip_serializing_if = "is_default")]
     pub likely: bool,
@@ -59,7 +59,7 @@ pub struct Known {
 /// What one check found. A check reports everything it finds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CheckReport {
-    /// The promise it is about.
+    /// The guarantee it is about.
     pub guarantee: Guarantee,
     pub verdict: Verdict,
     /// How it was decided, for example `revision-order 1`.
@@ -68,7 +68,7 @@ pub struct CheckReport {
     /// Where it is violated: what it comes to without what the proofs accuse.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rest: Option<Verdict>,
-    /// Everything found, the most telling first; at most [`FINDINGS_MAX`].
+    /// Everything found, the most informative first; at most [`FINDINGS_MAX`].
     pub findings: Vec<Finding>,
     /// Findings left out because there were more.
     #[serde(default)]
@@ -85,7 +85,7 @@ pub const FINDINGS_MAX: usize = 50;
 pub struct Finding {
     /// One sentence that stands alone.
     pub title: String,
-    /// The argument, one sentence a line: what was promised, what was seen, why both cannot be.
+    /// The argument, one sentence a line: what was guaranteed, what was seen, why both cannot be.
     pub explanation: Vec<String>,
     /// The operations of `history.jsonl` that prove it (two to five where possible), by id.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -111,7 +111,7 @@ pub struct Finding {
     /// When it shows, in nanoseconds since the run's start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub at: Option<u64>,
-    /// By what it is grouped, and matched with known bugs. Every proof that a promise was broken
+    /// By what it is grouped, and matched with known bugs. Every proof that a guarantee was broken
     /// has one, and nothing else has.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kind: Option<Kind>,
@@ -352,7 +352,7 @@ pub struct Judgement {
     /// The known bugs that show, each once.
     #[serde(default, skip_serializing_if = "is_default")]
     pub known: Vec<Known>,
-    /// Proofs of broken promises that no known bug explains.
+    /// Proofs of broken guarantees that no known bug explains.
     #[serde(default)]
     pub new: u64,
     /// The known bugs that break sometimes what is new here.
@@ -372,7 +372,7 @@ impl Judgement {
         serde_json::from_slice(text)
     }
 
-    /// The promises that were broken.
+    /// The guarantees that were broken.
     pub fn broken(&self) -> impl Iterator<Item = Guarantee> {
         let broken = self.checks.iter();
         let broken = broken.filter(|check| check.verdict == Verdict::Violated);

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 
 use crate::{Error, Member, Revision};
 
-/// What the comparison came to.
+/// The result of the comparison.
 #[derive(Debug)]
 pub struct Compared {
     /// The newest revision of each member.
@@ -131,7 +131,7 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
             }
         }
     }
-    // A deletion needs no trace once it is compacted, and whoever is behind does not know it yet.
+    // A deletion needs no trace once it is compacted, and a lagging member does not know it yet.
     let kept = lacking.into_values().filter(|first| {
         let has = |place: &usize| {
             let mut written = first.written[*place].iter();

@@ -22,7 +22,7 @@ const BUCKETS: [&str; 10] = [
 /// Errors that are listed.
 const LISTED_MAX: usize = 10;
 
-/// What came of it.
+/// The result of a salvage.
 #[derive(Debug, Default)]
 pub struct Salvaged {
     /// Revisions of keys that were written.

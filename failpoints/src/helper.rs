@@ -86,7 +86,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Helper {
-    /// Starts `launcher` as `… <mark> <our pid> <argument>…`. `hear` gets its events, and `ended` whether
+    /// Starts `launcher` as `… <mark> <our pid> <argument>…`. The event callback gets its events, and `ended` whether
     /// it ended in order.
     pub(crate) async fn start<E: DeserializeOwned>(
         launcher: &Path,
@@ -211,7 +211,7 @@ fn keep<E: DeserializeOwned>(
         waiting: Mutex::new(Some(HashMap::from([(0, ready)]))),
         last: AtomicU64::new(1),
     });
-    // Dropped unheard, it closes the pipe, which ends the helper.
+    // If dropped unreceived, it closes the pipe, which ends the helper.
     let _ = started.send(Ok(Helper(Arc::clone(&shared))));
     let mut output = BufReader::new(output);
     // What is no line of a helper's ends it too.

@@ -59,7 +59,7 @@ pub enum PortError {
 
 /// A port that is ours until this is dropped.
 ///
-/// The lease does not bind the port; whoever it was leased for does.
+/// The lease does not bind the port; the process it was leased for does.
 #[derive(Debug)]
 #[must_use = "dropping it gives the port up"]
 pub struct PortLease {
@@ -175,7 +175,7 @@ fn take(directory: &Path, port: u16) -> Result<PortLease, PortError> {
         source,
     };
     let file = match open(&path) {
-        // Whoever made it kept it from others.
+        // Its creator denied others access.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             let by = format!("another user: {} cannot be read", path.display());
             return Err(PortError::InUse { port, by });
@@ -209,7 +209,7 @@ fn take(directory: &Path, port: u16) -> Result<PortLease, PortError> {
 }
 
 /// Whether nobody listens on a port. Binds it and does not listen: a process that is forked in this moment
-/// keeps the socket until it executes something, and would be in the way of whoever listens next.
+/// keeps the socket until it executes something, and would be in the way of the next listener.
 fn probe(port: u16) -> io::Result<()> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -229,7 +229,7 @@ fn open(path: &Path) -> io::Result<File> {
         let mut options = File::options();
         match options.read(true).write(true).create_new(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => existing(),
-            // Other users lease ports too, whatever the umask of who came first.
+            // Other users lease ports too, whatever the umask of the first.
             Ok(made) => made
                 .set_permissions(Permissions::from_mode(0o666))
                 .map(|()| made),

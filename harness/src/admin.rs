@@ -166,7 +166,7 @@ impl Admin {
     }
 
     /// A fresh log-in as `user` with the password that the harness gives to `owner`, recorded under
-    /// `purpose`; the token is kept for later asks.
+    /// `purpose`; the token is cached for later asks.
     pub async fn log_in(
         &self,
         purpose: Purpose,
@@ -390,7 +390,7 @@ impl Admin {
         bail!("no leader within {} s", limit.as_secs())
     }
 
-    /// Whom a step means by the leader: where faults leave no majority, which can elect nobody, whoever led last.
+    /// Whom a step means by the leader: where faults leave no majority, which can elect nobody, the last leader.
     pub async fn leader_or_last(&self, limit: Duration) -> anyhow::Result<String> {
         let (serving, voters) = (self.cluster.serving().await, self.cluster.voters().await);
         if 2 * serving.len() <= voters.len() {

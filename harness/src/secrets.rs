@@ -8,7 +8,7 @@ use checker::history::{
 };
 use sha2::{Digest as _, Sha256};
 
-/// What order values have, hashes do not tell.
+/// Hashes do not preserve the order of values.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Ordered;
 

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 
 use crate::console::errln;
 
-/// Tells the runs under way. Once it is used, signals do nothing by themselves any more.
+/// Notifies the runs under way. Once it is used, signals do nothing by themselves any more.
 static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
     thread::spawn(listen);
     watch::Sender::new("")
 });
 
-/// Waits for a signal, unless there was one already, and gives its name. Whoever waits has to see to the end.
+/// Waits for a signal, unless there was one already, and gives its name. The caller must shut down.
 pub(crate) async fn ended() -> &'static str {
     if INTERCEPTED.load(Ordering::Relaxed) {
         return std::future::pending().await;
@@ -34,7 +34,7 @@ pub(crate) async fn ended() -> &'static str {
 /// Set where one part sees to signals, and runs go on.
 static INTERCEPTED: AtomicBool = AtomicBool::new(false);
 
-/// From now on signals end no run: whoever waits for [`own`] sees to them.
+/// From now on signals end no run: the caller of [`own`] handles them.
 pub(crate) fn intercept() {
     INTERCEPTED.store(true, Ordering::Relaxed);
     heed();
@@ -50,13 +50,13 @@ pub(crate) fn heed() {
     LazyLock::force(&SIGNALS);
 }
 
-/// While this is kept a signal ends nothing by itself: whoever has it asks whether one [came], and writes down
+/// While this lives a signal ends nothing by itself: its owner asks whether one [came], and writes down
 /// what there is.
 pub(crate) fn held() -> watch::Receiver<&'static str> {
     SIGNALS.subscribe()
 }
 
-/// The signal that came while they were [`held`].
+/// The signal that arrived while they were [`held`].
 pub(crate) fn came() -> Option<&'static str> {
     Some(*SIGNALS.borrow()).filter(|name| !name.is_empty())
 }

@@ -28,7 +28,7 @@ const VERDICT: &str = r#"<data id="verdict" value=""#;
 
 const SHOWN: &str = r#"<data id="shown" value=""#;
 
-/// The verdict and the promises broken, by name, for [`verdict_in`], and what was found, for [`shown_in`].
+/// The verdict and the guarantees broken, by name, for [`verdict_in`], and what was found, for [`shown_in`].
 pub(crate) fn verdict(judgement: &Judgement) -> Markup {
     let names = judgement.broken().map(Guarantee::name);
     let words: Vec<_> = std::iter::once(judgement.verdict.name())
@@ -50,7 +50,7 @@ pub fn shown_in(html: &str) -> Vec<Shown> {
     shown.unwrap_or_default()
 }
 
-/// What the run of a `report.html` came to, and the promises that it broke.
+/// The verdict of the run of a `report.html`, and the guarantees that it broke.
 pub fn verdict_in(html: &str) -> Option<(Verdict, Vec<Guarantee>)> {
     const VERDICTS: [Verdict; 4] = [
         Verdict::Holds,

@@ -20,7 +20,7 @@ pub(crate) fn run_again(report: &Report<'_>) -> Option<String> {
     report.plan.is_plain().then(|| typed(report.plan))
 }
 
-/// The command that draws this plan anew, with all that was typed: for whoever typed it.
+/// The command that draws this plan anew, with all that was typed: for the user who typed it.
 pub fn typed(plan: &Plan) -> String {
     let (scenario, flags) = match plan.typed.split_first() {
         Some((scenario, flags)) => (scenario, flags),

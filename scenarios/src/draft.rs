@@ -124,7 +124,7 @@ fn read<T>(file: &str, text: &str, with: impl FnOnce(&Table<'_>) -> T) -> Result
     }
 }
 
-/// A plan in the making: one stream of draws after the other, what they came to, and whom steps can
+/// A plan in the making: one stream of draws after the other, their values, and whom steps can
 /// mean by then.
 #[derive(Clone)]
 pub(crate) struct Draft {

@@ -34,7 +34,7 @@ pub struct Plan {
     pub major: u32,
     /// Format version `minor`.
     pub minor: u32,
-    /// The build that drew it; whoever draws it may say more than its name.
+    /// The build that drew it; the caller may say more than its name.
     pub build: String,
     pub scenario: String,
     /// The scenario's subject, in a line.
@@ -58,7 +58,7 @@ pub struct Plan {
     /// time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rounds: Vec<usize>,
-    /// Promises that the scenario is about: a run that did not put them to the test says nothing.
+    /// Guarantees that the scenario is about: a run that did not put them to the test says nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tests: Vec<Guarantee>,
     pub cluster: ClusterPlan,
@@ -86,7 +86,7 @@ pub struct Plan {
 pub struct StorePin {
     /// As given to `--store`.
     pub spec: String,
-    /// The version of etcd that the binary states, or behaves as. Of a command: what it was said
+    /// The version of etcd that the binary states, or behaves as. Of a command: what it was declared
     /// to be, if anything.
     pub version: String,
     /// SHA-256 of the binary, hex.

@@ -10,7 +10,7 @@
 //!   in it, [`watch`] sends watchers what changes, [`lease`] lets keys expire, [`auth`] says who may
 //!   do what;
 //! * [`replication`] agrees on a log of [`request`]s, keeps it on disk and sends it to peers;
-//! * [`server`] applies that log to the layers above and answers whoever waits;
+//! * [`server`] applies that log to the layers above and answers the waiting caller;
 //! * [`service`] is the gRPC front end; [`config`] the flags; [`failpoint`] the places where a
 //!   harness can stop, delay or kill it; [`log`] writes JSON lines as etcd does.
 #![forbid(unsafe_code)]

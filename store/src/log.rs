@@ -1,7 +1,7 @@
 //! Log lines on standard error: JSON, with the fields and, where there is one, the text of etcd's
-//! own line, so that whoever reads etcd's logs reads these.
+//! own line, so that a tool that reads etcd's logs reads these.
 //!
-//! Only a member has a log: whoever uses parts of the store for something else prints nothing but why it ends.
+//! Only a member has a log: code that uses parts of the store for something else prints nothing but why it ends.
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ pub(crate) fn open() {
 }
 
 /// Writes one line. `fields` is a JSON object; its fields come after the text. A line that cannot be
-/// written is lost: there is nobody to tell.
+/// written is lost: there is nowhere to report that.
 pub fn line(level: &str, message: &str, fields: &Value) {
     if level != "fatal" && !IS_MEMBER.load(Ordering::Relaxed) {
         return;

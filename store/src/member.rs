@@ -101,7 +101,7 @@ async fn live(config: Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Others hear of the removal before this member is gone.
+/// Others learn of the removal before this member is gone.
 async fn leave() {
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     crate::warning!("server error",

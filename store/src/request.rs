@@ -5,7 +5,7 @@ use api::pb::etcdserverpb as pb;
 /// Who asks, and which waiter is to be woken.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestHeader {
-    /// Of whoever waits: unique among members and over restarts.
+    /// Of the waiting caller: unique among members and over restarts.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The user, where auth is on.

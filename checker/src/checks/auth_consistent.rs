@@ -13,7 +13,7 @@
 //!
 //! - Some voters answer as they must and others do not: violated, and those others are named,
 //!   provided that they had caught up; a voter that lags may lack the permission's entry.
-//! - All voters answer alike but not as expected: inconclusive. Members agree, so this promise is
+//! - All voters answer alike but not as expected: inconclusive. Members agree, so this guarantee is
 //!   not broken, but either the set-up is wrong or something is broken everywhere.
 
 use std::collections::BTreeMap;
@@ -108,7 +108,7 @@ fn compare(
     }
 }
 
-/// Tells which voters did not answer a probe, or not as to decide anything.
+/// Reports which voters did not answer a probe, or not as to decide anything.
 fn without_answer(
     roster: &Roster<'_>,
     probe: &Probe<'_>,
@@ -294,7 +294,7 @@ fn refused_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings)
     refusals
 }
 
-/// Looks for a voter that lists others than most do. These lists go through the log, so that whoever answers
+/// Looks for a voter that lists others than most do. These lists go through the log, so that a member that answers
 /// knows every change before.
 fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
     let mut questions: BTreeMap<String, BTreeMap<&str, (&[String], &Asked)>> = BTreeMap::new();

@@ -11,7 +11,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Adds a proof that the promise was broken. `what` names the way in which it was.
+    /// Adds a proof that the guarantee was broken. `what` names the way in which it was.
     pub(super) fn broken(&mut self, what: &str, finding: Finding) {
         self.broken_in(what, "", finding);
     }
@@ -31,7 +31,7 @@ impl Findings {
         !self.broken.is_empty()
     }
 
-    /// Adds a reason why the promise, or a part of it, could not be judged.
+    /// Adds a reason why the guarantee, or a part of it, could not be judged.
     pub(super) fn undecided(&mut self, finding: Finding) {
         self.undecided.push(finding);
     }
@@ -75,7 +75,7 @@ pub(super) enum Found {
     NotRun(&'static str),
     Judged {
         findings: Findings,
-        /// The summary if the promise was kept.
+        /// The summary if the guarantee held.
         holds: String,
         figures: Vec<(String, u64)>,
     },

@@ -1,14 +1,14 @@
-//! Lease: a lease lives as long as was promised, ends soon after, and stays gone.
+//! Lease: a lease lives as long as its TTL, ends soon after, and stays gone.
 //!
 //! Source: etcd's API guide: a lease is kept alive by its owner; the cluster revokes it once its time to
 //! live is over, and its keys go with it. (That they go at one revision, linearizability covers.) Evidence:
 //! answers to grants, renewals, revocations and questions for the time left, and keys that reads show with
 //! their lease.
 //!
-//! * Headers of renewals are a member's own, so real time alone decides: whoever asks after a lease was
-//!   revoked, or was found gone, must hear that. Unless it was granted again: a grant that can have taken
+//! * Headers of renewals are a member's own, so real time alone decides: a client that asks after a lease was
+//!   revoked, or was found gone, must find it gone. Unless it was granted again: a grant that can have taken
 //!   effect meanwhile excuses every answer that came after the grant was asked for.
-//! * A lease ends no sooner than its last renewal was sent, and the time that its answer promised.
+//! * A lease ends no sooner than its last renewal was sent, and the time that its answer granted.
 //! * It ends within a bound once that is over, which starts anew with each leader and counts only while the
 //!   store takes writes. Where there are more than a thousand leases, etcd spreads their ends.
 
@@ -191,7 +191,7 @@ fn says_gone(outcome: &Outcome) -> bool {
     }
 }
 
-/// Seconds that an answer to a grant or keep-alive promises from when it was sent on.
+/// Seconds that an answer to a grant or keep-alive grants from when it was sent on.
 fn granted_ttl(op: &Op<'_>) -> Option<u64> {
     match op.response()? {
         Response::LeaseGrant { ttl, .. } | Response::LeaseKeepAlive { ttl, .. } => {
@@ -221,8 +221,8 @@ fn spread(leases: usize) -> u64 {
 }
 
 impl<'a> Lease<'a> {
-    /// The first answer that it is gone, though an earlier one promised more time and nobody revoked it:
-    /// the promise and the answer. The time left is asked of whoever leads, who may know less than the
+    /// The first answer that it is gone, though an earlier one granted more time and nobody revoked it:
+    /// the renewal and the answer. The time left is asked of the leader, which may know less than the
     /// one that answers a grant: it counts only where nobody else can be meant.
     fn ended_early(&self) -> Option<(&'a Op<'a>, &'a Op<'a>)> {
         let deadlines = self.granted.iter().chain(&self.renewed);

@@ -1,4 +1,4 @@
-//! The promises of a store, and the checks that hold a run to them: one module per promise, each a
+//! The guarantees of a store, and the checks that hold a run to them: one module per guarantee, each a
 //! pure function of the run.
 //!
 //! Every check reports all that it finds, and none hides what another finds. A check that cannot
@@ -29,7 +29,7 @@ use self::findings::Found;
 use crate::run::Run;
 use crate::verdict::CheckReport;
 
-/// Makes `Guarantee` and `CHECKS`. A row is a promise, its name in files and flags, its engine and
+/// Makes `Guarantee` and `CHECKS`. A row is a guarantee, its name in files and flags, its engine and
 /// the function that decides it. Rows stand in the order of reports.
 macro_rules! checks {
     ($(
@@ -52,7 +52,7 @@ macro_rules! checks {
                 match self { $(Self::$guarantee => $name),+ }
             }
 
-            /// The promise, in a sentence.
+            /// The guarantee, in a sentence.
             pub fn promise(self) -> &'static str {
                 match self { $(Self::$guarantee => $statement.trim_ascii()),+ }
             }
@@ -134,7 +134,7 @@ pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
     CHECKS.iter().map(looked_at).collect()
 }
 
-/// Runs the check of one promise; none for [`Guarantee::Linearizable`].
+/// Runs the check of one guarantee; none for [`Guarantee::Linearizable`].
 pub fn one(run: &Run<'_>, guarantee: Guarantee) -> Option<CheckReport> {
     let check = CHECKS.iter().find(|check| check.guarantee == guarantee)?;
     Some(check.report(run))

@@ -20,7 +20,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     for event in run.processes() {
         changes.entry(&event.member).or_default().push(event.at);
     }
-    // By member and process: its answers, each with the time it came and its revision.
+    // By member and process: its answers, each with the time it arrived and its revision.
     let mut lives: BTreeMap<(&str, usize), Vec<Answer<'_>>> = BTreeMap::new();
     for op in &run.ops {
         let (Some(revision), Some(ret), Class::Ok) = (op.revision(), op.ret, op.class) else {
@@ -33,7 +33,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             Some(changes) => changes.iter().filter(|change| **change <= at).count(),
             None => 0,
         };
-        // An answer that came around the end of its process may be of either.
+        // An answer that arrived around the end of its process may be of either.
         if process(op.call) == process(ret) {
             let life = lives.entry((op.member, process(ret))).or_default();
             life.push(Answer { op, ret, revision });

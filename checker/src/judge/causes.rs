@@ -287,7 +287,7 @@ fn may_have_acted(op: &Op<'_>) -> bool {
     matches!(op.class, Class::Ok | Class::Unknown)
 }
 
-/// Whoever refuses it leaves it out, and is then the one that differs.
+/// A member that refuses it leaves it out, and is then the one that differs.
 fn refused_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
     let odd = &finding.odd;
     let refused = |op: &&Op<'_>| {

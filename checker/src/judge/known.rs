@@ -17,13 +17,13 @@ pub struct Bug {
     pub title: String,
     /// Since when, and whether it is fixed, as `since 3.7.0, open`.
     pub state: String,
-    /// The promises that it can break.
+    /// The guarantees that it can break.
     pub breaks: Vec<Guarantee>,
     /// By what it is recognised in every scenario; any of these.
     pub shows: Vec<Mark>,
-    /// How often it breaks its promises in this scenario.
+    /// How often it breaks its guarantees in this scenario.
     pub here: Often,
-    /// The findings that tell it from other bugs of the scenario, by [`Kind::what`](crate::verdict::Kind);
+    /// The findings that distinguish it from other bugs of the scenario, by [`Kind::what`](crate::verdict::Kind);
     /// any, where there are none.
     pub marks: Vec<String>,
 }
@@ -39,7 +39,7 @@ pub enum Often {
 }
 
 impl Bug {
-    /// Whether it can break the promise without bearing a mark.
+    /// Whether it can break the guarantee without bearing a mark.
     fn breaks(&self, guarantee: Guarantee) -> bool {
         self.breaks.contains(&guarantee) && !self.shows.iter().any(|mark| mark.is_due(guarantee))
     }
@@ -69,7 +69,7 @@ pub(super) struct Named {
     pub(super) new: u64,
     /// Those that break sometimes what is new here.
     pub(super) possible: Vec<String>,
-    /// The promises that those recognised by a mark can break besides. What is undecided of them says
+    /// The guarantees that those recognised by a mark can break besides. What is undecided of them says
     /// nothing new.
     pub(super) spoilt: BTreeSet<Guarantee>,
 }
@@ -107,7 +107,7 @@ impl Seen<'_> {
 }
 
 /// Names the bug of each proof that bears its mark or follows from it, and lists the other proofs first.
-/// What is then left is put down to the bugs that break just these promises in every run of the scenario.
+/// What is then left is put down to the bugs that break just these guarantees in every run of the scenario.
 pub(super) fn name(run: &Run<'_>, checks: &mut [CheckReport], bugs: &[Bug]) -> Named {
     let mut named = Named::default();
     let mut seen: Vec<Seen<'_>> = Vec::new();
@@ -182,7 +182,7 @@ pub(super) fn name(run: &Run<'_>, checks: &mut [CheckReport], bugs: &[Bug]) -> N
     named
 }
 
-/// Every proof that a promise is broken.
+/// Every proof that a guarantee is broken.
 fn proofs(checks: &mut [CheckReport]) -> impl Iterator<Item = (Guarantee, &mut Finding)> {
     let broken = checks
         .iter_mut()
@@ -414,7 +414,7 @@ mod tests {
         assert_eq!(exit, Some(Exit::Known));
         assert_eq!(checks[0].findings[0].issue, None, "it is not claimed");
 
-        // One promise more, and all of it is new.
+        // One guarantee more, and all of it is new.
         let more = || [diverged(), vec![check(Watch, Holds, vec![other()])]].concat();
         let (text, exit, _) = describe(more(), std::slice::from_ref(&always));
         assert!(text.starts_with("violated (linearizable: "), "{text}");

@@ -51,7 +51,7 @@ impl Mark {
         self.says.is_empty() && self.site.is_empty() && !self.after.is_empty()
     }
 
-    /// Whether what breaks this promise has to bear the mark to be the bug. Other promises can break by
+    /// Whether what breaks this guarantee has to bear the mark to be the bug. Other guarantees can break by
     /// what the bug has left behind.
     pub(super) fn is_due(&self, guarantee: Guarantee) -> bool {
         let by_end = !self.says.is_empty() || !self.site.is_empty();

@@ -1,5 +1,5 @@
-//! Detects runs that did not complete their plan. A promise that was not put to the test was not
-//! kept.
+//! Detects runs that did not complete their plan. A guarantee that was not put to the test was not
+//! shown to hold.
 //!
 //! Runs in which the plan made disks lie. A store that keeps no checksum of its values, as etcd, cannot notice, so
 //! that what its members say from then on proves nothing against it.

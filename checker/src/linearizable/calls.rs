@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::operation::{NEVER, OperationId, has_pins, is_local, is_modelled, is_of_lease};
 use crate::history::{Bytes, Event, ObservationRecord, Outcome, Record, Request, Response, TxnOp};
 
-/// One request of the key-value or lease API, with what came back.
+/// One request of the key-value or lease API, with its response.
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub id: OperationId,
@@ -14,7 +14,7 @@ pub(super) struct Call<'a> {
     pub member: &'a str,
     /// Nanoseconds since the run's start.
     pub at: u64,
-    /// Likewise; [`NEVER`] where nothing came back.
+    /// Likewise; [`NEVER`] where there was no response.
     pub until: u64,
     pub request: &'a Request,
     pub returned: Option<&'a Outcome>,
@@ -224,7 +224,7 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// Has records and what they point to fetched, many at once: they lie far apart in memory, and whoever goes from
+/// Has records and what they point to fetched, many at once: they lie far apart in memory, and a loop that goes from
 /// one to the next waits for each.
 fn fetch<'a>(records: impl Iterator<Item = &'a Record>) {
     let first = |bytes: &Bytes| i64::from(bytes.as_slice().first().copied().unwrap_or(0));

@@ -1,5 +1,5 @@
 //! Lays all operations out in one order: the chain of revisions first, then what has no exact
-//! revision (compactions, and errors that tell of compacted or future revisions) at its earliest
+//! revision (compactions, and errors that report compacted or future revisions) at its earliest
 //! possible place.
 //!
 //! Every operation gets its earliest possible time: the latest invocation among itself and all

@@ -16,7 +16,7 @@ pub(super) struct Shift {
     pub answers: usize,
 }
 
-/// Fewer answers than this prove nothing worth telling.
+/// Fewer answers than this prove nothing worth reporting.
 const ANSWERS_MIN: usize = 3;
 
 impl Shift {

@@ -105,7 +105,7 @@ pub enum Outcome {
         order: Vec<OrderStep>,
     },
     Violated {
-        /// The proofs, the most telling first; never empty.
+        /// The proofs, the most informative first; never empty.
         witness: Vec<Finding>,
         /// What is known of the history without the answers that the proofs are about.
         rest: Rest,

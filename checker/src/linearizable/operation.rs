@@ -33,7 +33,7 @@ pub(super) struct Operation<'a> {
     pub role: Role,
 }
 
-/// What came back, as far as it matters.
+/// The response, as far as it matters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Seen<'a> {
     Answer(&'a Response),
@@ -407,7 +407,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The highest revision that the answer proves to have existed when it came. A revision that
+    /// The highest revision that the answer proves to have existed when it arrived. A revision that
     /// has been compacted had existed, and a renewal names the member's own.
     pub(super) fn proves_revision(&self) -> Option<i64> {
         match self.role {

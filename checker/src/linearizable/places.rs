@@ -99,7 +99,7 @@ impl Places {
                     bound = at - 1;
                 }
                 Role::Compaction(_) | Role::BareCompaction(_) => floating.push(index),
-                // Whoever compacts without being recorded may have caused the error.
+                // An unrecorded compaction may have caused the error.
                 Role::SawCompacted(_) if foreign_compactions => {}
                 Role::SawCompacted(_) if is_local(calls.get(op.id)?.request) => {}
                 Role::SawCompacted(_) | Role::SawFuture(_) => floating.push(index),
@@ -137,7 +137,7 @@ impl Places {
     }
 }
 
-/// Finds a revision for each operation that does not say one: compactions, and errors that tell of compacted or
+/// Finds a revision for each operation that does not say one: compactions, and errors that report compacted or
 /// future revisions. Between what had returned before it was called and what was called after it had returned, each
 /// comes as early as it can: a compaction after what it would have kept from succeeding, errors after their
 /// compaction.

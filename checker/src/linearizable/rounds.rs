@@ -29,7 +29,7 @@ const SECOND_SEARCH_STEPS: u64 = 1_000_000;
 /// What one round comes to.
 enum Round {
     Holds(Vec<OrderStep>),
-    /// Proofs, the most telling first.
+    /// Proofs, the most informative first.
     Violated(Vec<Finding>),
     /// Answers that are none of etcd's making. That proves nothing against the store.
     Malformed(Vec<Finding>),

@@ -103,7 +103,7 @@ pub(super) struct Replay<'a, 's> {
     reached: Vec<u64>,
     /// Compactions so far: revision, and the latest invocation by then.
     compactions: Vec<(i64, u64)>,
-    /// Compactions whose answers name the member's revision, and when these came.
+    /// Compactions whose answers name the member's revision, and when these arrived.
     acknowledged: Vec<(OperationId, i64, u64)>,
     /// Changes of the store that are kept to go back, and how often they were forgotten.
     changes_max: usize,
@@ -345,7 +345,7 @@ impl<'a, 's> Replay<'a, 's> {
         Ok(())
     }
 
-    /// A revision was there when an answer came.
+    /// A revision was there when an answer arrived.
     fn reached(&self, id: OperationId, revision: i64, ret: u64) -> Result<(), String> {
         let at = usize::try_from(revision).ok();
         match at.and_then(|at| self.reached.get(at)) {

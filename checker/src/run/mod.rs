@@ -40,18 +40,18 @@ pub struct About {
     pub election_seconds: u64,
     /// It has no HashKV: members are compared by revision and content.
     pub no_hashes: bool,
-    /// How many steps the plan has: no promise holds unless `faults.jsonl` says that each was done.
+    /// How many steps the plan has: no guarantee holds unless `faults.jsonl` says that each was done.
     pub steps: usize,
     /// The steps, counted from 0, that further rounds begin with. None has to begin; of those that do, most
     /// have to be whole.
     pub rounds: Vec<usize>,
     /// The steps that flip bits of what members read.
     pub flips: Vec<usize>,
-    /// The plan has clients: no promise holds unless one of them was answered.
+    /// The plan has clients: no guarantee holds unless one of them was answered.
     pub clients: bool,
     /// No step of the plan disturbs anybody: nothing had to be healed.
     pub undisturbed: bool,
-    /// Key-values lack fields, which are 0 then: the store does not tell them, or another tool recorded them.
+    /// Key-values lack fields, which are 0 then: the store does not report them, or another tool recorded them.
     pub partial: bool,
     /// Its members serve clients by TLS.
     pub tls: bool,

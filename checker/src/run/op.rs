@@ -49,7 +49,7 @@ pub struct Op<'a> {
     /// When it was answered or given up, if ever.
     pub ret: Option<u64>,
     pub request: &'a Request,
-    /// What came back, if anything.
+    /// The response, if any.
     pub outcome: Option<&'a Outcome>,
     /// What that says of the effect.
     pub class: Class,

@@ -6,7 +6,7 @@ use super::Run;
 use crate::history::{MemberInfo, ObservationRecord};
 
 impl<'a> Run<'a> {
-    /// Who is in the cluster in the end. Without any record of it, whoever was asked anything.
+    /// Who is in the cluster in the end. Without any record of it, every member that was asked anything.
     pub fn roster(&self) -> Roster<'a> {
         let mut roster = Roster::default();
         let mut latest: Option<&'a [MemberInfo]> = None;

@@ -26,7 +26,7 @@
 //! and of whose elements none was ever read, are not in the order: they need not have had an effect.
 //! Committed appends that nobody read come after all that was read of their key, since lists only
 //! grow; their order among themselves is not known and not needed. Where an element was appended to
-//! a key twice, a read of it does not tell which: such keys are left out and counted, and then what
+//! a key twice, a read of it does not show which: such keys are left out and counted, and then what
 //! else is in order is [`Outcome::Inconclusive`].
 //!
 //! Time and memory are linear in the operations and in the elements read, but for sorting and
@@ -86,7 +86,7 @@ pub enum Operation {
 pub struct Transaction {
     pub process: u32,
     pub call: u64,
-    /// When it was answered; None where it was not, or the answer does not tell what it did. One
+    /// When it was answered; None where it was not, or the answer does not show what it did. One
     /// before `call` counts as at `call`.
     pub ret: Option<u64>,
     pub status: Status,

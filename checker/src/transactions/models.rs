@@ -46,7 +46,7 @@ impl Model {
         Self::StrictSerializable,
     ];
 
-    /// The models that this one promises directly more than.
+    /// The models that this one is directly stronger than.
     fn stronger_than(self) -> &'static [Self] {
         match self {
             Self::ReadUncommitted => &[],

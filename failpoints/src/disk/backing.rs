@@ -62,7 +62,7 @@ impl Backing {
         PathBuf::from(parent).join(&self.spool)
     }
 
-    /// Where it is kept once it has no name.
+    /// Where it is stored once it has no name.
     pub(super) fn spooled(&self, ino: Ino) -> PathBuf {
         self.spool().join(ino.to_string())
     }

@@ -187,7 +187,7 @@ impl Disk {
     /// the same un-synced data gives the same loss. What a freeze held fails with EIO. Afterwards the
     /// disk is on again, and the page cache holds nothing of it.
     ///
-    /// Send SIGKILL to whoever writes first: see [`freeze`](Self::freeze). Who
+    /// Send SIGKILL to the writers first: see [`freeze`](Self::freeze). Who
     /// lives on regardless finds its open files as they are now, and EIO in
     /// those that are gone.
     /// Fails if the backing directory cannot be changed; the disk is in no defined state then.

@@ -18,7 +18,7 @@
 //!   one.
 //! * *Names* (create, link, rename, unlink, mkdir, rmdir): fsync(2) says that
 //!   syncing a file does not make its directory entry durable; that takes a
-//!   sync of the directory. File systems promise more, and not the same: see
+//!   sync of the directory. File systems guarantee more, and not the same: see
 //!   Pillai et al., "All File Systems Are Not Created Equal" (OSDI 2014), whose
 //!   persistence properties these two forms are:
 //!

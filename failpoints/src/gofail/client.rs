@@ -83,7 +83,7 @@ impl Gofail {
         }
     }
 
-    /// Switches a point off; says whether it was on. Whoever sleeps in it
+    /// Switches a point off; says whether it was on. A thread that sleeps in it
     /// sleeps on.
     pub async fn clear(&self, name: &str) -> Result<bool, GofailError> {
         let answer = self.ask("DELETE", name, "").await?;

@@ -15,11 +15,11 @@ pub enum How {
     /// ways, whichever way the link is named.
     #[default]
     Reset,
-    /// No byte passes in the link's direction, whoever dialled, and nothing
+    /// No byte passes in the link's direction, whichever side dialled, and nothing
     /// says so. Bytes are held back, and flow on after the heal. That is what a
     /// network that drops packets does to a TCP connection (retransmission, RFC
     /// 9293 3.8.1): the stream has no hole, the sender stalls once its buffers
-    /// are full, and whoever loses patience closes the connection itself.
+    /// are full, and the side that times out closes the connection itself.
     Blackhole,
     /// A blackhole whose bytes are taken from the sender and thrown away, so
     /// that it never stalls. A stream cannot go on behind a hole: connections

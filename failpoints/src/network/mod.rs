@@ -26,10 +26,10 @@
 //! same to its peers, where without a proxy they would be refused.
 //!
 //! **A blackhole** ([`How::Blackhole`]) is silent, and one way: from A to B
-//! no byte flows on any connection between them, whoever dialled (the receiver
+//! no byte flows on any connection between them, whichever side dialled (the receiver
 //! of a raft stream dials it), while bytes from B to A flow. News that would
 //! have travelled from A to B (an end closed, reset, gone) waits too. A new
-//! dial from A is accepted here and its bytes kept from B, which hears of it
+//! dial from A is accepted here and its bytes kept from B, which learns of it
 //! only if the dialler still waits at the heal. Unlike a network that drops
 //! packets one way, acknowledgements still pass; namespaces do that one.
 //!

@@ -80,7 +80,7 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// To the direction's end: the other may go on when this one is closed. Whoever is to hear what is sent does so
+    /// To the direction's end: the other may go on when this one is closed. An observer that reads what is sent does so
     /// first.
     pub(super) async fn run(mut self, observed: Option<Observed>) -> Result<(), End> {
         let mut buffer = vec![0; BUFFER];

@@ -51,7 +51,7 @@ pub fn bridge<M: AsRef<str>>(members: &[M], joint: &str) -> BTreeSet<Link> {
 /// Every member sees a majority, and no two see the same one: in a ring, in
 /// the order given, each sees its nearest neighbours alone. Three members have
 /// no such ring with links that work both ways (each would see all): there
-/// each one hears itself and the one before it, so that links work one way.
+/// each one receives from itself and the one before it, so that links work one way.
 pub fn ring<M: AsRef<str>>(members: &[M]) -> BTreeSet<Link> {
     let names: Vec<_> = members.iter().map(AsRef::as_ref).collect();
     let count = names.len();
@@ -72,7 +72,7 @@ pub fn ring<M: AsRef<str>>(members: &[M]) -> BTreeSet<Link> {
     links
 }
 
-/// Whom each member hears through the links that are left, itself included.
+/// The senders that reach each member through the links that are left, itself included.
 pub fn receivers<M: AsRef<str>>(
     members: &[M],
     cut: &BTreeSet<Link>,

@@ -84,7 +84,7 @@ impl State {
         }
     }
 
-    /// Tells every connection that `ends` says to end.
+    /// Ends every connection that `ends` selects.
     fn sever(&self, ends: impl Fn(&Connection) -> bool) -> Vec<Sever> {
         self.connections
             .values()

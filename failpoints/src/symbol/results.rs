@@ -58,7 +58,7 @@ impl After {
 const STEPS: usize = 1_000_000;
 /// How many callers up a result is followed that is handed on.
 const DEPTH: usize = 4;
-/// Decoded functions that are kept.
+/// Decoded functions that are cached.
 const CACHED_MAX: usize = 2048;
 
 /// A function that gets places handed: as arguments (no depth), or back from it

@@ -228,7 +228,7 @@ pub enum Returns {
 /// What happened in the traced process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// A thread came to an armed point.
+    /// A thread reached an armed point.
     Hit {
         arm: ArmId,
         name: String,
@@ -242,7 +242,7 @@ pub enum Event {
         /// The system call's path or address, if it has one.
         path: Option<String>,
     },
-    /// A thread came for the first time to an address of an arm that counts each [once](Arm::once).
+    /// A thread first reached an address of an arm that counts each [once](Arm::once).
     Reached { arm: ArmId, address: u64 },
     /// A held thread goes on, or is gone.
     Released {
@@ -268,7 +268,7 @@ pub enum Event {
         /// The signal that ended it, if one did.
         signal: Option<i32>,
     },
-    /// Events were dropped because they came faster than they were read.
+    /// Events were dropped because they arrived faster than they were read.
     Lost { count: u64 },
     /// The tracer process is gone.
     TracerEnded,

@@ -14,7 +14,7 @@ use super::plan::{Event, Kind};
 use super::replay::unfold;
 use super::tables::{Fast, NONE};
 
-/// Configurations kept of those that came furthest.
+/// Configurations kept of those that got furthest.
 const FURTHEST_MAX: usize = 64;
 
 struct Depth<'m, 'a, M: Model, const W: usize> {
@@ -101,7 +101,7 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
         Some(configuration)
     }
 
-    /// Remembers how far it came, and what was left there.
+    /// Remembers how far it got, and what was left there.
     fn note(&mut self, configuration: Configuration<W>, number: u32) {
         let at = self.machine.at;
         if at > self.furthest || self.nowhere.is_none() {

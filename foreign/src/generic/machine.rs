@@ -238,7 +238,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         Found::Exhausted { reached, why }
     }
 
-    /// Tells what was left when an operation found no place.
+    /// Reports what was left when an operation found no place.
     pub(super) fn nowhere(
         &self,
         number: Number,

@@ -54,7 +54,7 @@ impl Hasher for Multiply {
 /// The end of a chain, or no parent.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// States by number, each kept once.
+/// States by number, each stored once.
 pub(super) struct States<S> {
     all: Vec<S>,
     /// The next state with the same hash.

@@ -72,7 +72,7 @@ impl FromStr for Format {
 /// How much of a file [`recognise`] looks at.
 pub const PREFIX_BYTES: usize = 64 << 10;
 
-/// Tells the format of a file by its first [`PREFIX_BYTES`].
+/// Detects the format of a file by its first [`PREFIX_BYTES`].
 /// The error: why it is not recognised, and what to do.
 pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
     let text = String::from_utf8_lossy(&prefix[..prefix.len().min(PREFIX_BYTES)]);

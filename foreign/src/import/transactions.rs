@@ -20,7 +20,7 @@ pub struct Transaction {
     pub ops: Vec<MicroOp>,
 }
 
-/// What a transaction came to.
+/// A transaction's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome {
     Ok,

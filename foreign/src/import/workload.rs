@@ -7,7 +7,7 @@ use super::events::{Event, Kind, events};
 use super::transactions::is_transaction;
 use super::{Format, ImportError};
 
-/// What a Jepsen test is about, as its operations (`:f`) tell.
+/// What a Jepsen test is about, as its operations (`:f`) show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     /// `:read`, `:write`, `:cas`.

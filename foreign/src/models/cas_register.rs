@@ -68,7 +68,7 @@ impl Model for CasRegister {
         }
     }
 
-    /// A write is seen by whoever reads or expects its value; and a comparison that failed may
+    /// A write is seen by any operation that reads or expects its value; and a comparison that failed may
     /// owe that to any write.
     fn unobserved(&self, operations: &[&Operation<CasRegisterOp>]) -> Vec<usize> {
         let mut seen: HashSet<Value> = HashSet::new();

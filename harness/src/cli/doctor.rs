@@ -22,7 +22,7 @@ pub(super) struct Args {
     out: PathBuf,
 }
 
-/// Something tried on this machine: its name, what came of it, and what to do where it does not work.
+/// Something tried on this machine: its name, the result, and what to do where it does not work.
 type Finding = (&'static str, Result<String, String>, &'static str);
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {

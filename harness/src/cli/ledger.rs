@@ -61,7 +61,7 @@ struct Row {
     place: Place,
 }
 
-/// What runs came to, by scenario and release: rows of several bugs may share them.
+/// Outcomes of runs, by scenario and release: rows of several bugs may share them.
 type Runs = BTreeMap<(String, String), Vec<Outcome>>;
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
@@ -185,7 +185,7 @@ impl Shelf {
         })
     }
 
-    /// The releases that tell where a bug was, came and went, oldest first.
+    /// The releases that show where a bug was present, introduced and fixed, oldest first.
     fn releases(&mut self, affected: &Releases) -> Vec<(Version, Place)> {
         let mut found = BTreeMap::new();
         let known = self.known.clone();
@@ -240,7 +240,7 @@ fn as_recorded(row: &Row, runs: &[Outcome]) -> Option<bool> {
 }
 
 /// Whether a run shows the bug of its row: the verdict names it or, where the record has it fixed, what is
-/// new in the run breaks a promise that it broke, and no other bug of the release can have done that.
+/// new in the run breaks a guarantee that it broke, and no other bug of the release can have done that.
 fn shows(row: &Row, seen: &Outcome) -> bool {
     let broken = |bug: &Bug| bug.breaks.iter().any(|one| seen.broken.contains(one));
     let here = |bug: &Bug| bug.sometimes.iter().any(|name| name == row.scenario);

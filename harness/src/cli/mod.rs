@@ -201,7 +201,7 @@ fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
     })
 }
 
-/// Something the user can mend: exit 64.
+/// Something the user can fix: exit 64.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Usage(String);

@@ -41,7 +41,7 @@ pub(super) struct Args {
     known: KnownBugs,
 }
 
-/// The command that runs a plan again, for whoever has just named everything in it.
+/// The command that runs a plan again, for a user who has just named everything in it.
 pub(super) fn command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
     format!(
@@ -88,7 +88,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     })
 }
 
-/// Its verdict, and the promises that it broke.
+/// Its verdict, and the guarantees that it broke.
 pub(super) fn with_broken(outcome: &Outcome) -> String {
     let names: Vec<_> = outcome.broken.iter().map(|one| one.name()).collect();
     match names.is_empty() {

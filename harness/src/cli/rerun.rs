@@ -40,7 +40,7 @@ pub(super) struct Again {
 }
 
 impl Again {
-    /// Reads the plan and finds its store; gives what it came to, too. `None` where the plan cannot be run on this
+    /// Reads the plan and finds its store; gives its outcome, too. `None` where the plan cannot be run on this
     /// machine, which is reported.
     pub(super) fn ready(&self) -> anyhow::Result<Option<(Ready, Outcome)>> {
         let (mut plan, outcome) = read(&self.path)?;
@@ -66,7 +66,7 @@ impl Again {
             }
         }
         if pin.version.is_empty() {
-            // A command does not say its version; whoever wrote it may have.
+            // A command does not say its version; its author may have.
             pin.version = pinned.version;
         }
         plan.store = pin;
@@ -138,8 +138,8 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     )))
 }
 
-/// Reads a plan, and what it came to, from a run directory, an archive of one, a `plan.toml`, or a report that
-/// carries it. Where only the plan is known, any broken promise is what is looked for.
+/// Reads a plan, and its outcome, from a run directory, an archive of one, a `plan.toml`, or a report that
+/// carries it. Where only the plan is known, any broken guarantee is what is looked for.
 fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     let any_violation = |plan: &Plan| Outcome {
         verdict: Some(Verdict::Violated),
@@ -200,8 +200,8 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     Ok((plan, outcome))
 }
 
-/// Whether a run came to the same as the one that is run again: to the same verdict, and by one of the same
-/// findings. Where something was new, it has to be that; where only the promises are known, one of them.
+/// Whether a run reproduces the original: the same verdict, and one of the same
+/// findings. Where something was new, it has to be that; where only the guarantees are known, one of them.
 pub(super) fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
     let new = before.shown.iter().any(Shown::is_new);
     let mut wanted = before.shown.iter().filter(|one| one.is_new() || !new);

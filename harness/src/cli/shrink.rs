@@ -1,4 +1,4 @@
-//! `gauntlet shrink`: the smallest plan that still breaks the same promise.
+//! `gauntlet shrink`: the smallest plan that still breaks the same guarantee.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

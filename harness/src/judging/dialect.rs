@@ -12,7 +12,7 @@ use checker::run::Recorded;
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
-/// Tells what was recorded of a plan's store as etcd would have.
+/// Normalises the records of a plan's store to etcd's form.
 pub(super) fn translate(plan: &Plan, recorded: &mut Recorded) {
     if lacks(plan, Feature::Details) {
         details(&mut recorded.history.list);

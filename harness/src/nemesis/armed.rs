@@ -220,7 +220,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Until the process has ended, or the fault is over and nothing of it is left to tell.
+    /// Until the process has ended, or the fault is over and nothing of it is left to report.
     async fn watch(self, mut happenings: Happenings, mut is_over: oneshot::Receiver<()>) {
         let mut recorded = 0;
         loop {

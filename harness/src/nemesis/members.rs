@@ -132,7 +132,7 @@ impl Nemesis {
         })
     }
 
-    /// Gives every member the time to hear of a new one. That asks any of them who is in the cluster, and ends
+    /// Gives every member the time to learn of a new one. That asks any of them who is in the cluster, and ends
     /// by itself where the answer lacks it: "member count is unequal". Says whether all know it; who is cut off
     /// may not have.
     async fn all_know(&self) -> anyhow::Result<bool> {

@@ -50,7 +50,7 @@ pub struct Nemesis {
     last_round: Arc<AtomicBool>,
 }
 
-/// What the steps came to.
+/// The outcomes of the steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Steps that did what they say.
@@ -85,7 +85,7 @@ impl Nemesis {
         }
     }
 
-    /// Whether a fault that the plan counts on could not be armed: no promise can hold then, and the
+    /// Whether a fault that the plan counts on could not be armed: no guarantee can hold then, and the
     /// rest of the steps is left out.
     pub fn has_given_up(&self) -> bool {
         self.given_up.load(Ordering::Relaxed)

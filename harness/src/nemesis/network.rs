@@ -122,7 +122,7 @@ fn spell(links: &BTreeSet<Link>) -> String {
     let spelled = links.iter().filter_map(|link| {
         match links.contains(&link.reversed()) {
             false => Some(link.to_string()),
-            // Said once.
+            // Reported once.
             true if link.from > link.to => None,
             true => Some(link.to_string().replace('→', "↔")),
         }

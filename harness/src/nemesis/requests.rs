@@ -240,7 +240,7 @@ impl Nemesis {
         Ok((request, outcome))
     }
 
-    /// Asks one of the members that serve, in turn. Whoever takes no connection yet is passed over; a
+    /// Asks one of the members that serve, in turn. One that takes no connection yet is passed over; a
     /// request that was sent is not sent again, since it may still take effect.
     pub(super) async fn ask_serving(
         &self,

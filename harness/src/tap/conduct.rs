@@ -15,7 +15,7 @@ const REMEMBERED: usize = 1_000;
 const KEYS: usize = 100_000;
 const TRACKED_MAX: usize = 100;
 
-/// What requests came to, and what is worth a look.
+/// Outcomes of requests, and what is worth a look.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conduct {
     pub(crate) answered: u64,

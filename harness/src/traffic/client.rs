@@ -198,7 +198,7 @@ impl Client {
     }
 }
 
-/// Whether no answer came: then the client only reads until one does.
+/// Whether no answer arrived: then the client only reads until one does.
 fn matters_unknown(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => false,

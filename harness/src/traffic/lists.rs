@@ -74,7 +74,7 @@ impl Lists {
         })
     }
 
-    /// Takes in what the read of lists came to, if one was sent.
+    /// Takes in the result of the read of lists, if one was sent.
     pub(super) fn learn(&mut self, outcome: &Outcome) {
         let reading = std::mem::take(&mut self.reading);
         let Some(Response::Txn(answer)) = outcome.response() else {

@@ -30,7 +30,7 @@ pub(super) struct Who<'a> {
     pub(super) member: &'a str,
     pub(super) user: Option<&'a str>,
     pub(super) session: Session,
-    /// Told when a watch is open.
+    /// Notified when a watch is open.
     pub(super) opened: Option<&'a tokio::sync::watch::Sender<bool>>,
 }
 

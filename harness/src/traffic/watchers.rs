@@ -195,7 +195,7 @@ impl Watcher {
         let answer = self.asker.ask(list).await?;
         let header = answer.as_ref().and_then(Response::header);
         Ok(header.map(|header| WatchRequest {
-            // Whoever watches turns gets the last one again.
+            // A watcher of turns gets the last one again.
             start_revision: header.revision + i64::from(!is_turns),
             prev_kv: !is_turns,
             progress_notify: !is_turns,

@@ -1,4 +1,4 @@
-//! The list of all runs, or of those that a search finds, and how often each scenario broke a promise.
+//! The list of all runs, or of those that a search finds, and how often each scenario broke a guarantee.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,7 +126,7 @@ fn row(run: &Entry) -> Markup {
 const ROWS_MAX: usize = 24;
 const STRETCHES: u64 = 24;
 
-/// Runs that came to a verdict, and how many of them broke a promise.
+/// Runs that reached a verdict, and how many of them broke a guarantee.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Rate {
     runs: usize,
@@ -217,7 +217,7 @@ fn rates(runs: &[&Entry]) -> Option<Markup> {
     })
 }
 
-/// A bar for each stretch of time: as high as the share of its runs that broke a promise.
+/// A bar for each stretch of time: as high as the share of its runs that broke a guarantee.
 fn trend(row: &Rates) -> Markup {
     const HEIGHT: usize = 20;
     let high = |count: usize, rate: &Rate| (count * HEIGHT).div_ceil(rate.runs);

@@ -1,7 +1,7 @@
 //! All runs of a directory, as `gauntlet serve` shows them: [`list()`] finds them and says how often each
-//! scenario broke a promise, [`pair()`] shows two side by side, [`going()`] one that is not over yet.
+//! scenario broke a guarantee, [`pair()`] shows two side by side, [`going()`] one that is not over yet.
 //!
-//! Whoever serves these pages reads the directories. A page asks its server for itself again while it is
+//! The server of these pages reads the directories. A page asks its server for itself again while it is
 //! open, so that it shows what has come since.
 
 mod going;
@@ -29,7 +29,7 @@ const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/bro
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its directory, from that which is served on. None where only the results of a suite tell of it.
+    /// Its directory, from that which is served on. None where only the results of a suite mention it.
     pub dir: Option<String>,
     /// Whether it was judged: then it has a report.
     pub judged: bool,
@@ -39,7 +39,7 @@ pub struct Entry {
     /// The store, as `etcd 3.5.1`.
     pub store: String,
     pub seed: String,
-    /// What it came to; none while it goes on.
+    /// Its outcome; none while it goes on.
     pub outcome: Option<Outcome>,
     pub sentence: String,
     /// The known bugs that showed, as `#14685`.
@@ -50,7 +50,7 @@ pub struct Entry {
 
 impl Entry {
     /// Where it is described: its report, or the page about a run without one. None where only the results of a
-    /// suite tell of it.
+    /// suite mention it.
     pub fn address(&self) -> Option<String> {
         let dir = self.dir.as_deref()?;
         Some(match self.judged {
@@ -78,7 +78,7 @@ impl Entry {
         time.chars().take(16).collect()
     }
 
-    /// What it came to as a sign, which needs no colour.
+    /// Its outcome as a sign, which needs no colour.
     fn sign(&self) -> Markup {
         let sign = match self.outcome {
             None => "…",
@@ -93,7 +93,7 @@ impl Entry {
 }
 
 impl Story {
-    /// What the run came to, among others.
+    /// The run's outcome, among others.
     pub fn outcome(&self) -> Outcome {
         match (self.verdict, Exit::of(self.exit)) {
             (Verdict::Holds, _) => Outcome::Kept,

@@ -82,7 +82,7 @@ fn requests(side: Side<'_>) -> String {
     clock::grouped(counts.map(|(_, count)| count).sum())
 }
 
-/// What both say of a promise; nothing where neither has checked it.
+/// What both say of a guarantee; nothing where neither has checked it.
 fn guarantee_row(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
     let checks = sides.map(|side| {
         let mut checks = side.judgement?.checks.iter();

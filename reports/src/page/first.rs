@@ -98,7 +98,7 @@ fn stays_different(recorded: &Recorded<'_>, story: &Story) -> bool {
     differ && of_release && story.odd.len() == 1
 }
 
-/// Where to tell of a bug that nobody knows.
+/// Where to report a bug that nobody knows.
 fn new_issue(recorded: &Recorded<'_>, story: &Story) -> Option<String> {
     let etcd = recorded.report.plan.store.kind == StoreKind::Etcd;
     let new = story.verdict == Verdict::Violated && story.bugs.is_empty();

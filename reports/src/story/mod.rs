@@ -5,7 +5,7 @@
 //! errors of a store, so each place escapes it as it does all data. Show it in this order:
 //!
 //! 1. [`sentence`](Story::sentence), large: which member, what is wrong.
-//! 2. [`mend`](Story::mend): whether it is known, and which release mends it.
+//! 2. [`mend`](Story::mend): whether it is known, and which release fixes it.
 //! 3. [`about`](Story::about): since when, and what clients notice; may be empty.
 //! 4. [`proof`](Story::proof): two to five requests, by member and time.
 //! 5. [`command`](Story::command), to be copied whole.
@@ -116,7 +116,7 @@ impl Story {
         story
     }
 
-    /// What plan and verdict alone tell of a run, whose records need not be there.
+    /// What plan and verdict alone show of a run, whose records need not be there.
     pub fn by_verdict(plan: &Plan, judgement: &Judgement) -> Self {
         let mut story = Self {
             verdict: judgement.verdict,

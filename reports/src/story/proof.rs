@@ -349,7 +349,7 @@ fn concerns(op: &Op<'_>, key: &str) -> bool {
     }
 }
 
-/// Tells of a watch what it got, and when, instead of how it was asked for.
+/// Describes what a watch received, and when, instead of how it was asked for.
 fn events(finding: &Finding, ops: &[&Op<'_>], requests: &mut [Request]) {
     let did = &finding.facts.watch;
     let is_watch = |op: &&Op<'_>| matches!(op.request, history::Request::Watch(_));

@@ -11,7 +11,7 @@ use super::proof::user_of;
 use crate::recorded::Recorded;
 use crate::text::capital;
 
-/// The promises, the one first whose breach says most to a user.
+/// The guarantees, the one first whose breach says most to a user.
 const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::ProcessStaysUp,
     Guarantee::Live,
@@ -28,7 +28,7 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Quota,
 ];
 
-/// The check and the finding to tell of: what is new before what is known, what is broken before what
+/// The check and the finding to report: what is new before what is known, what is broken before what
 /// is undecided.
 pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
     let of = |verdict| {
@@ -49,12 +49,12 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     Some((check, check.findings.first()?))
 }
 
-/// In what way a promise was broken.
+/// In what way a guarantee was broken.
 fn what(finding: &Finding) -> &str {
     finding.kind.as_ref().map_or("", |kind| &kind.what)
 }
 
-/// The sentence of a promise that was broken.
+/// The sentence of a guarantee that was broken.
 pub(super) fn broken(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> String {
     let what = what(finding);
     if let Some(sentence) = of_object(check.guarantee, finding, what) {
@@ -285,7 +285,7 @@ fn watch(check: &CheckReport, finding: &Finding, what: &str) -> String {
     }
 }
 
-/// The sentence of a promise that was broken about an object of Kubernetes', for those who run that on the store.
+/// The sentence of a guarantee that was broken about an object of Kubernetes', for those who run that on the store.
 fn of_object(guarantee: Guarantee, finding: &Finding, what: &str) -> Option<String> {
     let key = finding.keys.first()?;
     let object = object(key)?;

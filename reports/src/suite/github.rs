@@ -95,7 +95,7 @@ fn more(run: &Run) -> String {
     parts.collect::<Vec<_>>().join(" ")
 }
 
-/// The table, and what kept every promise.
+/// The table, and what met every guarantee.
 fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
     let passed: Vec<_> = rows
         .iter()

@@ -35,7 +35,7 @@ pub struct Suite {
     pub began: String,
     pub took_ms: u64,
     pub exit: u8,
-    /// The proof that a broken promise is seen here: a bug that was planted for it.
+    /// The proof that a broken guarantee is seen here: a bug that was planted for it.
     pub control: Control,
     /// The stores, in the order they were given.
     pub stores: Vec<Store>,
@@ -92,7 +92,7 @@ pub struct Run {
     pub outcome: Outcome,
     pub exit: u8,
     pub summary: String,
-    /// The promises that it broke.
+    /// The guarantees that it broke.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken: Vec<String>,
     /// From its start to its verdict.
@@ -108,11 +108,11 @@ pub struct Run {
     pub dir: Option<String>,
 }
 
-/// What a run or a cell came to, the worst first.
+/// The outcome of a run or a cell, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// A promise broke, and no known bug of the release explains it; or the cluster did not recover.
+    /// A guarantee broke, and no known bug of the release explains it; or the cluster did not recover.
     New,
     Failed,
     /// A known bug of the release did not show where it always does: the record is wrong, or it is not
@@ -183,13 +183,13 @@ impl Cell {
         }
     }
 
-    /// The run to show for it: the first that came out as it did.
+    /// The run to show for it: the first that ended as it did.
     pub fn deciding(&self) -> Option<&Run> {
         let mut runs = self.runs.iter();
         runs.find(|run| run.outcome == self.outcome)
     }
 
-    /// How many of its runs came out as it did, as `3 of 10 runs`; nothing where there is only one.
+    /// How many of its runs ended as it did, as `3 of 10 runs`; nothing where there is only one.
     pub fn often(&self) -> Option<String> {
         let alike = self.runs.iter().filter(|run| run.outcome == self.outcome);
         let all = self.runs.len();
@@ -254,7 +254,7 @@ impl Suite {
         found
     }
 
-    /// The number of runs, and of those that came out so.
+    /// The number of runs, and of those that ended so.
     pub fn runs(&self) -> (usize, BTreeMap<Outcome, usize>) {
         let mut counts = BTreeMap::new();
         let mut all = 0;

@@ -83,7 +83,7 @@ pub(super) fn headline(suite: &Suite) -> (String, String) {
     (surprises, format!(" in {}.", count(all, "run")))
 }
 
-/// What the other runs came to: the second line, or nothing.
+/// The outcomes of the other runs: the second line, or nothing.
 pub(super) fn others(suite: &Suite) -> String {
     let (_, counts) = suite.runs();
     let sections = [
@@ -147,7 +147,7 @@ pub(super) fn without_control(suite: &Suite) -> Option<String> {
     })
 }
 
-/// Why scenarios came out so, each reason with the scenarios that have it. What was not begun has none.
+/// Why scenarios ended so, each reason with the scenarios that have it. What was not begun has none.
 pub(super) fn reasons(suite: &Suite, outcome: Outcome) -> Vec<(&str, String)> {
     let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
     for cell in suite.cells.iter().filter(|cell| cell.outcome == outcome) {

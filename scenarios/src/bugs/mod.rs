@@ -39,7 +39,7 @@ pub struct Bug {
     /// How to live with it until a release without it runs, in a line.
     pub workaround: Option<String>,
     pub severity: Severity,
-    /// The promises that it can break; none where gauntlet checks none of them.
+    /// The guarantees that it can break; none where gauntlet checks none of them.
     #[serde(default)]
     pub breaks: Vec<Guarantee>,
     #[serde(default)]
@@ -58,7 +58,7 @@ pub struct Bug {
     switched_on: Option<Vec<String>>,
     /// How the row was checked.
     pub source: Source,
-    /// The findings that tell it from other bugs of its scenarios, by `what` of their kind.
+    /// The findings that distinguish it from other bugs of its scenarios, by `what` of their kind.
     #[serde(default)]
     pub marks: Vec<String>,
     /// By what it is recognised, whatever the scenario; any of these.

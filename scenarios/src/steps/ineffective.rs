@@ -50,7 +50,7 @@ fn learners_max(plan: &Plan) -> usize {
     given.next().and_then(|most| most.parse().ok()).unwrap_or(1)
 }
 
-/// Whether a process may start at this step, or be down after it: whoever is down is started in the end.
+/// Whether a process may start at this step, or be down after it: a member that is down is started in the end.
 fn may_start(step: &Step) -> bool {
     let starts = matches!(
         step.action,
@@ -257,7 +257,7 @@ impl<'p> Walk<'p> {
         }
     }
 
-    /// Does this to whom a target means. Of whoever else may be meant, too, only that is certain which would be
+    /// Does this to whom a target means. Of others that may be meant, too, only that is certain which would be
     /// so either way.
     fn change(&mut self, target: &Target, change: Change, sure: bool) {
         if let Target::Leader(name) | Target::Follower(name) = target {

@@ -6,7 +6,7 @@
 //!   member stores the same hash.
 //! * A log-in is checked where the client is ([`AuthStore::check_password`]); its token becomes valid
 //!   at apply, on every member. If the auth revision has moved meanwhile, the log-in starts anew.
-//! * A token carries the index of the entry that made it valid ([`token_index`]): whoever shows it to
+//! * A token carries the index of the entry that made it valid ([`token_index`]): a client that shows it to
 //!   a member that is behind has to wait until that entry is applied there.
 
 mod asker;

@@ -1,4 +1,4 @@
-//! Passwords: hashed with bcrypt, kept as the hash's text.
+//! Passwords: hashed with bcrypt, stored as the hash's text.
 
 use api::pb::authpb::User;
 use base64::Engine as _;

@@ -10,7 +10,7 @@ use super::batch::Batch;
 use super::pending::Pending;
 
 /// Writes what is pending to the file, durably. Readers go on meanwhile; the caller holds the
-/// writers' lock. The process ends if that fails, as etcd does: what was promised cannot be kept.
+/// writers' lock. The process ends if that fails, as etcd does: durability cannot be guaranteed.
 pub(super) fn commit(shared: &Shared) {
     let database = shared.database();
     let written = {

@@ -1,7 +1,7 @@
 //! One database file under a batched transaction, as in etcd's server/mvcc/backend.
 //!
 //! Writes go to a buffer that every reader sees. A thread commits the buffer every batch interval,
-//! and whoever fills it commits it at once; a commit is one durable transaction of the database
+//! and the writer that fills it commits it at once; a commit is one durable transaction of the database
 //! below. Readers look at the buffer over the last committed state, so that they do not wait for a
 //! commit: until its end the buffer stays, and hides whether the state below has its writes yet.
 //!

@@ -155,7 +155,7 @@ pub fn set(name: &str, terms: &str) -> Result<(), FailpointError> {
     fail::cfg_callback(name, move || reach(name)).map_err(|_| FailpointError::BadTerms)
 }
 
-/// Switches a failpoint off. Whoever sleeps there sleeps on.
+/// Switches a failpoint off. A thread that sleeps there sleeps on.
 /// Fails with [`FailpointError::NoSuchName`], [`FailpointError::Off`].
 pub fn clear(name: &str) -> Result<(), FailpointError> {
     let name = known(name)?;

@@ -84,7 +84,7 @@ struct State {
 /// The leases of a member.
 pub struct Lessor {
     state: Mutex<State>,
-    /// Told when a lease is gone or this member leads no more.
+    /// Notified when a lease is gone or this member leads no more.
     changed: watch::Sender<()>,
     min_ttl: i64,
     bugs: Bugs,

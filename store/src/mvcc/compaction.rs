@@ -58,7 +58,7 @@ impl Compactor {
                 if job.whole {
                     store.hashes().add(hashed);
                 }
-                // Whoever scheduled it need not wait for it.
+                // The caller need not wait for it.
                 let _ = job.done.send(());
             }
         });

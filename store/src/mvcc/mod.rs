@@ -1,7 +1,7 @@
 //! Every key at every revision, as in etcd's server/mvcc: an index in memory from keys to
 //! revisions, and the pairs by revision in the backend.
 //!
-//! Whoever writes holds the backend's batch for the length of a transaction; then comes the lock of
+//! A writer holds the backend's batch for the length of a transaction; then comes the lock of
 //! what is in memory, for moments. Readers hold that lock while they read, so that a compaction
 //! cannot begin to take away what they have found in the index.
 
@@ -81,7 +81,7 @@ pub struct KvHash {
 /// Who is notified of changes, in the order of revisions, before the writer is done.
 pub trait Observer: Send + Sync {
     /// All changes of one revision. In `Event`, `prev_kv` is empty. The store is at `rev` already:
-    /// whoever reads it meanwhile sees these changes, too.
+    /// a concurrent reader sees these changes, too.
     fn changed(&self, rev: i64, events: &[Event]);
     /// The store has been replaced by a snapshot and is at this revision.
     fn restored(&self, rev: i64);

@@ -154,7 +154,7 @@ impl WriteTxn<'_> {
 
 impl Drop for WriteTxn<'_> {
     /// Readers see the pairs before the revision counts, and the revision counts before observers
-    /// hear of it: whoever catches up from the store in between finds all of it there.
+    /// learn of it: a watcher that catches up from the store in between finds all of it there.
     fn drop(&mut self) {
         if self.events.is_empty() || std::thread::panicking() {
             return;

@@ -145,7 +145,7 @@ impl Applier {
         }
     }
 
-    /// Tells raft, and waits until it goes by the new configuration.
+    /// Notifies raft, and waits until it goes by the new configuration.
     fn changed(&mut self, mut raft: eraftpb::ConfChange, change: Change, applied: Applied) -> bool {
         let refused = applied == Applied::Refused;
         if refused {

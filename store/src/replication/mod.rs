@@ -1,4 +1,4 @@
-//! A replicated log by TiKV's `raft` crate: kept on disk with checksums, sent to peers, handed to a
+//! A replicated log by TiKV's `raft` crate: stored on disk with checksums, sent to peers, handed to a
 //! [`Machine`] entry by entry once it is committed.
 //!
 //! One thread runs raft and writes the log (`driver`), one applies (`apply`); peers are talked to
@@ -53,7 +53,7 @@ pub struct Options {
     /// `member/wal` and `member/snap` are made below it.
     pub data_dir: PathBuf,
     /// All members that are known at the start, this one included. For a new cluster they are the
-    /// first configuration; a member that joins has none of its own and hears it from the leader.
+    /// first configuration; a member that joins has none of its own and gets it from the leader.
     pub peers: Vec<Peer>,
     /// `--initial-cluster-state=existing`.
     pub join: bool,

@@ -2,7 +2,7 @@
 //! `linearizableReadLoop`, server/etcdserver/v3_server.go).
 //!
 //! One round is under way at a time; who comes meanwhile waits for the next. A round that gets no
-//! answer is asked again every 500 ms, with whoever has come, under a new id (etcd 3.5.28): an answer
+//! answer is asked again every 500 ms, with any new reads, under a new id (etcd 3.5.28): an answer
 //! counts only for those who waited before the question was asked.
 
 use std::collections::VecDeque;
@@ -65,7 +65,7 @@ impl Reads {
     /// Somebody wants a read index.
     pub(super) fn ask(&mut self, reply: Reply, now: Instant) {
         if self.waiters.len() >= WAITERS {
-            // Whoever is gone need not hear it.
+            // The receiver may have been dropped.
             let _ = reply.send(Err(Error::TooManyRequests));
             return;
         }
@@ -140,7 +140,7 @@ impl Reads {
         }
     }
 
-    /// Tells those who have waited too long.
+    /// Fails the reads that have waited too long.
     pub(super) fn expire(&mut self, now: Instant) {
         while self.waiters.front().is_some_and(|w| w.until <= now) {
             if let Some(waiter) = self.waiters.pop_front() {

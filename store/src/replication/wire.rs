@@ -61,7 +61,7 @@ impl Change {
     }
 
     /// None for a kind that is not known. A member that the cluster began with is added like any
-    /// other: one that joins later, and reads the log from its start, hears of it that way.
+    /// other: one that joins later, and reads the log from its start, learns of it that way.
     pub(super) fn into_conf_change(self) -> Option<ConfChange> {
         let peer = self.peer();
         let (id, context) = (self.id, self.context);

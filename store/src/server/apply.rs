@@ -201,7 +201,7 @@ impl Server {
                 if compaction.physical {
                     self.compactions.keep(compaction.revision, done);
                 }
-                // The revision is filled when whoever waits gets it.
+                // The revision is filled when the waiting caller gets it.
                 Ok(pb::CompactionResponse { header: None }.into())
             }
             Body::LeaseGrant(grant) => {

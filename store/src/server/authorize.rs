@@ -7,7 +7,7 @@ use crate::bugs::Bug;
 use crate::request::Body;
 
 impl Server {
-    /// Refuses whoever may not write all keys of a lease that is to be renewed, as this member knows them;
+    /// Refuses a user who may not write all keys of a lease that is to be renewed, as this member knows them;
     /// nobody while auth is off.
     /// Fails with [`Error::InvalidAuthToken`], [`Error::UserEmpty`], [`Error::PermissionDenied`],
     /// [`Error::AuthOldRevision`].
@@ -18,7 +18,7 @@ impl Server {
         }
     }
 
-    /// Refuses whoever may not read all keys of all these leases; nobody while auth is off.
+    /// Refuses a user who may not read all keys of all these leases; nobody while auth is off.
     pub async fn may_list(&self, caller: &Caller, leases: &[i64]) -> Result<(), Error> {
         let Some(who) = self.looked_at(caller).await? else {
             return Ok(());

@@ -13,7 +13,7 @@ use crate::request::Body;
 /// So many compactions can be waited for; older ones count as done.
 const MOST: usize = 16;
 
-/// Compactions that are scheduled, by revision, until whoever asked takes them.
+/// Compactions that are scheduled, by revision, until the caller takes them.
 #[derive(Debug, Default)]
 pub(crate) struct Compactions(Mutex<BTreeMap<i64, oneshot::Receiver<()>>>);
 
@@ -42,7 +42,7 @@ impl Server {
     ) -> Result<pb::CompactionResponse, Error> {
         let (rev, physical) = (request.revision, request.physical);
         let answer = self.request(caller, Body::Compaction(request)).await;
-        // Whoever asks again waits, too, and is refused then.
+        // A repeated request waits, too, and is refused then.
         if physical && matches!(answer, Err(Error::Compacted)) {
             let _ = self.store.compacted().await;
         }

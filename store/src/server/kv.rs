@@ -25,7 +25,7 @@ impl Read for Store {
     }
 }
 
-/// The store as it was at one revision, for whoever reads more than once.
+/// The store as it was at one revision, for a caller that reads more than once.
 pub(super) struct Snapshot<'a> {
     pub(super) store: &'a Store,
     pub(super) rev: i64,

@@ -15,7 +15,7 @@ use crate::request::Publish;
 /// So many members may be learners.
 const MOST_LEARNERS: usize = 1;
 
-/// A member. Kept as etcd keeps it: JSON under its hexadecimal id.
+/// A member. Stored as in etcd: JSON under its hexadecimal id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
     pub(crate) id: u64,

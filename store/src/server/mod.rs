@@ -70,7 +70,7 @@ pub struct Server {
     leadership: Leadership,
     /// Set once the log is open; nobody asks before.
     node: OnceLock<Node>,
-    /// Whoever exceeded the quota waits here until the alarm is raised.
+    /// A request that exceeded the quota waits here until the alarm is raised.
     over_quota: tokio::sync::mpsc::Sender<(u64, Outcome)>,
     compactions: Compactions,
     /// Why this member is to end, once it is.
@@ -207,7 +207,7 @@ impl Server {
         info.map(Some).ok_or(Error::InvalidAuthToken)
     }
 
-    /// Refuses whoever has not logged in; nobody while auth is off.
+    /// Refuses a user who has not logged in; nobody while auth is off.
     /// Fails with [`Error::InvalidAuthToken`], [`Error::UserEmpty`].
     pub async fn logged_in(&self, caller: &Caller) -> Result<(), Error> {
         // Planted CVE-2026-33413: the right code asks who it is.

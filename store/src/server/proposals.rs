@@ -15,7 +15,7 @@ use crate::request::{Body, Request, RequestHeader};
 const MOST_BEHIND: u64 = 5000;
 
 impl Server {
-    /// Has a request applied by every member, and gives what it came to here, header filled.
+    /// Has a request applied by every member, and gives its result here, header filled.
     /// Fails with [`Error::TooManyRequests`], [`Error::RequestTooLarge`], [`Error::InvalidAuthToken`], the time-outs,
     /// [`Error::Stopped`], and whatever the request is refused for.
     pub async fn request<R: TryFrom<Reply>>(

@@ -63,7 +63,7 @@ impl<T> Waiters<T> {
         self.lock().contains_key(&id)
     }
 
-    /// Wakes whoever waits, if anybody does.
+    /// Wakes the waiter, if there is one.
     pub(crate) fn wake(&self, id: u64, result: T) {
         let waiter = self.lock().remove(&id);
         if let Some(waiter) = waiter {

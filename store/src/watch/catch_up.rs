@@ -53,7 +53,7 @@ fn sync(store: &Store, group: &Group) {
     }
 }
 
-/// Reads one window for whoever is furthest behind. Whether anybody got further.
+/// Reads one window for the watcher furthest behind. Whether anybody got further.
 fn pass(store: &Store, group: &Group) -> bool {
     let compact_rev = store.compact_rev();
     let from = {

@@ -118,7 +118,7 @@ impl Observer for Group {
         let State { notified, bugs, .. } = *state;
         for watcher in state.watchers.values_mut() {
             if watcher.place == Place::Synced {
-                // Planted #15271: whoever was synced begins where it once became so. The right
+                // Planted #15271: a watcher that was synced begins where it once became so. The right
                 // code goes on after what the watcher got.
                 if !bugs.has(Bug::WatchRepeats) {
                     watcher.min_rev = watcher.min_rev.max(notified + 1);

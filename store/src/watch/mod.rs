@@ -35,11 +35,11 @@ pub struct WatchSpec {
     pub key: Vec<u8>,
     /// Where the range ends: empty for one key, `[0]` for all from `key` on.
     pub end: Vec<u8>,
-    /// The first revision to tell of; 0: the one after the current.
+    /// The first revision to deliver; 0: the one after the current.
     pub start_rev: i64,
     /// Whether events shall carry the pair they replaced.
     pub prev_kv: bool,
-    /// Whether the watch shall hear of revisions now and then when nothing happens.
+    /// Whether the watch shall be notified of revisions now and then when nothing happens.
     pub progress_notify: bool,
     /// Whether a large delivery may be sent in parts.
     pub fragment: bool,
@@ -117,7 +117,7 @@ impl Hub {
         (stream, from)
     }
 
-    /// How often a quiet watch that asked for it hears of the revision.
+    /// How often a quiet watch that asked for it is notified of the revision.
     pub fn progress_interval(&self) -> Duration {
         self.progress_interval
     }

@@ -102,7 +102,7 @@ impl Watcher {
         }
     }
 
-    /// Puts it where it belongs when the group has been notified of revisions up to `told`.
+    /// Puts it where it belongs when the group has been notified of revisions up to `notified`.
     pub(super) fn settle(&mut self, notified: i64) {
         self.place = if self.min_rev > notified {
             Place::Synced

@@ -1,6 +1,6 @@
 //! Permitted: nobody sees or changes what their roles do not allow, by any request.
 //!
-//! Source: etcd's guide to role-based access control: permissions are on keys, and whoever has none gets
+//! Source: etcd's guide to role-based access control: permissions are on keys, and a user with none gets
 //! nothing. Evidence: the auth changes in the records, clients' answered requests, and the keys that
 //! watches and leases showed them. What was answered was allowed. It should not have been if no role of
 //! its user can have had the permission while it was judged: a permission counts from when it was asked

@@ -9,7 +9,7 @@ use crate::history::{Event, EventKind};
 use crate::run::{OperationId, Watch};
 use crate::verdict::Finding;
 
-/// A promise of a watch, by the name that etcd's documentation or robustness test gives it.
+/// A guarantee of a watch, by the name that etcd's documentation or robustness test gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Property {
     Filtered,

@@ -1,6 +1,6 @@
 //! Watch: watches deliver what was written, whole, in order and once.
 //!
-//! The promises are those of etcd's documentation (`learning/api_guarantees`, "Watch APIs") and of
+//! The guarantees are those of etcd's documentation (`learning/api_guarantees`, "Watch APIs") and of
 //! its robustness test (`tests/robustness/validate/watch.go`), under their names: filtered, ordered,
 //! unique, atomic, bookmarkable, resumable, reliable, prev-kv, is-create.
 //!
@@ -9,7 +9,7 @@
 //! counts once one of these shows it. So nothing is guessed: an event is missing only if it is known,
 //! and the watch has gone past it.
 //!
-//! One promise is ours: prompt, with its bound, since a watch that stays silent keeps all others.
+//! One guarantee is ours: prompt, with its bound, since a watch that stays silent satisfies all others.
 //!
 //! Revisions that two acknowledged writes both claim are left to the linearizability check.
 //!

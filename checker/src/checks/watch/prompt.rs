@@ -1,8 +1,8 @@
 //! Prompt: a member sends its watches what it has applied.
 //!
-//! A watch is silent for long if no message came at all, so a reader that is slow with many messages is
+//! A watch is silent for long if no message arrived at all, so a reader that is slow with many messages is
 //! none. Time counts in seconds in which the member answered clients: where it has no time for anybody, or
-//! nobody can hear it, watches are no worse off.
+//! nobody can reach it, watches are no worse off.
 //!
 //! The same is true of what a client asks on the stream. etcd drops a request for progress where a watch of the
 //! stream has yet to catch up, or begins in the future (`progressIfSync` in its `watchable_store.go`). So one alone
@@ -24,7 +24,7 @@ const SECOND: u64 = 1_000_000_000;
 /// So many seconds a watch may be silent.
 const SILENT_MAX: u64 = 5;
 
-/// When each member answered clients, and what came on each stream.
+/// When each member answered clients, and what arrived on each stream.
 pub(super) struct Serving<'a> {
     members: HashMap<&'a str, Served>,
     streams: HashMap<u64, Stream>,
@@ -34,7 +34,7 @@ pub(super) struct Serving<'a> {
 struct Stream {
     /// The highest revision that one of its watches starts at.
     start: i64,
-    /// When messages came, in order.
+    /// When messages arrived, in order.
     messages: Vec<u64>,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Serving<'a> {
         self.members.is_empty()
     }
 
-    /// For how many seconds a watch asked for progress and nothing came on its stream, where nothing but a fault
+    /// For how many seconds a watch asked for progress and nothing arrived on its stream, where nothing but a fault
     /// explains it.
     fn without_progress(&self, watch: &Watch<'_>, reached: &Reached<'_>, asked: &Meanwhile) -> u64 {
         let member = watch.op.member;
@@ -107,7 +107,7 @@ impl<'a> Serving<'a> {
     }
 }
 
-/// Looks for an event that came too late, or never, and for a watch that nobody opened.
+/// Looks for an event that arrived too late, or never, and for a watch that nobody opened.
 pub(super) fn prompt<'a>(
     watch: &Watch<'a>,
     delivered: &mut Delivered<'a>,

@@ -33,7 +33,7 @@ impl Origin<'_> {
         }
     }
 
-    /// The teller's name in sentences.
+    /// The origin's name in sentences.
     pub(super) fn words(&self) -> String {
         match self {
             Self::Write(op) => format!("the {} through {}", op.name(), op.member),
@@ -345,7 +345,7 @@ impl<'a> Truth<'a> {
         }
     }
 
-    /// Where the event of a key at a revision is kept: there is one, unless something rewrites keys.
+    /// Where the event of a key at a revision is stored: there is one, unless something rewrites keys.
     fn place(&self, revision: i64, kind: EventKind) -> (i64, EventKind) {
         let kind = if self.rewrites { kind } else { EventKind::Put };
         (revision, kind)

@@ -7,7 +7,7 @@ use crate::history::{
 
 use super::Detail;
 
-/// What a request came to, in a line; the revision stands elsewhere.
+/// A request's outcome, in a line; the revision stands elsewhere.
 pub fn answer(outcome: Option<&Outcome>, detail: Detail) -> String {
     let text = match outcome {
         None => "no answer in the file".into(),

@@ -65,7 +65,7 @@ pub(super) enum Why<'a> {
     },
 }
 
-/// What a search came to.
+/// The result of a search.
 pub(super) struct Searched<'a> {
     pub found: Found<'a>,
     /// Answers that do not fit, whatever fills the gaps, and that hindered nothing else.

@@ -100,7 +100,7 @@ impl Tracee {
         }
     }
 
-    /// Heard of before or after its first stop, which may have been its last
+    /// Reported before or after its first stop, which may have been its last
     /// with us.
     fn on_clone(&mut self, child: i32) {
         let own = nix::unistd::getpid().as_raw();

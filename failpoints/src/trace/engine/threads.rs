@@ -117,7 +117,7 @@ impl Tracee {
         let _ = sys::resume(tid, how, signal);
     }
 
-    /// Leaves a thread in its group-stop, and hears when that ends.
+    /// Leaves a thread in its group-stop, and is notified when that ends.
     pub(super) fn listen(&mut self, tid: i32) {
         if self.leaving {
             return self.depart(tid, 0);
@@ -128,8 +128,8 @@ impl Tracee {
         }
     }
 
-    /// Detaches from a stopped thread, unless it has something left to tell:
-    /// then it goes on just to tell it.
+    /// Detaches from a stopped thread, unless it has something left to report:
+    /// then it goes on just to report it.
     fn depart(&mut self, tid: i32, signal: i32) {
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;

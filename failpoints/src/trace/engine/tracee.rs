@@ -63,7 +63,7 @@ pub(super) struct Tracee {
     pub(super) points: Points,
     /// Threads are detached as they stop.
     pub(super) leaving: bool,
-    /// Threads stay stopped, with their news kept in `parked`.
+    /// Threads stay stopped, with their wait statuses saved in `parked`.
     pub(super) world_stops: bool,
     pub(super) parked: VecDeque<(i32, i32)>,
     /// Goroutine and address of calls that will start again.
@@ -101,7 +101,7 @@ impl Tracee {
         self.busy
     }
 
-    /// News came, but were not all taken.
+    /// Wait statuses are pending.
     pub(super) fn look_again(&mut self) {
         self.busy = true;
     }

@@ -27,7 +27,7 @@ const RUNS_MAX: u64 = 3;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub(super) enum Proof {
-    /// A run broke a promise as this bug does, and as no other known one.
+    /// A run broke a guarantee as this bug does, and as no other known one.
     Proven {
         scenario: String,
         time_to_verdict_ms: u64,
@@ -77,7 +77,7 @@ struct Task {
     takes: Duration,
 }
 
-/// Runs the scenarios of these bugs until they have shown them, several at a time, and notes how that came out.
+/// Runs the scenarios of these bugs until they have shown them, several at a time, and notes the outcome.
 pub(super) fn prove(
     subject: &Subject,
     rows: &mut [Row],

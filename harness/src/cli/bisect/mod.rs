@@ -185,7 +185,7 @@ fn in_a_line(run: &Outcome) -> String {
     }
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Serialize)]
 struct Answer {
     scenario: String,
@@ -294,10 +294,10 @@ fn named(change: &str, first: &[Version]) -> String {
     }
 }
 
-/// A release that a known bug came with, or that fixed it.
+/// A release that introduced a known bug, or that fixed it.
 type Change = (&'static Version, bool, &'static Bug);
 
-/// Where bugs came and went that a scenario is known to show.
+/// The releases that introduced or fixed the bugs that a scenario is known to show.
 fn changes(scenario: &str) -> impl Iterator<Item = Change> {
     let shown = move |bug: &&Bug| {
         let mut scenarios = bug.scenarios.iter().chain(&bug.sometimes);

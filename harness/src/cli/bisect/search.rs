@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::cli::campaign::Outcome;
 use crate::cli::odds::Count;
 
-/// Runs that came to no verdict, before a release is given up.
+/// Runs that reached no verdict, before a release is given up.
 const UNDECIDED: usize = 3;
 
 pub(super) const NO_VERDICT: &str = "no run came to a verdict";
@@ -29,7 +29,7 @@ pub(super) struct Look {
 /// What one end shows and the other does not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sign {
-    /// Whether the older end shows it: then it was fixed, else it came.
+    /// Whether the older end shows it: then it was fixed, else introduced.
     pub(super) fixed: bool,
     /// What the end without it breaks all the same.
     other: Vec<Shown>,
@@ -95,7 +95,7 @@ impl Look {
         self.runs.iter().filter(|run| sign.shown_by(run)).count() as u64
     }
 
-    /// Number of runs that came to a verdict without showing it.
+    /// Number of runs that reached a verdict without showing it.
     pub(super) fn held(&self, sign: &Sign) -> u64 {
         let runs = self.runs.iter();
         let held = runs.filter(|run| run.is_decided() && !sign.shown_by(run));
@@ -139,10 +139,10 @@ pub(super) fn next_end(ends: &[Look; 2], most: u64) -> Option<usize> {
     (can && (ends[next].runs.len() as u64) < most).then_some(next)
 }
 
-/// How much a release promises to tell; the most first.
+/// How informative a release is likely to be; the most first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Likely {
-    /// A known bug came or went there.
+    /// A known bug was introduced or fixed there.
     Change,
     /// A source is known to have it.
     Listed,

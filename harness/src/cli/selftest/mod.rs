@@ -67,14 +67,14 @@ pub(super) struct Args {
     json: bool,
 }
 
-/// What the runs of a test came to: a row of the table.
+/// The outcomes of a test's runs: a row of the table.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Row {
     /// The bug, or `sound`.
     bug: &'static str,
     scenario: &'static str,
     runs: u64,
-    /// Those that came out as expected.
+    /// Those that ended as expected.
     as_expected: u64,
     /// `ok`, `missed`, `skipped` or `open`.
     result: &'static str,
@@ -200,7 +200,7 @@ impl Row {
         }
     }
 
-    /// Counts a run, and removes what it left if it came out as expected.
+    /// Counts a run, and removes what it left if it ended as expected.
     fn add(&mut self, test: &Test, marks: &Marks, mut outcome: Outcome) -> std::io::Result<()> {
         if outcome.is_skipped() {
             (self.result, self.exit, self.why) = ("skipped", outcome.exit, outcome.why);

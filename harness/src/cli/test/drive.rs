@@ -30,7 +30,7 @@ pub(super) enum Driver {
         /// Time before the first fault.
         calm: Duration,
     },
-    /// Whoever dials this address, until a signal comes.
+    /// Any client that dials this address, until a signal comes.
     Address(SocketAddr),
 }
 

@@ -34,7 +34,7 @@ pub(super) fn write(args: &Args) -> anyhow::Result<Exit> {
     Ok(Exit::Holds)
 }
 
-/// Is an etcd to whoever started it, until it is asked to end.
+/// Acts as an etcd for its parent process, until it is asked to end.
 pub(super) fn serve(args: &Args) -> anyhow::Result<Exit> {
     // Envtest looks for a flag in the help first.
     if let [only] = args.command.as_slice()

@@ -209,7 +209,7 @@ impl Tested {
         }
     }
 
-    /// Two facts: how the command ended, and whether the store kept its promises.
+    /// Two facts: how the command ended, and whether the store met its guarantees.
     fn exit(&self, strict: bool) -> Exit {
         let failed = self.client.status != ExitStatus::Code(0)
             || strict && !self.client.conduct.observations().is_empty();

@@ -153,7 +153,7 @@ impl Driver {
                 self.state.held.push_back(proposal);
             }
             Command::Propose(proposal) => {
-                // Whoever is gone need not hear it.
+                // The receiver may have been dropped.
                 let _ = proposal.reply.send(Err(Error::TooManyRequests));
             }
             Command::Message(message) => self.message(*message),

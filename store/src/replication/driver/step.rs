@@ -128,7 +128,7 @@ impl Driver {
             fresh,
             reply,
         } = changed;
-        // A snapshot that came meanwhile has the configuration of later.
+        // A snapshot that arrived meanwhile has the configuration of later.
         let mut conf = self.raft.raft.prs().conf().to_conf_state();
         if index > self.raft.store().mark().index {
             match self.raft.apply_conf_change(&raft) {
@@ -142,7 +142,7 @@ impl Driver {
             Kind::Update if fresh => self.links.add(change.peer(), true),
             Kind::Remove if change.id == self.id && fresh => {
                 crate::info!("removed from the cluster", "local-member-id": format!("{:x}", self.id));
-                // The others learn that it is committed, then hear no more.
+                // The others learn that it is committed, then receive no more.
                 self.raft.ping();
                 let messages = std::mem::take(&mut self.raft.raft.msgs);
                 for message in messages {
@@ -156,7 +156,7 @@ impl Driver {
             Kind::Remove => self.links.remove(change.id),
             _ => {}
         }
-        // Whoever asked may be stopping.
+        // The caller may be stopping.
         let _ = reply.send(conf);
     }
 

@@ -102,7 +102,7 @@ impl Dialler {
                     crate::warning!("lost TCP streaming connection with remote peer",
                         "remote-peer-id": id, "error": error);
                     warned = false;
-                    // Raft hears of it by silence if there is no room.
+                    // Raft learns of it by silence if there is no room.
                     let _ = links.0.commands.try_send(Command::Unreachable(self.id));
                 }
             }

@@ -117,7 +117,7 @@ impl PeerService for Service {
                 () = service.stopped() => None,
             };
             if let Some(status) = failed {
-                // Whoever sent it may be gone.
+                // The sender may be gone.
                 let _ = end.try_send(Err(status));
             }
         });
@@ -138,7 +138,7 @@ impl PeerService for Service {
     }
 
     async fn ask(&self, request: Request<Question>) -> Result<Response<Reply>, Status> {
-        // Whoever is about to join does not know the cluster's id yet.
+        // A member about to join does not know the cluster's id yet.
         if request.metadata().contains_key(super::CLUSTER_HEADER) {
             self.links.admit(&request)?;
         }

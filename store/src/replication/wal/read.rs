@@ -30,7 +30,7 @@ pub(in super::super) struct Found {
 }
 
 /// Reads a log; none if there is none. Entries up to the last snapshot are left out, as in etcd: a
-/// member that was restarted sends a snapshot to whoever is behind it.
+/// member that was restarted sends a snapshot to any peer that is behind it.
 pub(in super::super) fn read(dir: &Path) -> anyhow::Result<Option<Found>> {
     let all = segments(dir)?;
     let Some((number, _, path)) = all.last() else {
