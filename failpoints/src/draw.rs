@@ -37,7 +37,7 @@ impl Draw {
 }
 
 /// A 64-bit FNV-1a hash, for seeds that depend on a name.
-pub(crate) fn hash(bytes: &[u8]) -> u64 {
+pub fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })

@@ -31,3 +31,5 @@ pub mod process;
 mod sockets;
 pub mod symbol;
 pub mod trace;
+
+pub use draw::fnv1a;

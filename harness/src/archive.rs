@@ -5,16 +5,15 @@ use std::io::{BufRead, BufReader, Cursor, Read, Seek as _, SeekFrom};
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{open, plain};
+use checker::history::{is_tar, open, plain};
 use tar::EntryType;
 use zip::ZipArchive;
 
 /// Bytes of what is taken from an archive, and of a name in it.
 const EXTRACTED_MAX: u64 = 1 << 30;
 const NAME_MAX: u64 = 1 << 16;
-/// A header of a tar archive, and where it says that it is one.
+/// Bytes of a tar header.
 const HEADER: u64 = 512;
-const MAGIC: std::ops::Range<usize> = 257..262;
 
 /// Files of one directory in an archive.
 #[derive(Debug, Default)]
@@ -48,7 +47,7 @@ impl Archive {
         let mut content = plain(BufReader::new(file))?;
         let mut header = Vec::new();
         content.by_ref().take(HEADER).read_to_end(&mut header)?;
-        if header.get(MAGIC) != Some(b"ustar") {
+        if !is_tar(&header) {
             return Ok(None);
         }
         found.take_tar(Cursor::new(header).chain(content), names)?;

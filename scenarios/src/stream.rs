@@ -13,6 +13,7 @@
 //! draws are made here, by rejection, and not by a library whose algorithm may change with its
 //! version: what a seed means changes only together with [`crate::plan::SEED_SCHEME`].
 
+use failpoints::fnv1a;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 
@@ -28,7 +29,7 @@ impl Stream {
         let mut key = [0; 32];
         for (i, word) in key.chunks_exact_mut(8).enumerate() {
             let salt = GOLDEN.wrapping_mul(i as u64 + 1);
-            let hash = fnv1a(name.bytes().chain([i as u8]));
+            let hash = fnv1a(&[name.as_bytes(), &[i as u8]].concat());
             let mixed = mix(mix(seed.wrapping_add(salt)) ^ hash);
             word.copy_from_slice(&mixed.to_le_bytes());
         }
@@ -74,12 +75,6 @@ impl Stream {
     }
 }
 
-fn fnv1a(bytes: impl Iterator<Item = u8>) -> u64 {
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
-}
-
 fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -92,8 +87,8 @@ mod tests {
 
     #[test]
     fn hash_is_the_published_fnv1a() {
-        assert_eq!(fnv1a("".bytes()), 0xcbf2_9ce4_8422_2325);
-        assert_eq!(fnv1a("foobar".bytes()), 0x8594_4171_f739_67e8);
+        assert_eq!(fnv1a(b""), 0xcbf2_9ce4_8422_2325);
+        assert_eq!(fnv1a(b"foobar"), 0x8594_4171_f739_67e8);
     }
 
     #[test]

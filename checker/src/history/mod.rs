@@ -28,7 +28,7 @@ pub use observed::{
     Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, ProcessEvent,
     ProcessEventKind, Purpose,
 };
-pub use plain::plain;
+pub use plain::{is_tar, plain};
 pub use reader::{ReadError, Reader, StreamRecord, read_all};
 pub use request::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, Compare, CompareResult, CompareTarget,

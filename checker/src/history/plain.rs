@@ -27,6 +27,11 @@ const OTHERS: [(&[u8], &str); 9] = [
     (b"%PDF-", "a PDF"),
 ];
 
+/// Whether these first bytes of a file are a tar header.
+pub fn is_tar(start: &[u8]) -> bool {
+    start.get(257..262) == Some(b"ustar")
+}
+
 /// The text of an input. One that is compressed by gzip or xz is read as if it were not, as far as it
 /// goes where its end is missing.
 /// Fails when it cannot be read, or is of a kind that is not read here: the message names it.

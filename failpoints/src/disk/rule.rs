@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::draw::{Draw, hash};
+use crate::draw::{Draw, fnv1a};
 use crate::pattern::Pattern;
 
 /// A rule in force, by number; numbers are not used twice.
@@ -277,7 +277,7 @@ impl Rules {
                     met.quota = Some(met.quota.map_or(bytes, |lowest| lowest.min(bytes)));
                 }
                 Effect::BitFlip { every, seed } if here => {
-                    let name = hash(path.as_os_str().as_encoded_bytes());
+                    let name = fnv1a(path.as_os_str().as_encoded_bytes());
                     met.flips.push((seed ^ name, every));
                     armed.act();
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Link;
-use crate::draw::{Draw, hash};
+use crate::draw::{Draw, fnv1a};
 
 /// How a cut breaks links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl Slow {
     /// waits on this link. The same for the same seed, link and number.
     pub fn wait(&self, link: &Link, number: u64) -> Duration {
         let nanos = self.jitter_us.saturating_mul(1_000);
-        let draw = Draw::after(self.seed ^ hash(link.to_string().as_bytes()), number).next();
+        let draw = Draw::after(self.seed ^ fnv1a(link.to_string().as_bytes()), number).next();
         let extra = ((u128::from(draw) * (u128::from(nanos) + 1)) >> 64) as u64;
         Duration::from_micros(self.delay_us) + Duration::from_nanos(extra)
     }

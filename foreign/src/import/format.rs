@@ -4,6 +4,8 @@ use std::fmt;
 use std::io::BufRead;
 use std::str::FromStr;
 
+use checker::history::is_tar;
+
 use super::compact_jsonl::compact_jsonl;
 use super::events::message;
 use super::{History, ImportError, etcd_report, jepsen, own_jsonl, porcupine_kv, workload};
@@ -83,7 +85,7 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
         _ if start.starts_with('<') => {
             "it is a page, not the records: give the directory that it is in"
         }
-        _ if prefix.get(257..262) == Some(b"ustar") => "it is an archive: unpack it first",
+        _ if is_tar(prefix) => "it is an archive: unpack it first",
         _ if start.starts_with("JEPSEN") => {
             "it is Jepsen's binary form: give the history.edn or history.txt beside it"
         }

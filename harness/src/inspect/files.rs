@@ -4,14 +4,12 @@ use std::fs;
 use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use checker::history::plain;
+use checker::history::{is_tar, plain};
 use datadir::{Database, Error};
 use tempfile::TempDir;
 
 /// How deep members are looked for below a directory.
 const DEPTH: usize = 8;
-/// Where a tar archive says that it is one.
-const MAGIC: std::ops::Range<usize> = 257..262;
 
 /// A member's files.
 #[derive(Clone, Debug)]
@@ -104,7 +102,7 @@ fn is_archive(path: &Path) -> bool {
         content.by_ref().take(512).read_to_end(&mut header).ok()?;
         Some(header)
     };
-    start().is_some_and(|header| header.get(MAGIC) == Some(b"ustar"))
+    start().is_some_and(|header| is_tar(&header))
 }
 
 fn unpack(path: &Path) -> Result<TempDir, Error> {

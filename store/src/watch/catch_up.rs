@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use super::group::{Group, Window};
+use super::group::{Group, State, Window};
 use crate::mvcc::Store;
 
 /// The pause between two readings of history when nobody got further.
@@ -33,19 +33,20 @@ pub(super) fn start(store: &Arc<Store>, group: &Arc<Group>) -> Vec<JoinHandle<()
         .unwrap_or_else(|error| crate::fatal!("cannot start a thread", "error": error.to_string()))
 }
 
+/// Blocks until there is work. False once the group is stopped.
+fn wait_for(group: &Group, has_work: fn(&State) -> bool) -> bool {
+    let mut state = group.lock();
+    while !state.stopped && !has_work(&state) {
+        state = group
+            .bell
+            .wait(state)
+            .expect("nobody panicked with watchers");
+    }
+    !state.stopped
+}
+
 fn sync(store: &Store, group: &Group) {
-    loop {
-        let mut state = group.lock();
-        while !state.stopped && !state.has_unsynced() {
-            state = group
-                .bell
-                .wait(state)
-                .expect("nobody panicked with watchers");
-        }
-        if state.stopped {
-            return;
-        }
-        drop(state);
+    while wait_for(group, State::has_unsynced) {
         fail::fail_point!("beforeSyncWatchers");
         if !pass(store, group) {
             pause(group, SYNC_PAUSE);
@@ -89,18 +90,7 @@ fn read(store: &Store, from: i64) -> Window {
 }
 
 fn retry(group: &Group) {
-    loop {
-        let mut state = group.lock();
-        while !state.stopped && !state.has_victims() {
-            state = group
-                .bell
-                .wait(state)
-                .expect("nobody panicked with watchers");
-        }
-        if state.stopped {
-            return;
-        }
-        drop(state);
+    while wait_for(group, State::has_victims) {
         fail::fail_point!("beforeMoveVictims");
         let mut state = group.lock();
         let moved = state.offer_again();
