@@ -42,12 +42,6 @@ impl Releases {
     pub fn affects(&self, version: &Version) -> bool {
         self.range_of(version).is_some()
     }
-
-    /// The release of this branch that was the first to be none of them any more.
-    pub fn fixed_in(&self, major: u64, minor: u64) -> Option<&Version> {
-        let mut ends = self.0.iter().filter_map(|range| range.to.as_ref());
-        ends.find(|to| (to.major, to.minor) == (major, minor))
-    }
 }
 
 impl Range {
@@ -161,8 +155,6 @@ mod tests {
             let version = version.parse().unwrap();
             assert_eq!(bug.affects(&version), affected, "{version}");
         }
-        assert_eq!(bug.fixed_in(3, 5), Some(&Version::new(3, 5, 6)));
-        assert_eq!(bug.fixed_in(3, 6), None);
         let states: Vec<_> = bug.ranges().iter().map(Range::state).collect();
         assert_eq!(states[1], "since 3.5.5, fixed in 3.5.6");
         assert_eq!(states[3], "since 3.7.2, open");
