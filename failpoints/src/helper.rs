@@ -86,7 +86,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Helper {
-    /// Starts `launcher` as `… <mark> <our pid> <argument>…`. The event callback gets its events, and `ended` whether
+    /// Starts `launcher` as `… <mark> <our pid> <argument>…`. `on_event` gets its events, and `ended` whether
     /// it ended in order.
     pub(crate) async fn start<E: DeserializeOwned>(
         launcher: &Path,

@@ -192,7 +192,7 @@ fn says_gone(outcome: &Outcome) -> bool {
 }
 
 /// Seconds that an answer to a grant or keep-alive grants from when it was sent on.
-fn granted_ttl(op: &Op<'_>) -> Option<u64> {
+fn granted_seconds(op: &Op<'_>) -> Option<u64> {
     match op.response()? {
         Response::LeaseGrant { ttl, .. } | Response::LeaseKeepAlive { ttl, .. } => {
             u64::try_from(*ttl).ok()
@@ -227,7 +227,7 @@ impl<'a> Lease<'a> {
     fn ended_early(&self) -> Option<(&'a Op<'a>, &'a Op<'a>)> {
         let deadlines = self.granted.iter().chain(&self.renewed);
         let deadlines: Vec<_> = deadlines
-            .filter_map(|op| Some((*op, op.call + granted_ttl(op)? * SECOND)))
+            .filter_map(|op| Some((*op, op.call + granted_seconds(op)? * SECOND)))
             .collect();
         let mut gone: Vec<_> = self.gone.clone();
         gone.sort_by_key(|op| answered(op));
@@ -255,7 +255,11 @@ impl<'a> Lease<'a> {
             let last = before
                 .filter(|op| op.call < answered(alive))
                 .max_by_key(|op| op.latest())?;
-            let seconds = self.granted.iter().filter_map(|op| granted_ttl(op)).max()?;
+            let seconds = self
+                .granted
+                .iter()
+                .filter_map(|op| granted_seconds(op))
+                .max()?;
             let due = last.latest().checked_add(seconds * SECOND)?;
             let late = served.between(due, alive.call);
             let same_leader = term(last)? == term(alive)?;
@@ -267,7 +271,7 @@ impl<'a> Lease<'a> {
 
     /// An answer about the time left that cannot be, and why. `extra` is what a new leader may have added.
     fn untrue(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
-        let granted = self.granted.iter().filter_map(|op| granted_ttl(op));
+        let granted = self.granted.iter().filter_map(|op| granted_seconds(op));
         let granted: Vec<_> = granted.collect();
         let mut asked = self.asked.iter();
         asked.find_map(|op| {
@@ -329,7 +333,7 @@ fn finding(title: String, explanation: Vec<String>, ops: &[&Op<'_>], more: usize
 }
 
 fn found_early(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
-    let seconds = granted_ttl(renewal).unwrap_or_default();
+    let seconds = granted_seconds(renewal).unwrap_or_default();
     let left = (renewal.call + seconds * SECOND).saturating_sub(answered(gone));
     let (id, left, member) = (id(renewal), ms(left), gone.member);
     let title = format!("lease {id} ended at least {left} early, as {member} says");
@@ -393,7 +397,7 @@ fn found_untrue(asked: &Op<'_>, why: &str, more: usize) -> Finding {
 fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
     let (done, left) = match op.response() {
         Some(Response::LeaseTimeToLive { ttl, .. }) => ("shown as alive", ttl.unsigned_abs()),
-        _ => ("renewed", granted_ttl(op).unwrap_or_default()),
+        _ => ("renewed", granted_seconds(op).unwrap_or_default()),
     };
     let (id, member, other) = (id(gone), op.member, gone.member);
     let (after, reply) = match gone.request {

@@ -54,7 +54,7 @@ const ORIGINAL_MAX: u64 = 30;
 const ORIGINAL_SHOWN: u64 = 10;
 
 /// Runs with and without each fault, at the end.
-const LISTED_MAX: u64 = 20;
+const COMPARISON_RUNS_MAX: u64 = 20;
 
 /// Why a search ends early: the time is up, or else an error, which may be that somebody ended it.
 type Early = Option<anyhow::Error>;
@@ -224,7 +224,7 @@ fn print_what_matters(lab: &Lab<'_>, plan: &Plan) -> Result<(), Early> {
         deadline: Instant::now() + Duration::from_secs(600),
         ..*lab
     };
-    let count = |plan: &Plan| match lab.runs(plan, LISTED_MAX, |_| false, &mut None) {
+    let count = |plan: &Plan| match lab.runs(plan, COMPARISON_RUNS_MAX, |_| false, &mut None) {
         Ok(seen) => Ok(seen.to_string()),
         Err(None) => Ok("not counted: it took too long".to_owned()),
         Err(error) => Err(error),

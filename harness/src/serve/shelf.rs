@@ -1,4 +1,4 @@
-//! Scans a directory of runs for each page, and caches finished runs.
+//! A directory of runs, read again for each page. What was read of a run that is over is kept.
 //!
 //! The runs may be anybody's: links are followed only as far as they stay within the directory, and nothing
 //! that is read is larger than it should be.
