@@ -1,4 +1,4 @@
-//! Printing that ends nothing, and that data cannot steer.
+//! Prints without panicking on write errors, and escapes control characters in data.
 //!
 //! `println!` and `eprintln!` panic where nobody reads any more. After
 //! `gauntlet run steady 2>&1 | head` the run would end in its middle, without a
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_that_was_said_is_not_said_again() {
+    fn a_cause_is_printed_once() {
         let cause = anyhow::anyhow!("no such file").context("x.toml: no such file");
         assert_eq!(
             causes(&cause.context("--known")),

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM. They end runs in order; where no run is under way they end the process, and what
+//! Handles Ctrl-C and SIGTERM. They end runs cleanly; where no run is under way they end the process, and what
 //! it started ends with it. So does a second one.
 
 use std::sync::LazyLock;
@@ -12,15 +12,15 @@ use tokio::sync::watch;
 
 use crate::console::errln;
 
-/// Tells the runs under way. Once it is used, signals do nothing by themselves any more.
+/// Notifies the runs under way. Once it is used, signals do nothing by themselves any more.
 static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
     thread::spawn(listen);
     watch::Sender::new("")
 });
 
-/// Waits for a signal, unless there was one already, and gives its name. Whoever waits has to see to the end.
+/// Waits for a signal, unless there was one already, and gives its name. The caller must shut down.
 pub(crate) async fn ended() -> &'static str {
-    if KEPT.load(Ordering::Relaxed) {
+    if INTERCEPTED.load(Ordering::Relaxed) {
         return std::future::pending().await;
     }
     let mut signals = SIGNALS.subscribe();
@@ -32,15 +32,15 @@ pub(crate) async fn ended() -> &'static str {
 }
 
 /// Set where one part sees to signals, and runs go on.
-static KEPT: AtomicBool = AtomicBool::new(false);
+static INTERCEPTED: AtomicBool = AtomicBool::new(false);
 
-/// From now on signals end no run: whoever waits for [`own`] sees to them.
-pub(crate) fn keep() {
-    KEPT.store(true, Ordering::Relaxed);
+/// From now on signals end no run: the caller of [`own`] handles them.
+pub(crate) fn intercept() {
+    INTERCEPTED.store(true, Ordering::Relaxed);
     heed();
 }
 
-/// Waits for a signal that was [kept](keep).
+/// Waits for a signal that was [intercepted](intercept).
 pub(crate) async fn own() {
     let _ = SIGNALS.subscribe().wait_for(|name| !name.is_empty()).await;
 }
@@ -50,13 +50,13 @@ pub(crate) fn heed() {
     LazyLock::force(&SIGNALS);
 }
 
-/// While this is kept a signal ends nothing by itself: whoever has it asks whether one [came], and writes down
+/// While this lives a signal ends nothing by itself: its owner asks whether one [came], and writes down
 /// what there is.
 pub(crate) fn held() -> watch::Receiver<&'static str> {
     SIGNALS.subscribe()
 }
 
-/// The signal that came while they were [`held`].
+/// The signal that arrived while they were [`held`].
 pub(crate) fn came() -> Option<&'static str> {
     Some(*SIGNALS.borrow()).filter(|name| !name.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Closed lists of names, and the nearest of them to a name that is in none.
+//! Looks up names in fixed lists, and suggests the nearest for an unknown one.
 
 /// The end of an error about an unknown name: the nearest known ones, and all of them.
 pub(crate) fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_told_from_a_name_of_ones_own() {
+    fn a_typo_is_distinguished_from_a_custom_name() {
         let known = ["steady", "power-loss", "power-cycle"];
         assert_eq!(meant("power-los", &known), Some("power-loss"));
         assert_eq!(meant("stedy", &known), Some("steady"));

@@ -1,4 +1,4 @@
-//! Text as people save it, made plain: unpacked, in UTF-8, without a byte order mark.
+//! Normalises text files: decompressed, in UTF-8, without a byte order mark.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
@@ -26,6 +26,11 @@ const OTHERS: [(&[u8], &str); 9] = [
     (b"Rar!", "a rar archive"),
     (b"%PDF-", "a PDF"),
 ];
+
+/// Whether these first bytes of a file are a tar header.
+pub fn is_tar(start: &[u8]) -> bool {
+    start.get(257..262) == Some(b"ustar")
+}
 
 /// The text of an input. One that is compressed by gzip or xz is read as if it were not, as far as it
 /// goes where its end is missing.

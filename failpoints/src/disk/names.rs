@@ -1,4 +1,4 @@
-//! Changes of names: create, link, rename, unlink.
+//! Directory operations: create, link, rename, unlink.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -191,8 +191,8 @@ impl Volume {
             inodes.push(other);
         }
         if let Err(error) = fs::rename(self.backing.at(&from), self.backing.at(&to)) {
-            if let Some(&kept) = inodes.get(1) {
-                self.backing.discard(kept);
+            if let Some(&replaced) = inodes.get(1) {
+                self.backing.discard(replaced);
             }
             return Err(error);
         }

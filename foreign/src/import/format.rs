@@ -4,6 +4,8 @@ use std::fmt;
 use std::io::BufRead;
 use std::str::FromStr;
 
+use checker::history::is_tar;
+
 use super::compact_jsonl::compact_jsonl;
 use super::events::message;
 use super::{History, ImportError, etcd_report, jepsen, own_jsonl, porcupine_kv, workload};
@@ -72,7 +74,7 @@ impl FromStr for Format {
 /// How much of a file [`recognise`] looks at.
 pub const PREFIX_BYTES: usize = 64 << 10;
 
-/// Tells the format of a file by its first [`PREFIX_BYTES`].
+/// Detects the format of a file by its first [`PREFIX_BYTES`].
 /// The error: why it is not recognised, and what to do.
 pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
     let text = String::from_utf8_lossy(&prefix[..prefix.len().min(PREFIX_BYTES)]);
@@ -83,7 +85,7 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
         _ if start.starts_with('<') => {
             "it is a page, not the records: give the directory that it is in"
         }
-        _ if prefix.get(257..262) == Some(b"ustar") => "it is an archive: unpack it first",
+        _ if is_tar(prefix) => "it is an archive: unpack it first",
         _ if start.starts_with("JEPSEN") => {
             "it is Jepsen's binary form: give the history.edn or history.txt beside it"
         }

@@ -10,7 +10,7 @@ use scenarios::plan::Plan;
 use super::KnownBugs;
 use super::campaign::{Jobs, Outcome, run};
 use super::odds::Count;
-use super::rerun::{Again, came_back, leave};
+use super::rerun::{Again, is_reproduced, leave};
 use crate::console::outln;
 use crate::progress::Progress;
 
@@ -41,7 +41,7 @@ pub(super) struct Args {
     known: KnownBugs,
 }
 
-/// The command that runs a plan again, for whoever has just named everything in it.
+/// The command that runs a plan again, for a user who has just named everything in it.
 pub(super) fn command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
     format!(
@@ -66,7 +66,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let out = &ready.options.out;
     run(args.jobs, out, attempts, make, |number, outcome| {
         seen.runs += 1;
-        if came_back(&before, &outcome) {
+        if is_reproduced(&before, &outcome) {
             seen.shown += 1;
             found.set(true);
         }
@@ -88,7 +88,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     })
 }
 
-/// Its verdict, and the promises that it broke.
+/// Its verdict, and the guarantees that it broke.
 pub(super) fn with_broken(outcome: &Outcome) -> String {
     let names: Vec<_> = outcome.broken.iter().map(|one| one.name()).collect();
     match names.is_empty() {

@@ -1,4 +1,4 @@
-//! Stores that answer otherwise than etcd in details that their clients do not mind. Their records stay as they
+//! Normalises responses of stores that differ from etcd in harmless details. Their records stay as they
 //! are, and are judged as if etcd had answered so.
 
 use std::collections::{BTreeMap, HashMap};
@@ -12,7 +12,7 @@ use checker::run::Recorded;
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
-/// Tells what was recorded of a plan's store as etcd would have.
+/// Normalises the records of a plan's store to etcd's form.
 pub(super) fn translate(plan: &Plan, recorded: &mut Recorded) {
     if lacks(plan, Feature::Details) {
         details(&mut recorded.history.list);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_and_events_are_told_as_etcd_tells_them() {
+    fn answers_and_events_are_normalised_to_those_of_etcd() {
         let unrevised = RangeResponse {
             kvs: vec![kv("a", 0)],
             ..Default::default()

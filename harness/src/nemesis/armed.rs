@@ -1,4 +1,4 @@
-//! Faults that wait in a process: armed, hit, taken back.
+//! Arms faults in a process, follows their hits, and disarms them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -196,7 +196,7 @@ impl Nemesis {
             }
         }
         drop(table);
-        self.tell_idle_disk_faults().await
+        self.report_idle_disk_faults().await
     }
 
     /// Takes every fault back that is armed, in processes and on disks.
@@ -220,7 +220,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Until the process has ended, or the fault is over and nothing of it is left to tell.
+    /// Until the process has ended, or the fault is over and nothing of it is left to report.
     async fn watch(self, mut happenings: Happenings, mut is_over: oneshot::Receiver<()>) {
         let mut recorded = 0;
         loop {

@@ -1,8 +1,8 @@
-//! Linearizable reads: who waits for a read index, and which answer is whose (etcd's
+//! Linearizable reads: matches read index responses with waiting requests (etcd's
 //! `linearizableReadLoop`, server/etcdserver/v3_server.go).
 //!
 //! One round is under way at a time; who comes meanwhile waits for the next. A round that gets no
-//! answer is asked again every 500 ms, with whoever has come, under a new id (etcd 3.5.28): an answer
+//! answer is asked again every 500 ms, with any new reads, under a new id (etcd 3.5.28): an answer
 //! counts only for those who waited before the question was asked.
 
 use std::collections::VecDeque;
@@ -65,7 +65,7 @@ impl Reads {
     /// Somebody wants a read index.
     pub(super) fn ask(&mut self, reply: Reply, now: Instant) {
         if self.waiters.len() >= WAITERS {
-            // Whoever is gone need not hear it.
+            // The receiver may have been dropped.
             let _ = reply.send(Err(Error::TooManyRequests));
             return;
         }
@@ -140,7 +140,7 @@ impl Reads {
         }
     }
 
-    /// Tells those who have waited too long.
+    /// Fails the reads that have waited too long.
     pub(super) fn expire(&mut self, now: Instant) {
         while self.waiters.front().is_some_and(|w| w.until <= now) {
             if let Some(waiter) = self.waiters.pop_front() {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_too_long_is_told() {
+    fn a_read_that_waits_too_long_times_out() {
         let now = Instant::now();
         let mut reads = reads(false);
         let mut first = ask(&mut reads, now);

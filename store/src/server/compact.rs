@@ -1,4 +1,4 @@
-//! Compactions, and who waits until everything is deleted.
+//! Runs compactions, and lets callers wait until the deletion is complete.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -13,22 +13,22 @@ use crate::request::Body;
 /// So many compactions can be waited for; older ones count as done.
 const MOST: usize = 16;
 
-/// Compactions that are scheduled, by revision, until whoever asked takes them.
+/// Compactions that are scheduled, by revision, until the caller takes them.
 #[derive(Debug, Default)]
 pub(crate) struct Compactions(Mutex<BTreeMap<i64, oneshot::Receiver<()>>>);
 
 impl Compactions {
     pub(crate) fn keep(&self, rev: i64, done: oneshot::Receiver<()>) {
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
-        kept.insert(rev, done);
-        while kept.len() > MOST {
-            kept.pop_first();
+        let mut scheduled = self.0.lock().expect("nobody panics while holding it");
+        scheduled.insert(rev, done);
+        while scheduled.len() > MOST {
+            scheduled.pop_first();
         }
     }
 
     fn take(&self, rev: i64) -> Option<oneshot::Receiver<()>> {
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
-        kept.remove(&rev)
+        let mut scheduled = self.0.lock().expect("nobody panics while holding it");
+        scheduled.remove(&rev)
     }
 }
 
@@ -42,7 +42,7 @@ impl Server {
     ) -> Result<pb::CompactionResponse, Error> {
         let (rev, physical) = (request.revision, request.physical);
         let answer = self.request(caller, Body::Compaction(request)).await;
-        // Whoever asks again waits, too, and is refused then.
+        // A repeated request waits, too, and is refused then.
         if physical && matches!(answer, Err(Error::Compacted)) {
             let _ = self.store.compacted().await;
         }

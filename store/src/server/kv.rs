@@ -25,7 +25,7 @@ impl Read for Store {
     }
 }
 
-/// The store as it was at one revision, for whoever reads more than once.
+/// The store as it was at one revision, for a caller that reads more than once.
 pub(super) struct Snapshot<'a> {
     pub(super) store: &'a Store,
     pub(super) rev: i64,
@@ -153,11 +153,11 @@ pub(super) fn put(
     if previous.is_none() && keeps(request) {
         return Err(Error::KeyNotFound);
     }
-    let kept = previous.as_ref();
-    let value = kept
+    let existing = previous.as_ref();
+    let value = existing
         .filter(|_| request.ignore_value)
         .map_or(&request.value, |kv| &kv.value);
-    let lease = kept
+    let lease = existing
         .filter(|_| request.ignore_lease)
         .map_or(request.lease, |kv| kv.lease);
     let revision = txn.put(&request.key, value, lease);

@@ -63,7 +63,7 @@ impl<T> Waiters<T> {
         self.lock().contains_key(&id)
     }
 
-    /// Wakes whoever waits, if anybody does.
+    /// Wakes the waiter, if there is one.
     pub(crate) fn wake(&self, id: u64, result: T) {
         let waiter = self.lock().remove(&id);
         if let Some(waiter) = waiter {
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_leaves_is_forgotten() {
+    fn a_dropped_waiter_is_removed() {
         let waiters = Waiters::<u8>::new(7);
         let first = waiters.register().unwrap();
         let mut second = waiters.register().unwrap();

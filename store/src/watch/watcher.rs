@@ -1,4 +1,4 @@
-//! One watch: what it is for, and how far it got.
+//! The state of one watch: its request and its progress.
 
 use api::pb::mvccpb::Event;
 use api::pb::mvccpb::event::EventType;
@@ -53,12 +53,13 @@ impl Watcher {
     /// Those of these events that it is for and has not been offered.
     pub(super) fn pick(&self, events: &[Event]) -> Vec<Event> {
         let wanted = |event: &&Event| {
-            let kept = match event.r#type() {
+            let passes_filter = match event.r#type() {
                 EventType::Put => !self.no_put,
                 EventType::Delete => !self.no_delete,
             };
             let kv = event.kv.as_ref();
-            kept && kv.is_some_and(|kv| kv.mod_revision >= self.min_rev && self.covers(&kv.key))
+            passes_filter
+                && kv.is_some_and(|kv| kv.mod_revision >= self.min_rev && self.covers(&kv.key))
         };
         events.iter().filter(wanted).cloned().collect()
     }
@@ -101,7 +102,7 @@ impl Watcher {
         }
     }
 
-    /// Puts it where it belongs when the group has been notified of revisions up to `told`.
+    /// Puts it where it belongs when the group has been notified of revisions up to `notified`.
     pub(super) fn settle(&mut self, notified: i64) {
         self.place = if self.min_rev > notified {
             Place::Synced

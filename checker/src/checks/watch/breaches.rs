@@ -1,4 +1,4 @@
-//! Broken promises of a watch, by etcd's names, and their findings.
+//! Names the guarantees of a watch as etcd does, and reports their violations.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -9,7 +9,7 @@ use crate::history::{Event, EventKind};
 use crate::run::{OperationId, Watch};
 use crate::verdict::Finding;
 
-/// A promise of a watch, by the name that etcd's documentation or robustness test gives it.
+/// A guarantee of a watch, by the name that etcd's documentation or robustness test gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Property {
     Filtered,
@@ -41,7 +41,7 @@ impl Property {
         }
     }
 
-    fn promise(self) -> &'static str {
+    fn statement(self) -> &'static str {
         match self {
             Self::Filtered => {
                 "A watch delivers only events of the keys, kinds and revisions that were asked for."
@@ -107,8 +107,8 @@ impl Breaches {
                 found.facts.watch = std::mem::take(&mut found.title);
                 found.title = format!("{}: {name} {}", property.name(), found.facts.watch);
                 let mut found = match found.facts.rule {
-                    None => found.by_rule(property.promise()),
-                    Some(_) => found.because(property.promise()),
+                    None => found.by_rule(property.statement()),
+                    Some(_) => found.because(property.statement()),
                 };
                 if more > 0 {
                     found = found.because(format!("{more} more of this kind on this watch."));

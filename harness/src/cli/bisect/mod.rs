@@ -140,7 +140,7 @@ fn bisect(
         say(&look, Some(&sign));
         let found = match &look.passed_over {
             Some(_) => Found::Nothing,
-            None if (look.shown(&sign) > 0) == sign.mended => Found::LikeOlder,
+            None if (look.shown(&sign) > 0) == sign.fixed => Found::LikeOlder,
             None => Found::LikeNewer,
         };
         search.learn(at, found);
@@ -185,7 +185,7 @@ fn in_a_line(run: &Outcome) -> String {
     }
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Serialize)]
 struct Answer {
     scenario: String,
@@ -254,7 +254,7 @@ impl Boundary {
     fn new(scenario: &str, looks: &[Look], sign: &Sign, search: &Search) -> Self {
         let (last, first) = (search.last(), search.first());
         let newest = first[first.len() - 1];
-        let (shown_by, not_shown_by) = match sign.mended {
+        let (shown_by, not_shown_by) = match sign.fixed {
             true => (last, newest),
             false => (newest, last),
         };
@@ -263,11 +263,10 @@ impl Boundary {
         let shows = runs.iter().find(|run| sign.shown_by(run));
         let held = look(not_shown_by).map_or(0, |look| look.held(sign));
         let seen = count(looks, sign);
-        let fits =
-            |&(release, mended, _): &Change| mended == sign.mended && first.contains(&release);
+        let fits = |&(release, fixed, _): &Change| fixed == sign.fixed && first.contains(&release);
         let known = changes(scenario).filter(fits);
         Self {
-            change: if sign.mended { "mended" } else { "broken" },
+            change: if sign.fixed { "mended" } else { "broken" },
             last_before: last.clone(),
             shown_by: shown_by.clone(),
             not_shown_by: not_shown_by.clone(),
@@ -295,10 +294,10 @@ fn named(change: &str, first: &[Version]) -> String {
     }
 }
 
-/// A release that a known bug came with, or that fixed it.
+/// A release that introduced a known bug, or that fixed it.
 type Change = (&'static Version, bool, &'static Bug);
 
-/// Where bugs came and went that a scenario is known to show.
+/// The releases that introduced or fixed the bugs that a scenario is known to show.
 fn changes(scenario: &str) -> impl Iterator<Item = Change> {
     let shown = move |bug: &&Bug| {
         let mut scenarios = bug.scenarios.iter().chain(&bug.sometimes);
@@ -306,8 +305,8 @@ fn changes(scenario: &str) -> impl Iterator<Item = Change> {
     };
     bugs::record().iter().filter(shown).flat_map(|bug| {
         bug.releases.ranges().iter().flat_map(move |range| {
-            let mended = range.to.iter().map(move |to| (to, true, bug));
-            std::iter::once((&range.from, false, bug)).chain(mended)
+            let fixed = range.to.iter().map(move |to| (to, true, bug));
+            std::iter::once((&range.from, false, bug)).chain(fixed)
         })
     })
 }

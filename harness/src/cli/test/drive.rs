@@ -1,4 +1,4 @@
-//! A run whose clients are a command's, or a test's that takes the cluster for one etcd.
+//! Drives a run with external clients: a command, or a test that uses the cluster as one etcd.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ pub(super) enum Driver {
         /// Time before the first fault.
         calm: Duration,
     },
-    /// Whoever dials this address, until a signal comes.
+    /// Any client that dials this address, until a signal comes.
     Address(SocketAddr),
 }
 
@@ -43,7 +43,7 @@ impl Driver {
     }
 }
 
-pub(super) struct Came {
+pub(super) struct ClientOutcome {
     pub(super) status: ExitStatus,
     pub(super) took: Duration,
     pub(super) conduct: Conduct,
@@ -57,7 +57,7 @@ pub(super) async fn drive(
     options: &RunOptions,
     driver: &Driver,
     progress: &Progress,
-) -> anyhow::Result<Driven<Came>> {
+) -> anyhow::Result<Driven<ClientOutcome>> {
     let phases = async |admin: &Admin| phases(plan, options, driver, admin, progress).await;
     record(plan, options, progress, phases).await
 }
@@ -68,7 +68,7 @@ async fn phases(
     driver: &Driver,
     admin: &Admin,
     progress: &Progress,
-) -> anyhow::Result<Came> {
+) -> anyhow::Result<ClientOutcome> {
     let values = matches!(driver, Driver::Command { values: true, .. });
     let tap = Tap::new(admin.recorder().clone(), values);
     let note = match values {
@@ -110,7 +110,7 @@ async fn phases(
         Some(_) => admin.recorder().abandon(),
         None => come_to_rest(plan, admin, progress, &tap.leases()).await?,
     }
-    Ok(Came {
+    Ok(ClientOutcome {
         status,
         took,
         conduct: tap.conduct(),

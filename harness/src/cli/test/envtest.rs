@@ -34,7 +34,7 @@ pub(super) fn write(args: &Args) -> anyhow::Result<Exit> {
     Ok(Exit::Holds)
 }
 
-/// Is an etcd to whoever started it, until it is asked to end.
+/// Acts as an etcd for its parent process, until it is asked to end.
 pub(super) fn serve(args: &Args) -> anyhow::Result<Exit> {
     // Envtest looks for a flag in the help first.
     if let [only] = args.command.as_slice()
@@ -48,7 +48,7 @@ pub(super) fn serve(args: &Args) -> anyhow::Result<Exit> {
         return Err(store.arg(only).exec().into());
     }
     let driver = Driver::Address(address(&args.command)?);
-    signals::keep();
+    signals::intercept();
     let seed = args.seed.unwrap_or_else(drawn_seed);
     let ready = args.ready(seed)?;
     let tested = Tested::of(&ready.plan, &ready.options, &driver)?;
