@@ -131,7 +131,6 @@ fn check(
             });
             Ok(())
         }
-        // Here etcd panics in mid-transaction.
         Op::Put(put) if kv::keeps(put) && deleted.iter().any(|keys| keys.contains(&put.key)) => {
             Err(Error::KeyNotFound)
         }

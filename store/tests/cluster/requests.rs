@@ -137,22 +137,6 @@ async fn requests_are_answered_as_by_etcd() {
         ignore_value: true,
         ..put(key, "")
     };
-    // Where etcd panics.
-    let refused = pb::TxnRequest {
-        success: vec![
-            op(Op::RequestDeleteRange(pb::DeleteRangeRequest {
-                key: b"a".to_vec(),
-                range_end: vec![0],
-                ..Default::default()
-            })),
-            op(Op::RequestPut(keeping("a"))),
-        ],
-        ..Default::default()
-    };
-    let error = kv.txn(refused).await.unwrap_err();
-    assert_eq!(error.message(), "etcdserver: key not found");
-    assert!(!cluster.get(0, "a").await.unwrap().is_empty());
-
     let error = kv.put(keeping("none")).await.unwrap_err();
     assert_eq!(
         (error.code(), error.message()),

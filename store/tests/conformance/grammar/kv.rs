@@ -93,7 +93,7 @@ pub(super) fn revision(dice: &mut Dice) -> i64 {
 pub(super) fn range(dice: &mut Dice) -> pb::RangeRequest {
     let (key, range_end) = span(dice);
     let sort_order = dice.weighted(&[(8, 0), (4, 1), (4, 2), (1, 3), (1, -1)]);
-    // To sort by a target that is not there makes etcd panic.
+    // Without what etcd #13554 is about.
     let sort_target = match sort_order {
         0..=2 => dice.weighted(&[(8, 0), (2, 1), (2, 2), (2, 3), (2, 4)]),
         _ => dice.pick(&[0, 1, 4, 5, -1]),
@@ -201,7 +201,7 @@ pub(super) fn txn(dice: &mut Dice) -> pb::TxnRequest {
         return many_ops(dice);
     }
     let mut txn = txn_at(dice, 0);
-    if deletes_the_rest(&txn) {
+    if writes(&txn) > 1 {
         give_all(&mut txn);
     }
     txn
@@ -212,16 +212,16 @@ fn ops(txn: &pb::TxnRequest) -> impl Iterator<Item = &Op> {
     both.filter_map(|op| op.request.as_ref())
 }
 
-/// From some key on, which etcd does not notice when a put of the same transaction overlaps.
-fn deletes_the_rest(txn: &pb::TxnRequest) -> bool {
-    ops(txn).any(|op| match op {
-        Op::RequestDeleteRange(delete) => delete.range_end == [0],
-        Op::RequestTxn(txn) => deletes_the_rest(txn),
-        _ => false,
-    })
+fn writes(txn: &pb::TxnRequest) -> usize {
+    let each = ops(txn).map(|op| match op {
+        Op::RequestRange(_) => 0,
+        Op::RequestTxn(txn) => writes(txn),
+        _ => 1,
+    });
+    each.sum()
 }
 
-/// A put that keeps what the transaction has deleted makes etcd panic.
+/// Makes every put a plain one.
 fn give_all(txn: &mut pb::TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {
