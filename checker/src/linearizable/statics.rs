@@ -334,9 +334,13 @@ impl Statics<'_, '_> {
                         });
                     } else if !leased {
                         let kind = Kind::WrongLease;
-                        let named =
-                            self.explainer
-                                .kind(kind.name(), shown.op, Some(&kv.key), "lease");
+                        let named = self.explainer.kind(
+                            kind.name(),
+                            shown.op,
+                            Some(&kv.key),
+                            Some(kv),
+                            "lease",
+                        );
                         self.add_named(kind, &[shown.op], named, |t| t.wrong_lease(*shown, writer));
                     } else {
                         continue;

@@ -56,6 +56,15 @@ pub enum Side {
     Words(&'static str),
 }
 
+impl Side {
+    pub(crate) fn key_value(&self) -> Option<&KeyValue> {
+        match self {
+            Self::KeyValue(kv) => kv.as_deref(),
+            Self::Number(_) | Self::Words(_) => None,
+        }
+    }
+}
+
 /// One difference between a recorded answer and the model's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {

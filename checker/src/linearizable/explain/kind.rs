@@ -6,19 +6,22 @@ use super::super::operation::each_answered;
 use super::super::revisions::Op;
 use super::Explainer;
 use crate::history::{
-    Bytes, DeleteRequest, PutRequest, RangeRequest, Request, Response, SortTarget, TxnOp,
+    Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortTarget, TxnOp,
+    TxnOpResponse,
 };
 use crate::model::bounds;
 use crate::verdict::Kind;
 
 impl Explainer<'_, '_> {
     /// The kind of what is wrong with an operation; `key` and `field` say where it shows, if that
-    /// is known. Of a transaction it is the request in its branch that the key is in.
+    /// is known. Of a transaction it is the request that was answered with the `wrong` key-value, or else one
+    /// that the key is in.
     pub(in super::super) fn kind(
         &self,
         what: &str,
         op: Op,
         key: Option<&Bytes>,
+        wrong: Option<&KeyValue>,
         field: &str,
     ) -> Kind {
         let operation = self.op(op);
@@ -28,8 +31,8 @@ impl Explainer<'_, '_> {
             (Request::Delete(delete), _) => ("delete", of_delete(delete)),
             (Request::Txn(txn), Some(Response::Txn(answer))) => {
                 let mut inner = ("txn", Vec::new());
-                let mut shows = false;
-                each_answered(txn, answer, &mut |op, _| {
+                let mut best = None;
+                each_answered(txn, answer, &mut |op, answer| {
                     let (span, found, is_shown) = match op {
                         TxnOp::Range(range) => (
                             (&range.key, &range.range_end),
@@ -45,9 +48,10 @@ impl Explainer<'_, '_> {
                         TxnOp::Txn(_) => return,
                     };
                     let covers = |key| bounds(span.0, span.1).is_some_and(|b| b.contains(key));
-                    // The first that was answered with the key, or else the first that is about it.
-                    if (inner.0 == "txn" || !shows && is_shown) && key.is_some_and(covers) {
-                        (inner, shows) = (found, is_shown);
+                    let has_wrong = wrong.is_some_and(|wrong| key_values(answer).contains(wrong));
+                    let fit = Some((has_wrong, is_shown));
+                    if fit > best && key.is_some_and(covers) {
+                        (inner, best) = (found, fit);
                     }
                 });
                 inner
@@ -60,6 +64,15 @@ impl Explainer<'_, '_> {
             options: options.into_iter().map(str::to_owned).collect(),
             field: field.to_owned(),
         }
+    }
+}
+
+fn key_values(answer: &TxnOpResponse) -> &[KeyValue] {
+    match answer {
+        TxnOpResponse::Range(range) => &range.kvs,
+        TxnOpResponse::Put(put) => put.prev_kv.as_slice(),
+        TxnOpResponse::Delete(delete) => &delete.prev_kvs,
+        TxnOpResponse::Txn(_) => &[],
     }
 }
 

@@ -30,7 +30,7 @@ impl Explainer<'_, '_> {
             Conflict::NeverCompacted { error, .. } => ("never-compacted", error),
         };
         let mut finding = self.describe(conflict);
-        finding.kind = Some(self.kind(what, accused, None, ""));
+        finding.kind = Some(self.kind(what, accused, None, None, ""));
         finding
     }
 
@@ -154,7 +154,11 @@ impl Explainer<'_, '_> {
             Why::OneTooMany { .. } | Why::Unfilled { .. } => ("phantom-revision", None, ""),
         };
         let accused = op.unwrap_or_else(|| self.must_exist(revision).2);
-        finding.kind = Some(self.kind(what, accused, key, field));
+        let wrong = match why {
+            Why::Answer(difference) => difference.answered.key_value(),
+            _ => None,
+        };
+        finding.kind = Some(self.kind(what, accused, key, wrong, field));
         if choices > 0 {
             finding.explanation.push(format!(
                 "Every other assignment of the writes with unknown result to the revisions without \
