@@ -19,6 +19,7 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -82,7 +83,9 @@ impl PortLease {
 /// Never fails with `InUse` or `Ephemeral`.
 pub fn lease() -> Result<PortLease, PortError> {
     let range = ephemeral()?;
-    let candidates = candidates(&range);
+    // A hunt leases dozens of ports in a second.
+    static CANDIDATES: OnceLock<Vec<u16>> = OnceLock::new();
+    let candidates = CANDIDATES.get_or_init(|| candidates(&range));
     if candidates.is_empty() {
         return Err(PortError::NoneLeft {
             start: *range.start(),

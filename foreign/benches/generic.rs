@@ -1,6 +1,6 @@
 //! Times of the generic engine: on generated histories of a store with revisions, on recorded ones
 //! if they are at hand, and of the plain search on what it finishes. It is the thread's processor
-//! time that is measured. What was measured where is in `README.md` beside this file.
+//! time that is measured. What was measured where is in `docs/performance.md`.
 //!
 //! Without a filter, or with the filter `figures`, it also prints ratios to the plain search, how
 //! time grows with the history, and peak memory (`VmHWM` of a child process each).

@@ -15,7 +15,7 @@ use failpoints::disk::Effect;
 use reports::inspection::{self, Inspection};
 use reports::{Report, Story};
 use scenarios::bugs;
-use scenarios::plan::{Action, Plan};
+use scenarios::plan::{Action, Plan, StoreKind};
 use scenarios::stores::{Feature, lacks};
 
 use crate::run_dir::write_whole;
@@ -54,8 +54,7 @@ pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, St
     Ok((judgement, story))
 }
 
-/// The scenario of the sessions of `gauntlet hunt`, and how long an order of its requests is looked for.
-pub(crate) const HUNT: &str = "hunt";
+/// How long an order is looked for of the requests of a hunt's session.
 const HUNT_STEPS_MAX: u64 = 300_000;
 
 /// What is broken by evidence that is not in the records: `gauntlet hunt` compares more than these have.
@@ -78,9 +77,9 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let usual = linearizable::Options::default();
     let linearizable = linearizable::Options {
         // Sequences are short. What takes longer is a store that is so wrong that other checks say so, too.
-        steps_max: match plan.scenario.as_str() {
-            HUNT => HUNT_STEPS_MAX,
-            _ => usual.steps_max,
+        steps_max: match plan.is_hunt() {
+            true => HUNT_STEPS_MAX,
+            false => usual.steps_max,
         },
         ..usual
     };
@@ -96,6 +95,9 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     checker::judge::judge(run, &options)
 }
 
+/// Bugs that the embedded store has, since it answers every request as etcd does.
+const COPIED: [&str; 2] = ["false-corrupt-alarm", "negative-revision-in-txn"];
+
 /// The known bugs that can show in a run: those of the plan's release, and the one that is planted.
 fn known_bugs(plan: &Plan) -> Vec<Bug> {
     let of_release = bugs::of(plan).into_iter().map(|(bug, range)| {
@@ -106,8 +108,13 @@ fn known_bugs(plan: &Plan) -> Vec<Bug> {
         let bug = bugs::find(&planted.issue)?;
         Some((bug, "planted".to_owned(), bug.scenarios_with(&planted.by)))
     });
+    let copied = COPIED
+        .iter()
+        .filter(|_| plan.store.kind == StoreKind::Embedded);
+    let copied = copied.filter_map(|id| Some((bugs::find(id)?, "as in etcd".to_owned(), &[][..])));
     let shown = of_release
         .chain(planted)
+        .chain(copied)
         .filter_map(|(bug, state, scenarios)| {
             let here = match &plan.scenario {
                 one if scenarios.contains(one) => Often::Always,

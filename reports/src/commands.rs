@@ -11,12 +11,32 @@ pub(crate) const HONEST: &str = "The same plan gives the same requests and fault
 
 /// Runs the plan of this directory again.
 pub(crate) fn reproduce(report: &Report<'_>) -> String {
-    format!("gauntlet reproduce {}", quoted(report.dir))
+    let plan = report.plan;
+    if !plan.is_hunt() {
+        return format!("gauntlet reproduce {}", quoted(report.dir));
+    }
+    let requests = quoted(&format!("{}/requests.jsonl", report.dir));
+    let store = if plan.is_plain() {
+        quoted(&plan.store.spec)
+    } else {
+        "STORE".into()
+    };
+    let bug = plan
+        .planted
+        .iter()
+        .map(|bug| format!(" --bug {}", quoted(&bug.issue)));
+    format!(
+        "gauntlet hunt --replay {requests} --store {store}{}",
+        String::from_iter(bug)
+    )
 }
 
 /// Draws the plan anew from its seed; nothing where it names what is not run unasked, since such a
 /// command is not one to paste unread.
 pub(crate) fn run_again(report: &Report<'_>) -> Option<String> {
+    if report.plan.is_hunt() {
+        return Some(reproduce(report));
+    }
     report.plan.is_plain().then(|| typed(report.plan))
 }
 

@@ -78,7 +78,7 @@ pub mod stream;
 mod text;
 mod traffic;
 
-#[doc = include_str!("../README.md")]
+#[doc = include_str!("../../docs/scenarios.md")]
 pub mod format {}
 
 pub use compose::compose;
@@ -94,7 +94,7 @@ pub use traffic::{PROFILES, profile};
 mod tests {
     use super::*;
 
-    const README: &str = include_str!("../README.md");
+    const README: &str = include_str!("../../docs/scenarios.md");
 
     #[test]
     fn the_worked_example_is_valid() {

@@ -81,6 +81,16 @@ pub struct Plan {
     pub expect: Vec<Expectation>,
 }
 
+impl Plan {
+    /// The title of the plans of a hunt's sessions.
+    pub const HUNT_TITLE: &str = "Requests drawn from the API's description";
+
+    /// Whether it is only the cluster of a hunt's session, whose requests are in `requests.jsonl` beside it.
+    pub fn is_hunt(&self) -> bool {
+        self.title == Self::HUNT_TITLE && self.steps.is_empty()
+    }
+}
+
 /// The binary a plan is pinned to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorePin {

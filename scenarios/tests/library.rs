@@ -183,7 +183,7 @@ fn auth_stale_permissions_follows_the_recipe() {
     }
 }
 
-/// Measured, in nearly every run: see README.md. All others hold.
+/// Measured, in nearly every run: see LEDGER.md. All others hold.
 #[test]
 fn releases_break_what_they_were_seen_to_break() {
     let in_3_4_23 = "auth-trespass auth-txn-read compact-crash compact-resume defrag-snapshot force-new-cluster \

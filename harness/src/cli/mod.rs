@@ -166,7 +166,7 @@ enum Verb {
 /// Bugs that a user knows of.
 #[derive(Debug, clap::Args)]
 struct KnownBugs {
-    /// A file of further known bugs, in the form of the built-in ones (scenarios/README.md).
+    /// A file of further known bugs, in the form of the built-in ones (docs/bug-format.md).
     #[arg(long, value_name = "FILE")]
     known: Option<String>,
 }

@@ -44,6 +44,12 @@ impl Again {
     /// machine, which is reported.
     pub(super) fn ready(&self) -> anyhow::Result<Option<(Ready, Outcome)>> {
         let (mut plan, outcome) = read(&self.path)?;
+        if plan.is_hunt() {
+            return Err(usage(format!(
+                "{} is a session of a hunt, whose plan has no requests: give its requests.jsonl to gauntlet hunt --replay",
+                self.path.display()
+            )));
+        }
         let pinned = plan.store.clone();
         let without = match &self.store {
             Some(store) => {

@@ -133,7 +133,6 @@ impl Finds {
         write_whole(&dir.join(file), text.as_bytes())?;
         let _ = fs::remove_file(dir.join(stale));
         write_whole(&dir.join("README.md"), page(find, shown_by).as_bytes())?;
-        write_whole(&dir.join(FIND), &serde_json::to_vec_pretty(find)?)?;
         if let Some(run) = run {
             let own = dir.join("run");
             let _ = fs::remove_dir_all(&own);
@@ -141,6 +140,8 @@ impl Finds {
             link_all(run, &own).context("cannot keep the run")?;
             judging::judge_and_write(&own, false)?;
         }
+        // Last: a directory without it is no find.
+        write_whole(&dir.join(FIND), &serde_json::to_vec_pretty(find)?)?;
         self.entries.insert(find.name.clone(), entry);
         Ok(())
     }

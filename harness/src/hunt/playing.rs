@@ -269,7 +269,7 @@ impl<'a> Playing<'a> {
         let call = &line.call;
         let members = self.admin.cluster().names().await;
         // Members that have wrong addresses of others cannot ask them, and none of the rest would be answered.
-        if self.is_over() || self.shared.misled.load(Ordering::Relaxed) {
+        if self.is_over() || self.shared.misled.load(Ordering::Relaxed) || line.unsettles() {
             self.shared.over.store(true, Ordering::Relaxed);
             return Ok(());
         }

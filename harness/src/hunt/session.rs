@@ -23,7 +23,7 @@ use crate::subject::{self, Subject};
 /// The plan of a session, but for its cluster.
 const PLAN: &str = r#"
 name = "hunt"
-title = "Requests drawn from the API's description"
+title = "hunt"
 [cluster]
 members = 1
 heartbeat = "50 ms"
@@ -67,10 +67,7 @@ impl Played {
             std::fs::write(self.dir.join(EVIDENCE), serde_json::to_vec(&self.evidence)?)?;
         }
         self.seen = Seen::all_in(&judging::judgement(&self.dir)?);
-        if !self.seen.is_empty() {
-            std::fs::write(self.dir.join(REQUESTS), self.sent.text())?;
-        }
-        Ok(())
+        Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 
     /// Whether it shows more than wrong answers by known bugs.
@@ -217,6 +214,7 @@ impl Player {
             Scenario::parse("hunt", PLAN).unwrap_or_else(|error| unreachable!("{error}"))
         });
         let mut plan = scenarios::plan(&SCENARIO, seed, &Overrides::default())?;
+        plan.title = Plan::HUNT_TITLE.into();
         plan.store = self.subject.pin.clone();
         let mixed = sequence
             .setup

@@ -1,51 +1,157 @@
 //! A hunt finds a bug that was put in, and writes down what a maintainer needs.
 
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
 use crate::support::{Gauntlet, text};
+
+/// Calls it with these words; gives the exit code and all that it printed.
+fn call(gauntlet: &Gauntlet, words: &str) -> (i32, String) {
+    let output = gauntlet.call(&Vec::from_iter(words.split(' ')));
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().unwrap(), printed)
+}
+
+/// Hunts until there is such a find, and then kills the hunt. Gives the find's directory.
+fn hunt_until(gauntlet: &Gauntlet, words: &str, wanted: impl Fn(&Value) -> bool) -> PathBuf {
+    let mut command = gauntlet.command(&Vec::from_iter(words.split(' ')));
+    let mut hunt = command.stdout(Stdio::null()).spawn().unwrap();
+    let is_wanted = |dir: &PathBuf| {
+        let find = std::fs::read(dir.join("find.json"));
+        find.is_ok_and(|find| wanted(&serde_json::from_slice(&find).unwrap()))
+            && dir.join("run/report.html").exists()
+    };
+    let began = Instant::now();
+    let found = loop {
+        let is_over =
+            hunt.try_wait().unwrap().is_some() || began.elapsed() > Duration::from_secs(180);
+        let finds = std::fs::read_dir(gauntlet.out.path().join("hunt/finds"));
+        let found = finds
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+            .find(is_wanted);
+        if found.is_some() || is_over {
+            break found;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    };
+    hunt.kill().unwrap();
+    hunt.wait().unwrap();
+    found.unwrap_or_else(|| panic!("{}", call(gauntlet, "hunt --list").1))
+}
+
+fn write(gauntlet: &Gauntlet, file: &str, lines: &[Value]) {
+    let path = gauntlet.out.path().join(file);
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(
+        path,
+        String::from_iter(lines.iter().map(|line| format!("{line}\n"))),
+    )
+    .unwrap();
+}
 
 #[test]
 fn a_planted_bug_is_found_shrunk_and_shown_again() {
     let gauntlet = Gauntlet::new();
-    let args = [
-        "hunt",
-        "--store",
-        "embedded",
-        "--bug",
-        "hash-skips",
-        "--by",
-        "requests",
-        "--for",
-        "30s",
-        "--jobs",
-        "1",
-        "--seed",
-        "1",
-        "--out",
-        "found",
-    ];
-    let output = gauntlet.call(&args);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    let finds = gauntlet.out.path().join("found/finds");
-    let find = std::fs::read_dir(finds)
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
-    assert!(text(&find.join("README.md")).contains("HashKV"), "{said}");
+    let hunt = "hunt --store embedded --bug hash-skips --by requests --for 1m --jobs 1 --seed 1";
+    let is_it =
+        |find: &Value| find["known"].is_null() && find["sign"]["call"] == "Maintenance/HashKV";
+    let first = hunt_until(&gauntlet, hunt, is_it);
+    // It was killed before it had shrunk its find, and goes on with that.
+    let find = hunt_until(&gauntlet, hunt, |find| {
+        is_it(find) && find["tried"][0]["shown"].as_u64() > Some(0)
+    });
+    assert_eq!(find, first);
+    assert!(text(&find.join("README.md")).contains("maintenance/hashkv"));
     let requests = find.join("requests.jsonl");
-    // Of 300. On a busy machine there is not the time for more.
+    // Of 400. On a busy machine there is not the time for more.
     assert!(text(&requests).lines().count() < 100, "it is not shrunk");
-    let requests = requests.to_str().unwrap();
-    let replay = |bug: &[&str]| {
-        let args = ["hunt", "--store", "embedded", "--replay", requests];
-        let output = gauntlet.call(&[&args[..], bug].concat());
-        let text = std::fs::read_to_string(requests).unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code(), format!("{text}{said}"))
-    };
-    let (code, said) = replay(&["--bug", "hash-skips"]);
-    assert_eq!(code, Some(1), "{said}");
-    let (code, said) = replay(&[]);
-    assert_eq!(code, Some(0), "{said}");
+    let replay = format!("hunt --store embedded --replay {}", requests.display());
+    for (words, exit) in [
+        (hunt.replace("1m", "0s"), 1),
+        ("hunt --list".into(), 1),
+        (format!("{replay} --bug hash-skips"), 1),
+        (replay, 0),
+        (format!("reproduce {}/run", find.display()), 64),
+        // The find says nothing about another build, and a hunt without a session is not green.
+        ("hunt --store embedded --for 0s".into(), 4),
+    ] {
+        let (code, printed) = call(&gauntlet, &words);
+        assert_eq!(code, exit, "{words}\n{}{printed}", text(&requests));
+    }
+}
+
+#[test]
+fn two_stores_that_answer_differently_are_a_find() {
+    let gauntlet = Gauntlet::new();
+    let put = json!({"success": [{"requestPut": {"key": "YQ=="}}]});
+    let lines = [
+        json!({"members": 1, "clients": 1, "twin": {"store": "embedded"}}),
+        json!({"call": "Maintenance/Alarm", "request": {"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "$member1"}}),
+        json!({"call": "KV/Txn", "request": {"success": [{"requestTxn": put}]}}),
+    ];
+    write(&gauntlet, "r.jsonl", &lines);
+    let replay = "hunt --replay r.jsonl --store embedded";
+    let (code, printed) = call(&gauntlet, replay);
+    assert_eq!(code, 0, "{printed}");
+    // The second store is run as it is.
+    let output = gauntlet.call(&Vec::from_iter(
+        replay.split(' ').chain(["--bug", "PR 22139"]),
+    ));
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let verdict = text(&gauntlet.out.path().join("hunt/replays/latest/verdict.json"));
+    assert!(
+        verdict.contains("KV/Txn is answered differently on embedded"),
+        "{verdict}"
+    );
+}
+
+/// etcd #22209, behind a put that could have shown the same key.
+#[test]
+fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
+    let gauntlet = Gauntlet::new();
+    let operations = json!([
+        {"requestPut": {"key": "YQ==", "lease": "7", "prevKv": true}},
+        {"requestRange": {"key": "YQ==", "keysOnly": true}},
+    ]);
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "Lease/LeaseGrant", "request": {"ID": "7", "TTL": "600"}}),
+        json!({"call": "KV/Txn", "request": {"success": operations}}),
+        json!({"call": "restart"}),
+        json!({"call": "KV/Range", "request": {"key": "YQ==", "revision": "$revision"}}),
+    ];
+    write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
+    let sign = json!({"by": "", "call": "", "what": "", "says": "", "site": ""});
+    let old = json!({"name": "old", "sign": sign, "title": "", "explanation": [], "ends_again": false, "times": 1, "tried": []});
+    write(&gauntlet, "hunt/finds/old/find.json", &[old]);
+    assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
+    let hunt = "hunt --store etcd@3.7.4 --for 30s --jobs 1";
+    let find = hunt_until(&gauntlet, hunt, |find| find["known"] == "etcd #22209");
+
+    let page = text(&find.join("README.md"));
+    let script = page.split("```").nth(1).unwrap().trim_start_matches("sh");
+    let etcd = PathBuf::from(call(&gauntlet, "etcd path 3.7.4").1.trim());
+    let path = format!(
+        "{}:{}",
+        etcd.parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let claim = |port| failpoints::ports::claim(port).ok();
+    let ports = (23_790..24_790)
+        .find_map(|port| claim(port).zip(claim(port + 1)))
+        .unwrap();
+    let mut bash = Command::new("bash");
+    bash.env("PATH", path)
+        .env("PORT", ports.0.port().to_string())
+        .env("TMPDIR", gauntlet.out.path());
+    let printed = String::from_utf8(bash.args(["-c", script]).output().unwrap().stdout).unwrap();
+    let with_key = printed.lines().filter(|line| line.contains("YQ=="));
+    let has_lease = Vec::from_iter(with_key.map(|line| line.contains("\"lease\"")));
+    assert_eq!(has_lease, [false, true], "{script}\n{printed}");
 }

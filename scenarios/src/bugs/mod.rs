@@ -1,4 +1,4 @@
-//! The record of known bugs: `scenarios/bugs/*.toml`, whose form `scenarios/README.md` describes.
+//! The record of known bugs: `scenarios/bugs/*.toml`, whose form `docs/bug-format.md` describes.
 //!
 //! All facts about known bugs are read from here: what is expected of a scenario, what can
 //! be planted, what the self-test has to catch, and what verdicts name.

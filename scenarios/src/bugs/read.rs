@@ -163,7 +163,10 @@ mod tests {
     fn what_marks_can_name_is_in_the_documentation() {
         for (name, about) in CAUSES {
             let line = format!("| `\"{name}\"` | {about} |");
-            assert!(include_str!("../../README.md").contains(&line), "{line}");
+            assert!(
+                include_str!("../../../docs/bug-format.md").contains(&line),
+                "{line}"
+            );
         }
     }
 

@@ -44,7 +44,7 @@ pub(super) struct Args {
     /// Scenarios by name or by the path of a file, instead of a suite.
     #[arg(conflicts_with = "suite")]
     scenarios: Vec<String>,
-    /// What to run: smoke (a minute), full (every scenario), nightly (every scenario ten times, one
+    /// What to run: smoke (a minute), full (every scenario but lease-checkpoints), nightly (every scenario ten times, one
     /// of them for minutes, and a hunt for unknown bugs).
     #[arg(long, value_enum, default_value = "smoke")]
     suite: Choice,

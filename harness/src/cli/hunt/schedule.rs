@@ -1,5 +1,6 @@
 //! Decides what a hunt does next, and files what its sessions show.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -277,7 +278,7 @@ impl<'a> Hunt<'a> {
                 && !self.given_up.contains(&find.name)
         });
         let entry = due
-            .min_by_key(|entry| entry.find.place())
+            .min_by_key(|entry| (entry.find.place(), Reverse(entry.find.times)))
             .filter(|_| Instant::now() < by)?
             .clone();
         self.finishing.insert(entry.find.name.clone());

@@ -96,6 +96,8 @@ impl Drawer {
             // Whoever may only write may not see it.
             "prev_kv" if self.near => 60,
             "range_end" => 40,
+            // A lock without one has a lease that later requests cannot name.
+            "lease" if field.parent_message().package_name().starts_with("v3") => 90,
             "lease" | "revision" | "start_revision" => 25,
             // Few puts fit them.
             "ignore_value" | "ignore_lease" => 5,
