@@ -13,7 +13,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: .ci/package "$PWD/dist/gauntlet"
-      - run: .ci/try-archive dist/gauntlet-linux-x86_64.tar.gz
+      - run: .ci/try-install archive dist/gauntlet-linux-x86_64.tar.gz
       - run: gh release create "$GITHUB_REF_NAME" --generate-notes dist/gauntlet-linux-*
         env:
           GH_TOKEN: ${{ github.token }}
@@ -26,7 +26,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: docker build -f Containerfile -t "$IMAGE" .
-      - run: docker run --rm "$IMAGE" run steady
+      - run: .ci/try-install image "$IMAGE"
       - run: |
           echo "$TOKEN" | docker login "${IMAGE%%/*}" -u "$GITHUB_ACTOR" --password-stdin
           docker push "$IMAGE"
