@@ -276,7 +276,12 @@ impl Admin {
         let mut last = String::from("no member is up");
         let mut unknown = false;
         for round in 0.. {
-            for member in self.cluster.serving().await {
+            let mut members = self.cluster.serving().await;
+            if members.is_empty() {
+                // In a ring every member has a link cut, and a majority all the same.
+                members = self.cluster.voters().await;
+            }
+            for member in members {
                 if avoid == Some(member.as_str()) {
                     continue;
                 }
