@@ -21,8 +21,16 @@ use crate::progress::{Progress, spinner};
 use crate::run::Interrupted;
 use crate::subject::{self, EMBEDDED, Subject};
 
-/// Scenarios that wait for etcd's own timers, which their plans do not tell: a minute or two.
-const WAIT: [&str; 3] = ["downgrade", "flipped-bit", "corrupt-alarm"];
+/// Scenarios that take much longer than their traffic: they wait for etcd's own timers, or have many steps.
+const WAIT: [&str; 7] = [
+    "downgrade",
+    "flipped-bit",
+    "corrupt-alarm",
+    "endurance",
+    "watch-progress",
+    "force-new-learner",
+    "long-log",
+];
 
 /// The bug that is planted to see that it is caught, and where.
 const CONTROL: (&str, &str) = ("14685", "defrag-crash");
