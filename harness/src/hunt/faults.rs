@@ -121,6 +121,10 @@ impl Playing<'_> {
         cluster.join(&member, &url, &members, true).await?;
         let began = Instant::now();
         while !self.serves(&member).await? && began.elapsed() < JOIN_LIMIT {
+            // Another has crashed, which the records show.
+            if cluster.is_running(&member).await {
+                return Ok(());
+            }
             // It had asked a member that did not know it yet.
             self.shared.over.store(false, Ordering::Relaxed);
             cluster.restart(&member, None).await?;

@@ -18,6 +18,7 @@ use crate::admin::Admin;
 use crate::judging::{self, EVIDENCE, Evidence};
 use crate::progress::Progress;
 use crate::run::{Driven, RunOptions, record};
+use crate::run_dir;
 use crate::subject::{self, Subject};
 
 /// The plan of a session, but for its cluster.
@@ -133,6 +134,7 @@ impl Player {
             return Ok(second);
         }
         std::fs::remove_dir_all(&second.dir)?;
+        run_dir::point(&self.out, "latest", &first.dir);
         add(&mut first.tally, &second.tally);
         // A wrong answer of one store is a find of that store, and no difference besides.
         if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty()) {

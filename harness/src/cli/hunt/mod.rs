@@ -139,7 +139,7 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
         ))
     };
     let _claim = run_dir::claim(&out).map_err(taken)?;
-    let sessions = out.join("sessions");
+    let sessions = out.join("hunt-sessions");
     // A hunt that was killed has left its last ones.
     let _ = std::fs::remove_dir_all(&sessions);
     let players = players(args, &sessions)?;

@@ -74,7 +74,9 @@ impl Drawer {
                 fields.remove(name);
             }
         }
-        fields.remove("hashedPassword");
+        if !self.odd {
+            fields.remove("hashedPassword");
+        }
     }
 
     /// How often a field is given, in per cent. A sequence has some optional fields often and others never: bugs that
