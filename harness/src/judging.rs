@@ -15,7 +15,7 @@ use failpoints::disk::Effect;
 use reports::inspection::{self, Inspection};
 use reports::{Report, Story};
 use scenarios::bugs;
-use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::plan::{Action, Plan};
 use scenarios::stores::{Feature, lacks};
 
 use crate::run_dir::write_whole;
@@ -95,9 +95,6 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     checker::judge::judge(run, &options)
 }
 
-/// Bugs that the embedded store has, since it answers every request as etcd does.
-const COPIED: [&str; 2] = ["false-corrupt-alarm", "negative-revision-in-txn"];
-
 /// The known bugs that can show in a run: those of the plan's release, and the one that is planted.
 fn known_bugs(plan: &Plan) -> Vec<Bug> {
     let of_release = bugs::of(plan).into_iter().map(|(bug, range)| {
@@ -108,13 +105,8 @@ fn known_bugs(plan: &Plan) -> Vec<Bug> {
         let bug = bugs::find(&planted.issue)?;
         Some((bug, "planted".to_owned(), bug.scenarios_with(&planted.by)))
     });
-    let copied = COPIED
-        .iter()
-        .filter(|_| plan.store.kind == StoreKind::Embedded);
-    let copied = copied.filter_map(|id| Some((bugs::find(id)?, "as in etcd".to_owned(), &[][..])));
     let shown = of_release
         .chain(planted)
-        .chain(copied)
         .filter_map(|(bug, state, scenarios)| {
             let here = match &plan.scenario {
                 one if scenarios.contains(one) => Often::Always,

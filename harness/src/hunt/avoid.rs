@@ -53,6 +53,20 @@ impl Shape {
             && (!is_bare(self) || is_bare(other))
     }
 
+    /// Whether it writes, and has a read that can be refused: what etcd #18667 needs.
+    pub(crate) fn writes_with_refusable_read(&self, is_root: bool) -> bool {
+        let reads = self
+            .request
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|part| part.get("requestRange"));
+        reads.clone().any(|read| read.is_none())
+            && reads
+                .flatten()
+                .any(|read| !is_root || size(&read["revision"]) > 0)
+    }
+
     /// How many of a hundred requests of its call have this.
     fn share(&self) -> usize {
         let same = SAMPLE.iter().filter(|other| other.call == self.call);

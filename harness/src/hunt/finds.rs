@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use checker::history::read_text;
 use sha2::{Digest as _, Sha256};
 
-use super::avoid::have_one_cause;
+use super::avoid::{FEW, have_one_cause};
 use super::find::{Find, REQUESTS, SCENARIO, ShownBy};
 use super::page::page;
 use super::sequence::Sequence;
@@ -26,6 +26,12 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// Whether it was reproduced by little.
+    pub(crate) fn is_shrunk(&self) -> bool {
+        let is_long = matches!(&self.shown_by, ShownBy::Requests(one) if one.lines.len() > 3 * FEW);
+        self.find.is_confirmed() && !is_long
+    }
+
     /// Whether both have one cause. What is new is never taken for a known bug here: only its mark says so.
     pub(crate) fn has_cause_of(&self, other: &Self) -> bool {
         let by_requests = || match (&self.shown_by, &other.shown_by) {

@@ -61,6 +61,7 @@ pub(super) struct Playing<'a> {
     pub(super) clients: Vec<Client>,
     evidence: Evidence,
     look: Look,
+    is_mixed: bool,
 }
 
 impl<'a> Playing<'a> {
@@ -111,6 +112,7 @@ impl<'a> Playing<'a> {
             shared,
             evidence: Vec::new(),
             look,
+            is_mixed: sequence.setup.mixed.is_some(),
         })
     }
 
@@ -469,7 +471,10 @@ impl<'a> Playing<'a> {
                 state.push((call, state::REFUSED.into()));
                 continue;
             };
-            let answer = state::lasting(call, answer);
+            let mut answer = state::lasting(call, answer);
+            if self.is_mixed {
+                state::across_releases(&line, &mut answer);
+            }
             questions.extend(state::further(call, &answer).into_iter().rev());
             state.push((call, answer));
         }

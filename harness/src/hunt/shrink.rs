@@ -24,8 +24,8 @@ pub(crate) fn shrink(
         shows: &mut shows,
         failed: HashSet::new(),
     };
-    search.cluster()?;
     search.kinds()?;
+    search.cluster()?;
     // Less of one thing is needed once there is less of another.
     loop {
         let before = search.sequence.clone();
@@ -90,11 +90,11 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Tries the last request with little else, and then without what takes its time at every try.
+    /// Tries the last requests with little else, and then without what takes its time at every try.
     fn kinds(&mut self) -> anyhow::Result<()> {
-        let last = self.sequence.lines.len().saturating_sub(1);
         // The first lines make keys and leases.
-        for first in [0, 7] {
+        for (first, tail) in [(0, 1), (7, 1), (7, 20)] {
+            let last = self.sequence.lines.len().saturating_sub(tail);
             if self.attempt(|sequence| drop(sequence.lines.drain(first.min(last)..last)))? {
                 return Ok(());
             }

@@ -106,6 +106,17 @@ pub(super) fn lasting(call: &str, mut answer: Value) -> Value {
     answer
 }
 
+/// Leaves out what releases answer differently by design: only since 3.6 is a hash's revision named, and the role root
+/// shown with the permission that it has anyway.
+pub(super) fn across_releases(line: &Line, answer: &mut Value) {
+    let field = match line.call.as_str() {
+        "Maintenance/HashKV" => "hashRevision",
+        "Auth/RoleGet" if line.request["role"] == "root" => "perm",
+        _ => return,
+    };
+    answer[field] = Value::Null;
+}
+
 fn sort(value: &mut Value) {
     match value {
         Value::Array(list) => {
@@ -179,6 +190,18 @@ pub(super) fn difference(one: &Value, other: &Value) -> Option<(String, Value, V
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn releases_may_show_the_role_root_differently_and_no_other() {
+        for (role, differs) in [("root", false), ("reader", true)] {
+            let line = Line::new("Auth/RoleGet", json!({"role": role}));
+            let mut answers = [json!({}), json!({"perm": [{"permType": "READWRITE"}]})];
+            answers
+                .iter_mut()
+                .for_each(|answer| across_releases(&line, answer));
+            assert_eq!(difference(&answers[0], &answers[1]).is_some(), differs);
+        }
+    }
 
     #[test]
     fn the_first_field_that_differs_is_named_without_places() {

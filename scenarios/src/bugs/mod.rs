@@ -187,7 +187,10 @@ fn etcd() -> String {
 }
 
 /// The release that the embedded store answers as, and its bugs that the store always has: no switch plants them.
-static EMBEDDED: (Version, &[&str]) = (Version::new(3, 5, 16), &["false-corrupt-alarm"]);
+static EMBEDDED: (Version, &[&str]) = (
+    Version::new(3, 5, 16),
+    &["false-corrupt-alarm", "negative-revision-in-txn"],
+);
 
 static RECORD: OnceLock<Vec<Bug>> = OnceLock::new();
 

@@ -13,7 +13,7 @@ use super::{Args, By};
 use crate::cli::campaign::drawn_seed;
 use crate::cli::{upload, usage};
 use crate::console::{causes, errln};
-use crate::hunt::avoid::{FEW, Shape, trigger};
+use crate::hunt::avoid::{Shape, trigger};
 use crate::hunt::find::{Find, ShownBy};
 use crate::hunt::finds::{Entry, Finds};
 use crate::hunt::places::{self, Place};
@@ -265,11 +265,9 @@ impl<'a> Hunt<'a> {
         let busy = self.finishing.len();
         let is_due = |find: &Find| match find.known {
             None => busy < FINISHING_MAX || find.sign.is_crash() && busy == FINISHING_MAX,
-            Some(_) => {
-                !is_over
-                    && busy == 0
-                    && (ends_sessions(find) || self.began.elapsed() > OTHERS_FIRST)
-            }
+            Some(_) if is_over => false,
+            Some(_) if ends_sessions(find) => busy < FINISHING_MAX,
+            Some(_) => busy == 0 && self.began.elapsed() > OTHERS_FIRST,
         };
         let due = self.own().filter(|Entry { find, .. }| {
             find.pending
@@ -347,17 +345,19 @@ impl<'a> Hunt<'a> {
     /// Has later sessions go without what triggers the finds: nearly all where it ends a session, and otherwise half,
     /// since the same request may have other bugs.
     fn avoid_finds(&mut self) {
-        let avoided = self.own().filter_map(|Entry { find, shown_by }| {
-            let ShownBy::Requests(sequence) = shown_by else {
-                return None;
-            };
-            let is_small = find.is_confirmed() && sequence.lines.len() <= 3 * FEW;
-            let line = is_small.then(|| trigger(sequence))??;
-            let shape = Shape::of(line);
-            let is_needed =
-                shape.is_everyday() && (line.call.starts_with("KV/") || !ends_sessions(find));
-            (!is_needed).then_some((shape, if ends_sessions(find) { 99 } else { 50 }))
-        });
+        let avoided =
+            self.own()
+                .filter(|entry| entry.is_shrunk())
+                .filter_map(|Entry { find, shown_by }| {
+                    let ShownBy::Requests(sequence) = shown_by else {
+                        return None;
+                    };
+                    let line = trigger(sequence)?;
+                    let shape = Shape::of(line);
+                    let is_needed = shape.is_everyday()
+                        && (line.call.starts_with("KV/") || !ends_sessions(find));
+                    (!is_needed).then_some((shape, if ends_sessions(find) { 99 } else { 50 }))
+                });
         self.avoid = avoided.collect();
     }
 
@@ -442,9 +442,13 @@ impl<'a> Hunt<'a> {
             let before = self
                 .find_of(seen, sightings)
                 .map(|entry| entry.find.clone());
+            let is_shrunk = self.find_of(seen, sightings).is_some_and(Entry::is_shrunk);
             let is_own = |before: &&Find| self.progress.finds.contains(&before.name);
             if let Some(before) = before.as_ref().filter(is_own)
-                && (before.pending || before.is_confirmed() || sightings >= SIGHTINGS_MAX)
+                && (before.pending
+                    || is_shrunk
+                    || before.known.is_none() && before.is_confirmed()
+                    || sightings >= SIGHTINGS_MAX)
             {
                 if before.pending {
                     causes.insert(&seen.known);
@@ -498,7 +502,7 @@ impl<'a> Hunt<'a> {
         let same = self.own().find(|other| {
             other.find.name != name
                 && !other.find.pending
-                && other.find.is_confirmed()
+                && other.is_shrunk()
                 && other.has_cause_of(&entry)
         });
         if let Some(same) = same.map(|other| other.find.name.clone()) {

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use checker::verdict::{Exit, Verdict};
-use scenarios::Scenario;
 use scenarios::plan::StoreKind;
 use scenarios::stores::Feature;
 use scenarios::stream::Stream;
+use scenarios::{Scenario, bugs};
 use semver::Version;
 
 use crate::cli::campaign::Cell;
@@ -152,6 +152,9 @@ pub(super) fn requests(
         .iter()
         .filter(|(_, share)| stream.below(100) < *share)
         .collect();
+    // Nearly every session would have members differ by it, and whatever else they differ by would be put down to it.
+    let avoids_18667 =
+        stream.below(20) != 0 && [player, other].into_iter().any(|one| has_bug(one, "18667"));
     let unwanted = |line: &Line| match line.fault() {
         Some(_) if plain => true,
         Some(Fault::Join) => [Feature::Clusters, Feature::Membership, Feature::Learner]
@@ -162,6 +165,7 @@ pub(super) fn requests(
         None => {
             let shape = Shape::of(line);
             avoid.iter().any(|(trigger, _)| trigger.is_in(&shape))
+                || avoids_18667 && shape.writes_with_refusable_read(line.user.is_none())
                 || NEEDS
                     .iter()
                     .any(|(call, feature)| line.call.starts_with(call) && lacks(*feature))
@@ -193,11 +197,21 @@ pub(super) fn requests(
     Ok((at, shown))
 }
 
+/// Its release, if it is etcd.
+fn release(player: &Player) -> Option<Version> {
+    let pin = Some(&player.subject.pin).filter(|pin| pin.kind == StoreKind::Etcd)?;
+    pin.version.parse().ok()
+}
+
+fn has_bug(player: &Player, id: &str) -> bool {
+    release(player).is_some_and(|release| {
+        bugs::of_release(&release)
+            .iter()
+            .any(|(bug, _)| bug.id == id)
+    })
+}
+
 /// How many minor releases the other is newer, if both are etcd.
 fn minors_ahead(one: &Player, other: &Player) -> Option<i64> {
-    let minor = |player: &Player| {
-        let pin = Some(&player.subject.pin).filter(|pin| pin.kind == StoreKind::Etcd)?;
-        Some(Version::parse(&pin.version).ok()?.minor.cast_signed())
-    };
-    Some(minor(other)? - minor(one)?)
+    Some(release(other)?.minor.cast_signed() - release(one)?.minor.cast_signed())
 }
