@@ -17,6 +17,11 @@ const ROWS: &[Row] = &[
         why: "once a downgrade is enabled, no member starts again with the release that it leaves",
     },
     Row {
+        by: "process-stays-up",
+        has: "incompatible with current running cluster",
+        why: "once a downgrade is enabled, no member joins with the release that it leaves",
+    },
+    Row {
         by: "live",
         has: "Cluster/Member",
         why: "a membership change that follows too closely on another is dropped, and who asked for it has to give up",
@@ -25,6 +30,11 @@ const ROWS: &[Row] = &[
         by: "process-stays-up",
         has: "removed member",
         why: "a member that was removed from the cluster ends by itself",
+    },
+    Row {
+        by: "linearizable",
+        has: "in-txn corrupt cluster",
+        why: "under the alarm CORRUPT nothing is applied from the log, and a nested transaction goes through it even to read",
     },
 ];
 

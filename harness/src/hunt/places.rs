@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use checker::history::FaultRecord;
 use checker::run::Recorded;
 use failpoints::symbol::Symbols;
 use failpoints::trace::{Act, Arm, Edge, Event, Point, Tracer};
-use scenarios::plan::StoreKind;
+use scenarios::plan::{Plan, StoreKind};
 use scenarios::{Overrides, Scenario};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -25,8 +25,6 @@ use crate::run::phases;
 const AT_ONCE: usize = 4;
 /// Addresses of one arm.
 const ARMED_AT_ONCE: usize = 1_000;
-/// How long it is looked at what traffic reaches, at most.
-const TRAFFIC: Duration = Duration::from_secs(30);
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
 /// Names of functions in which nothing is decided: messages, texts, flags.
@@ -65,18 +63,12 @@ pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
     };
     let mut names: BTreeSet<&str> = symbols.names().filter(own).collect();
     for load in [Load::Keys, Load::Users, Load::Peers] {
-        // The breakpoints are set by then.
-        let wait = "\n[[step]]\ndo = \"sleep\"\nafter = \"1 s\"\n";
-        let scenario = Scenario::parse("places", &under(load, "places", wait))?;
+        let scenario = Scenario::parse("places", &under(load, "places", ""))?;
         let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
         plan.store = player.subject.pin.clone();
         player.subject.without.fit(&mut plan);
-        let progress = Progress::new("", true);
         let run = player.record(&plan, async |admin| {
-            tokio::select! {
-                reached = look(admin, &symbols, &names) => reached,
-                Err(error) = phases(&plan, admin, &progress) => Err(error),
-            }
+            look(admin, &plan, &symbols, &names).await
         })?;
         std::fs::remove_dir_all(run.dir)?;
         for function in symbols.functions() {
@@ -96,8 +88,10 @@ pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
     Ok(places)
 }
 
+/// Sets the breakpoints, and then runs the plan until it kills the member.
 async fn look(
     admin: &Admin,
+    plan: &Plan,
     symbols: &Symbols,
     names: &BTreeSet<&str>,
 ) -> anyhow::Result<BTreeSet<String>> {
@@ -130,8 +124,13 @@ async fn look(
         tracer.arm(arm).await?;
     }
     let mut reached = BTreeSet::new();
-    let end = Instant::now() + TRAFFIC;
-    while let Ok(event) = tokio::time::timeout_at(end.into(), events.recv()).await {
+    let progress = Progress::new("", true);
+    let mut run = std::pin::pin!(phases(plan, admin, &progress));
+    loop {
+        let event = tokio::select! {
+            event = events.recv() => event,
+            end = &mut run => return end.map(|_| reached),
+        };
         match event {
             Ok(Event::Reached { address, .. }) => {
                 reached.extend(entries.get(&address).map(|name| (*name).to_owned()));

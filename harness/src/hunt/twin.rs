@@ -106,7 +106,11 @@ impl Twin {
             let (field, one, other) = match (one, second.get(&number)?) {
                 // Which of several reasons is named is not specified.
                 (Answer::Refused(_), Answer::Refused(_)) => continue,
-                (Answer::Refused(why), _) => (reason(why), json!(why), json!("accepted")),
+                (Answer::Refused(why), _) => (
+                    format!("not {}", reason(why)),
+                    json!(why),
+                    json!("accepted"),
+                ),
                 (_, Answer::Refused(why)) => (reason(why), json!("accepted"), json!(why)),
                 // Nor is the order of keys that sort alike.
                 _ if matches!(self, Self::Store(_))
