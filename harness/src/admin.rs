@@ -276,12 +276,7 @@ impl Admin {
         let mut last = String::from("no member is up");
         let mut unknown = false;
         for round in 0.. {
-            let mut members = self.cluster.serving().await;
-            if members.is_empty() {
-                // In a ring every member has a link cut, and a majority all the same.
-                members = self.cluster.voters().await;
-            }
-            for member in members {
+            for member in self.cluster.serving().await {
                 if avoid == Some(member.as_str()) {
                     continue;
                 }
