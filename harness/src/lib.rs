@@ -26,7 +26,6 @@ mod hunt;
 mod inspect;
 pub mod install;
 pub mod judging;
-mod leftovers;
 mod log_time;
 pub mod nemesis;
 pub mod progress;

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use checker::history::{Access, AuthRequest, Bytes, Outcome, Purpose, PutRequest, Request};
+use checker::history::{
+    Access, AuthRequest, Bytes, Outcome, Purpose, PutRequest, RangeRequest, Request,
+};
 use futures_util::future::try_join_all;
 use scenarios::plan::Plan;
 use scenarios::stores::{Feature, lacks};
 
 use crate::admin::Admin;
 use crate::rpc::Credentials;
-use crate::wind_down::content;
 
 /// Keys that are written at the same time before traffic.
 const PRELOADED_AT_ONCE: usize = 64;
@@ -111,4 +112,23 @@ async fn preload_one(admin: &Admin, plan: &Plan, member: &str, number: u32) -> a
         admin.recorder().note(note).await?;
     }
     Ok(())
+}
+
+/// A read of all keys; of those around traffic's, where the store cannot be asked for all.
+pub(crate) fn content(plan: &Plan) -> RangeRequest {
+    let prefixes = plan.traffic.profile.prefixes.iter();
+    let prefixes = prefixes.map(|prefix| Bytes::from(prefix.as_str()));
+    let all = || (Bytes::from([0]), Bytes::from([0]));
+    let (key, range_end) = match lacks(plan, Feature::AllKeys) {
+        true => {
+            let ends = prefixes.clone().map(|prefix| prefix.prefix_end());
+            prefixes.min().zip(ends.max()).unwrap_or_else(all)
+        }
+        false => all(),
+    };
+    RangeRequest {
+        key,
+        range_end,
+        ..Default::default()
+    }
 }

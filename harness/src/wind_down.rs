@@ -3,6 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use api::errors::{
+    is_auth_failed, is_corrupt, is_invalid_auth_token, is_no_space, is_permission_denied,
+    is_user_empty,
+};
 use checker::history::{
     AccountsRequest, AuthRequest, Bytes, ClusterRequest, Compare, CompareResult, CompareTarget,
     MaintenanceRequest, Outcome, Phase, Purpose, PutRequest, RangeRequest, Request, Response,
@@ -12,14 +16,10 @@ use futures_util::future::try_join_all;
 use scenarios::plan::{Action, Plan, Step, StoreKind, UserPlan};
 use scenarios::stores::{Feature, lacks};
 
-use api::errors::{
-    is_auth_failed, is_corrupt, is_invalid_auth_token, is_no_space, is_permission_denied,
-    is_user_empty,
-};
-
 use crate::admin::Admin;
 use crate::free_space::{is_over_quota, make_room};
 use crate::nemesis::account;
+use crate::setup::content;
 
 /// Time after healing in which every voter must serve again and every member catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
@@ -384,25 +384,6 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         }
     }
     Ok(())
-}
-
-/// A read of all keys; of those around traffic's, where the store cannot be asked for all.
-pub(crate) fn content(plan: &Plan) -> RangeRequest {
-    let prefixes = plan.traffic.profile.prefixes.iter();
-    let prefixes = prefixes.map(|prefix| Bytes::from(prefix.as_str()));
-    let all = || (Bytes::from([0]), Bytes::from([0]));
-    let (key, range_end) = match lacks(plan, Feature::AllKeys) {
-        true => {
-            let ends = prefixes.clone().map(|prefix| prefix.prefix_end());
-            prefixes.min().zip(ends.max()).unwrap_or_else(all)
-        }
-        false => all(),
-    };
-    RangeRequest {
-        key,
-        range_end,
-        ..Default::default()
-    }
 }
 
 /// Asks for hashes, and again a second later where they differ: a compaction that is still at work

@@ -37,7 +37,7 @@ pub use clock::moment;
 pub use commands::{quoted, typed};
 pub use page::{PAGE_BYTES_MAX, html};
 pub use story::{Bug, Part, Proof, Request, Story, store_of};
-pub use text::{Text, capital, wrap};
+pub use text::{Text, wrap};
 pub use witness::{checks_text, terminal_text, witness_text};
 
 use checker::history::words::printable;
@@ -63,4 +63,15 @@ fn clip(text: &str) -> String {
     let start = text.chars().take(CHARS_MAX).collect::<String>();
     let more = if start.len() < text.len() { "…" } else { "" };
     printable(&start) + more
+}
+
+/// The text with a capital at its start, as a sentence has it. Names such as `m1` and `k/5` stay as they are.
+pub fn capital(text: &str) -> String {
+    let first = text.split(' ').next().unwrap_or_default();
+    if first.contains(|char: char| char.is_ascii_digit()) {
+        return text.to_owned();
+    }
+    let mut chars = text.chars();
+    let first = chars.next().map(|first| first.to_uppercase().to_string());
+    first.unwrap_or_default() + chars.as_str()
 }

@@ -192,17 +192,6 @@ impl<'s> Text<'s> {
     }
 }
 
-/// The text with a capital at its start, as a sentence has it. Names such as `m1` and `k/5` stay as they are.
-pub fn capital(text: &str) -> String {
-    let first = text.split(' ').next().unwrap_or_default();
-    if first.contains(|char: char| char.is_ascii_digit()) {
-        return text.to_owned();
-    }
-    let mut chars = text.chars();
-    let first = chars.next().map(|first| first.to_uppercase().to_string());
-    first.unwrap_or_default() + chars.as_str()
-}
-
 /// Breaks a text at spaces, and a word that is longer than a line within itself.
 pub fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];

@@ -2,33 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::Error;
+use crate::cluster::UserPlan;
+use crate::error::{At, Error, Flaw};
 use crate::names::suggest;
-use crate::plan::{Plan, UserPlan};
+use crate::plan::Plan;
+use crate::steps::{all_members, unknown_user};
 use crate::stores::flags;
-use crate::{expect, steps, traffic};
-
-/// Something wrong with a plan.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Flaw {
-    pub(crate) at: At,
-    pub(crate) message: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum At {
-    /// The lines before all tables.
-    Head,
-    Cluster,
-    Auth,
-    Traffic,
-    /// A step, counted from 0.
-    Step(usize),
-    /// The target of a step.
-    Target(usize),
-    /// A row, counted from 0.
-    Expect(usize),
-}
+use crate::{expect, steps};
 
 impl Plan {
     /// Checks that the plan can be run: that targets exist, that a restart follows a kill, that a
@@ -82,7 +62,7 @@ fn unsound(plan: &Plan) -> Vec<Flaw> {
     let flags = plan.flags().filter_map(|flag| flags::given(flag).err());
     flaws.extend(all(At::Cluster, flags.collect()));
     flaws.extend(all(At::Auth, auth(plan)));
-    flaws.extend(all(At::Traffic, traffic::flaws(plan)));
+    flaws.extend(all(At::Traffic, traffic(plan)));
     for (index, row) in plan.expect.iter().enumerate() {
         flaws.extend(all(At::Expect(index), expect::flaws(row)));
     }
@@ -136,15 +116,61 @@ fn auth(plan: &Plan) -> Vec<String> {
     flaws
 }
 
-/// Why this user cannot be used, if it cannot.
-pub(crate) fn unknown_user(plan: &Plan, user: &str, root: bool) -> Option<String> {
-    let Some(auth) = &plan.auth else {
-        return Some(format!("user {user:?} needs auth; add [auth] with users"));
-    };
-    let root = root.then_some("root");
-    let users: Vec<_> = root
-        .into_iter()
-        .chain(auth.users.iter().map(|u| u.name.as_str()))
-        .collect();
-    (!users.contains(&user)).then(|| format!("unknown user {user:?}{}", suggest(user, users)))
+/// Everything wrong with a plan's traffic.
+fn traffic(plan: &Plan) -> Vec<String> {
+    let traffic = &plan.traffic;
+    let profile = &traffic.profile;
+    let mut flaws = Vec::new();
+    let mut flaw = |wrong: bool, message: &str| flaws.extend(wrong.then(|| message.to_owned()));
+    let idle = profile
+        .weights
+        .entries()
+        .iter()
+        .all(|(_, weight)| *weight == 0);
+    flaw(idle, "all weights are zero, so there is nothing to do");
+    flaw(
+        profile.prefixes.is_empty() || profile.keys == 0,
+        "there are no keys; name at least one prefix and one key",
+    );
+    flaw(traffic.clients.is_empty(), "there are no clients");
+    flaw(traffic.request_timeout_ms == 0, "the request timeout is 0");
+    let known = all_members(plan);
+    let mut ids = BTreeSet::new();
+    let mut messages = BTreeSet::new();
+    let watchers = traffic.watchers.iter();
+    let watchers = watchers.flat_map(|one| {
+        one.ids()
+            .map(move |id| ("watcher", id, &one.seed, &one.member))
+    });
+    let clients = traffic.clients.iter();
+    let clients = clients.map(|one| ("client", one.id, &one.seed, &one.member));
+    for (what, id, seed, member) in watchers.chain(clients) {
+        if !ids.insert(id) {
+            messages.insert(format!("client {id} is there twice"));
+        }
+        if seed.parse::<u64>().is_err() {
+            messages.insert(format!("{what} {id}: seed {seed:?} is no number"));
+        }
+        if !known.contains(member.as_str()) {
+            let hint = suggest(member, known.iter().copied());
+            messages.insert(format!(
+                "{what}s are pinned to unknown member {member:?}{hint}"
+            ));
+        }
+    }
+    for watcher in &traffic.watchers {
+        if watcher.of.is_empty() || watcher.starts.is_empty() {
+            messages.insert("a watcher has nothing to watch, or nowhere to start".into());
+        }
+        if plan.auth.is_some() {
+            messages.insert("watchers log in as nobody, so they go without [auth]".into());
+        }
+    }
+    let users = traffic
+        .clients
+        .iter()
+        .filter_map(|client| client.user.as_ref());
+    messages.extend(users.filter_map(|user| unknown_user(plan, user, true)));
+    flaws.extend(messages);
+    flaws
 }

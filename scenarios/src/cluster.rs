@@ -1,13 +1,12 @@
 //! `[cluster]`: members and their flags.
 
+use failpoints::disk::Metadata;
 use serde::{Deserialize, Serialize};
 
 use crate::Overrides;
 use crate::draw::{Draw, MS, SECOND, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
-use failpoints::disk::Metadata;
-
 use crate::steps::{Network, read_disk};
 use crate::stores::flags;
 
@@ -182,4 +181,22 @@ fn environment(field: &Field<'_>) -> Vec<String> {
     let wrong = variables.iter().filter_map(|one| variable(one).err());
     wrong.for_each(|message| field.problem(message));
     variables
+}
+
+/// Users and permissions. Passwords are made by the harness from the user's name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AuthPlan {
+    /// Users besides root, which always exists.
+    pub users: Vec<UserPlan>,
+}
+
+/// A user with one role of its own, called as the user.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UserPlan {
+    pub name: String,
+    /// Key prefixes that the user's role may read and write when traffic starts.
+    pub prefixes: Vec<String>,
+    /// Those that it may write and not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub write_only: Vec<String>,
 }

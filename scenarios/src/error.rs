@@ -116,6 +116,28 @@ fn lines(file: &str, problems: &[Problem]) -> String {
     lines.join("\n")
 }
 
+/// Something wrong with a plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Flaw {
+    pub(crate) at: At,
+    pub(crate) message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum At {
+    /// The lines before all tables.
+    Head,
+    Cluster,
+    Auth,
+    Traffic,
+    /// A step, counted from 0.
+    Step(usize),
+    /// The target of a step.
+    Target(usize),
+    /// A row, counted from 0.
+    Expect(usize),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

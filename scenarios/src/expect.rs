@@ -6,7 +6,8 @@ use checker::verdict::{Guarantee, Judgement, Verdict};
 use semver::{Prerelease, Version, VersionReq};
 
 use crate::names::suggest;
-use crate::plan::{Expectation, ExpectedVerdict, Plan, PlantedBy, StoreKind};
+use crate::plan::{Expectation, ExpectedVerdict, Plan, PlantedBy};
+use crate::stores::pin::StoreKind;
 
 /// Of what something is expected.
 #[derive(Clone, Debug, PartialEq, Eq)]

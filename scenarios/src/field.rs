@@ -1,14 +1,13 @@
-//! One value of a scenario's file.
+//! Values and tables of a scenario's file.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
 use toml::Spanned;
-use toml::de::DeValue;
+use toml::de::{DeTable, DeValue};
 
 use crate::draw::{Draw, Unit};
 use crate::error::{Place, Problem};
-use crate::fields::Table;
 use crate::names::suggest;
 
 /// A file being read, and what was found wrong with it so far.
@@ -217,5 +216,43 @@ impl<'t> Field<'t> {
             }
             _ => self.wrong_type(unit.examples()),
         }
+    }
+}
+
+/// A table that nothing was taken from yet.
+#[derive(Clone)]
+pub(crate) struct Table<'t> {
+    pub(crate) source: &'t Source<'t>,
+    /// Its name in errors: `step 3`.
+    pub(crate) label: String,
+    pub(crate) place: Place,
+    /// None where the file does not have it.
+    pub(crate) content: Option<&'t DeTable<'t>>,
+}
+
+impl<'t> Table<'t> {
+    pub(crate) fn prefixed(&self, text: &str) -> String {
+        match self.label.is_empty() {
+            true => text.into(),
+            false => format!("{}: {text}", self.label),
+        }
+    }
+
+    /// Every key with its field, in the order of the file: for tables whose keys are names.
+    pub(crate) fn entries(&self) -> Vec<(Spanned<String>, Field<'t>)> {
+        let content = self.content.into_iter().flatten();
+        let mut entries: Vec<_> = content
+            .map(|(key, value)| {
+                let name = key.get_ref().to_string();
+                let field = Field {
+                    source: self.source,
+                    label: self.prefixed(&name),
+                    value,
+                };
+                (Spanned::new(key.span(), name), field)
+            })
+            .collect();
+        entries.sort_by_key(|(key, _)| key.span().start);
+        entries
     }
 }

@@ -2,52 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use toml::Spanned;
-use toml::de::DeTable;
-
 use crate::draft::Draft;
 use crate::draw::{Draw, Unit};
-use crate::error::Place;
-use crate::field::{Field, Source};
+use crate::field::{Field, Table};
 use crate::names::suggest;
-
-/// A table that nothing was taken from yet.
-#[derive(Clone)]
-pub(crate) struct Table<'t> {
-    pub(crate) source: &'t Source<'t>,
-    /// Its name in errors: `step 3`.
-    pub(crate) label: String,
-    pub(crate) place: Place,
-    /// None where the file does not have it.
-    pub(crate) content: Option<&'t DeTable<'t>>,
-}
-
-impl<'t> Table<'t> {
-    fn prefixed(&self, text: &str) -> String {
-        match self.label.is_empty() {
-            true => text.into(),
-            false => format!("{}: {text}", self.label),
-        }
-    }
-
-    /// Every key with its field, in the order of the file: for tables whose keys are names.
-    pub(crate) fn entries(&self) -> Vec<(Spanned<String>, Field<'t>)> {
-        let content = self.content.into_iter().flatten();
-        let mut entries: Vec<_> = content
-            .map(|(key, value)| {
-                let name = key.get_ref().to_string();
-                let field = Field {
-                    source: self.source,
-                    label: self.prefixed(&name),
-                    value,
-                };
-                (Spanned::new(key.span(), name), field)
-            })
-            .collect();
-        entries.sort_by_key(|(key, _)| key.span().start);
-        entries
-    }
-}
 
 /// The value where the file lacks a field.
 pub(crate) enum Or {

@@ -69,6 +69,7 @@ pub mod models;
 mod names;
 mod overrides;
 pub mod plan;
+mod planner;
 mod releases;
 mod scenario;
 mod smaller;
@@ -82,12 +83,11 @@ mod traffic;
 pub mod format {}
 
 pub use compose::compose;
-pub use draft::{plan, refuse_step};
 pub use error::{Error, Problem};
 pub use expect::{Comparison, Subject, expectation};
 pub use library::{find, library};
-pub use overrides::Overrides;
-pub use scenario::Scenario;
+pub use planner::{plan, refuse_step};
+pub use scenario::{Overrides, Scenario};
 pub use traffic::{PROFILES, profile};
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 
 use semver::Version;
 
-use crate::plan::{Action, Plan, StoreKind, StorePin};
+use crate::plan::{Action, Plan};
+use crate::stores::pin::{StoreKind, StorePin};
 
 /// The first release with a way back to the one before.
 const FIRST_WITH_DOWNGRADE: (u64, u64) = (3, 6);

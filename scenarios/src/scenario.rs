@@ -1,4 +1,4 @@
-//! A scenario as read from its file.
+//! A scenario as read from its file, and the changes that a command line makes to it.
 
 use crate::error::Problem;
 
@@ -22,4 +22,26 @@ pub struct Scenario {
     pub file: String,
     /// The text of the file.
     pub text: String,
+}
+
+/// Changes to a scenario's plan. Draws stay what they are without the change: the same seed with
+/// another `time_ms` gives the same faults.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Overrides {
+    /// `--time`: traffic time, in milliseconds.
+    pub time_ms: Option<u64>,
+    /// `--members`.
+    pub members: Option<u32>,
+    /// `--etcd-arg`: further flags of every member.
+    pub etcd_args: Vec<String>,
+    /// `--tls`.
+    pub tls: Option<bool>,
+    /// `--releases`: stores that members go through, instead of those that the scenario names.
+    pub releases: Vec<String>,
+    /// `--set path=value`: anything in the plan, by its path in `plan.toml`.
+    ///
+    /// Elements of arrays count from 1 (`steps.2.after_us`), `*` means every one
+    /// (`traffic.clients.*.rate`). A value is read as what stands there now: text needs no quotes,
+    /// anything else is TOML.
+    pub set: Vec<(String, String)>,
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use toml::Value;
 
-use crate::check::{self, At};
+use crate::check;
+use crate::error::At;
 use crate::plan::{Action, Plan};
 use crate::steps::all_members;
 

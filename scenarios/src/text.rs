@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::AuthPlan;
 use crate::error::{Error, Problem};
-use crate::plan::{
-    AuthPlan, ClusterPlan, PLAN_MAJOR, Plan, Profile, StoreKind, StorePin, TrafficPlan,
-};
+use crate::plan::{ClusterPlan, PLAN_MAJOR, Plan, Profile, TrafficPlan};
+use crate::stores::pin::{StoreKind, StorePin};
 
 impl Plan {
     /// The plan as TOML: one step, client, drawn choice or expectation per line.

@@ -1,8 +1,6 @@
-//! Decides whether the plan explains the end of a member's process.
+//! Events of a member's process, and whether the plan explains its end.
 
 use serde::{Deserialize, Serialize};
-
-use super::{ProcessEvent, ProcessEventKind};
 
 const SIGKILL: i32 = 9;
 
@@ -111,6 +109,36 @@ impl ProcessEvent {
     pub fn logged(&self, line: &str) -> bool {
         self.last_lines.iter().any(|last| last == line)
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ProcessEvent {
+    pub at: u64,
+    pub member: String,
+    pub pid: u32,
+    pub event: ProcessEventKind,
+    /// Whether the plan or the harness caused it, as was found when this was written; see
+    /// [`is_planned`](ProcessEvent::is_planned).
+    pub planned: bool,
+    /// Of an end: what the plan had done to the process by then that can end one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<Cause>,
+    /// The last lines of its log, from its last fatal one on if there is one, for an end that no signal explains.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub last_lines: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum ProcessEventKind {
+    Started,
+    /// Ended by itself, with this status.
+    Exited {
+        code: i32,
+    },
+    Signalled {
+        signal: i32,
+    },
 }
 
 #[cfg(test)]

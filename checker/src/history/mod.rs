@@ -22,11 +22,10 @@ mod response;
 pub mod words;
 
 pub use bytes::Bytes;
-pub use ended::{Cause, How};
+pub use ended::{Cause, How, ProcessEvent, ProcessEventKind};
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
 pub use observed::{
-    Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, ProcessEvent,
-    ProcessEventKind, Purpose,
+    Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, Purpose,
 };
 pub use plain::{is_tar, plain};
 pub use reader::{ReadError, Reader, StreamRecord, read_all};

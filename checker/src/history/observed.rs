@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::bytes::id_string;
-use super::{Cause, Footer, Header, Outcome, Request};
+use super::ended::ProcessEvent;
+use super::{Footer, Header, Outcome, Request};
 
 /// One line of `faults.jsonl`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -140,36 +141,6 @@ pub enum Phase {
     /// Auth, convergence and durability are judged.
     Final,
     Stop,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ProcessEvent {
-    pub at: u64,
-    pub member: String,
-    pub pid: u32,
-    pub event: ProcessEventKind,
-    /// Whether the plan or the harness caused it, as was found when this was written; see
-    /// [`is_planned`](ProcessEvent::is_planned).
-    pub planned: bool,
-    /// Of an end: what the plan had done to the process by then that can end one.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub causes: Vec<Cause>,
-    /// The last lines of its log, from its last fatal one on if there is one, for an end that no signal explains.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub last_lines: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-pub enum ProcessEventKind {
-    Started,
-    /// Ended by itself, with this status.
-    Exited {
-        code: i32,
-    },
-    Signalled {
-        signal: i32,
-    },
 }
 
 /// A member as the harness knows it.

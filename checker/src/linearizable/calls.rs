@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::operation::{NEVER, OperationId, has_pins, is_local, is_modelled, is_of_lease};
-use crate::history::{Bytes, Event, ObservationRecord, Outcome, Record, Request, Response, TxnOp};
+use crate::history::{
+    Bytes, Event, ObservationRecord, Outcome, RangeRequest, Record, Request, Response, TxnOp,
+    TxnRequest,
+};
+use crate::model::is_serializable;
+use crate::run::OperationId;
 
 /// One request of the key-value or lease API, with its response.
 #[derive(Clone, Copy)]
@@ -259,4 +263,61 @@ fn fetch<'a>(records: impl Iterator<Item = &'a Record>) {
 
 fn is_aside(request: &Request) -> bool {
     is_of_lease(request) || is_local(request) || has_pins(request)
+}
+
+/// The time of what never returned.
+pub(super) const NEVER: u64 = u64::MAX;
+
+pub(super) fn is_modelled(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Range(_)
+            | Request::Put(_)
+            | Request::Delete(_)
+            | Request::Txn(_)
+            | Request::Compact { .. }
+            | Request::LeaseGrant { .. }
+            | Request::LeaseRevoke { .. }
+            | Request::LeaseKeepAlive { .. }
+    )
+}
+
+pub(super) fn is_of_lease(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::LeaseGrant { .. } | Request::LeaseRevoke { .. } | Request::LeaseKeepAlive { .. }
+    )
+}
+
+/// Whether the request is answered from the member's own state.
+pub(super) fn is_local(request: &Request) -> bool {
+    match request {
+        Request::Range(range) => range.serializable,
+        Request::Txn(txn) => is_serializable(txn),
+        _ => false,
+    }
+}
+
+pub(super) fn has_pins(request: &Request) -> bool {
+    pins(request).next().is_some()
+}
+
+/// Revisions that the ranges of a request are pinned to.
+pub(super) fn pins(request: &Request) -> impl Iterator<Item = i64> {
+    let pins = ranges(request).map(|range| range.revision);
+    pins.filter(|pin| *pin > 0)
+}
+
+pub(super) fn ranges(request: &Request) -> impl Iterator<Item = &RangeRequest> {
+    let (own, txn) = match request {
+        Request::Range(range) => (Some(range), None),
+        Request::Txn(txn) => (None, Some(txn)),
+        _ => (None, None),
+    };
+    let inner = txn.into_iter().flat_map(TxnRequest::ops);
+    let inner = inner.filter_map(|op| match op {
+        TxnOp::Range(range) => Some(range),
+        _ => None,
+    });
+    own.into_iter().chain(inner)
 }

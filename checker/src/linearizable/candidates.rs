@@ -4,9 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use super::facts::{Facts, event_is_put};
-use super::operation::{Operations, Role};
-use super::revisions::Op;
-use super::search::Step;
+use super::operation::{Op, Operations, Role};
 use crate::history::{Bytes, EventKind, PutRequest, Request, TxnOp};
 
 /// One candidate for a gap; the lower rank is tried first.
@@ -199,4 +197,11 @@ fn cannot_put(put: &PutRequest, facts: &Facts, revision: i64) -> bool {
 fn covers(key: &Bytes, end: &Bytes, one: &Bytes) -> bool {
     use std::ops::RangeBounds as _;
     crate::model::bounds(key, end).is_some_and(|bounds| bounds.contains(&one))
+}
+
+/// What fills a place in the order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Step {
+    Op(Op),
+    Expiry { lease: i64, grant: Op },
 }

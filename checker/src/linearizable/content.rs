@@ -1,7 +1,6 @@
 //! Collects the responses to check against the state at each revision.
 
-use super::operation::{Operation, Operations, Role};
-use super::revisions::Op;
+use super::operation::{Op, Operation, Operations, Role};
 use crate::history::{RangeRequest, RangeResponse, Request, Response};
 use crate::model::{Answer, Difference, DifferenceKind, Side, Store};
 

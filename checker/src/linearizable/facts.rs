@@ -2,8 +2,7 @@
 
 use hashbrown::{HashMap, HashSet};
 
-use super::operation::{Operation, Operations, Role, each_answered};
-use super::revisions::Op;
+use super::operation::{Op, Operation, Operations, Role, each_answered};
 use crate::history::{
     Bytes, EventKind, KeyValue, RangeRequest, Request, Response, TxnOp, TxnOpResponse,
 };

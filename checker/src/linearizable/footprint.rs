@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::leases::lease_of;
-use super::operation::Operations;
-use super::revisions::Op;
+use super::operation::{Op, Operations};
 use crate::history::{Bytes, Compare, DeleteRequest, PutRequest, RangeRequest, Request, TxnOp};
 use crate::model::bounds;
 

@@ -6,10 +6,12 @@
 //! that must come before it. An order exists if and only if no operation's earliest time is after
 //! its return, and nothing must come before itself.
 
+use super::calls::is_local;
+use super::candidates::Step;
 use super::leases::{Leases, lease_of};
-use super::operation::{Operations, Role, Seen, is_local};
-use super::revisions::{Op, Revisions, slot};
-use super::search::{Placement, Step};
+use super::operation::{Op, Operations, Role, Seen};
+use super::revisions::{Revisions, slot};
+use super::search::Placement;
 use crate::history::Request;
 
 /// A place in the order.

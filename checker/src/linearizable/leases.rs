@@ -2,8 +2,7 @@
 
 use hashbrown::HashMap;
 
-use super::operation::{Operation, Operations, Role};
-use super::revisions::Op;
+use super::operation::{Op, Operation, Operations, Role};
 use crate::history::{Request, Response};
 
 pub(super) const NANOS: u64 = 1_000_000_000;

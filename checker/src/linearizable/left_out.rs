@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::operation::{Operation, OperationId, Operations, Role};
-use super::revisions::Op;
+use super::operation::{Op, Operation, OperationId, Operations, Role};
 use crate::history::{
     Asked, DeleteResponse, ErrorOrigin, ObservationRecord, Outcome, PutResponse, Record, Request,
     Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,

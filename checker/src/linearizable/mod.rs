@@ -50,7 +50,7 @@ use std::sync::atomic::AtomicBool;
 
 use crate::history::{ObservationRecord, Record};
 use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Verdict};
-use operation::NEVER;
+use calls::NEVER;
 
 /// How the verdict is reached, as in reports.
 pub const ENGINE: &str = "revision-order 2";

@@ -1,11 +1,9 @@
 //! Operations: requests and their answers, from both streams, each with its place in time.
 
+use api::errors::{is_compacted, is_future_revision};
 use hashbrown::HashMap;
 
-use api::errors::{is_compacted, is_future_revision};
-
-use super::calls::{Call, Calls};
-use super::revisions::Op;
+use super::calls::{Call, Calls, NEVER, has_pins, is_local, is_of_lease, pins, ranges};
 use crate::history::{
     Bytes, ErrorOrigin, Event, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response,
     ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
@@ -13,9 +11,6 @@ use crate::history::{
 use crate::model::is_serializable;
 pub use crate::run::OperationId;
 use crate::run::{Class, class_of};
-
-/// The time of what never returned.
-pub(super) const NEVER: u64 = u64::MAX;
 
 /// One request with what is known of its effect.
 #[derive(Clone, Debug)]
@@ -143,36 +138,6 @@ impl<'a> Operations<'a> {
     }
 }
 
-pub(super) fn is_modelled(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Range(_)
-            | Request::Put(_)
-            | Request::Delete(_)
-            | Request::Txn(_)
-            | Request::Compact { .. }
-            | Request::LeaseGrant { .. }
-            | Request::LeaseRevoke { .. }
-            | Request::LeaseKeepAlive { .. }
-    )
-}
-
-pub(super) fn is_of_lease(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::LeaseGrant { .. } | Request::LeaseRevoke { .. } | Request::LeaseKeepAlive { .. }
-    )
-}
-
-/// Whether the request is answered from the member's own state.
-pub(super) fn is_local(request: &Request) -> bool {
-    match request {
-        Request::Range(range) => range.serializable,
-        Request::Txn(txn) => is_serializable(txn),
-        _ => false,
-    }
-}
-
 pub(super) fn interpret<'a>(request: &Request, returned: &'a Outcome) -> Seen<'a> {
     let (code, message, origin) = match returned {
         Outcome::Ok { response } => return Seen::Answer(response),
@@ -279,30 +244,6 @@ fn role_of_unknown(request: &Request) -> Role {
         Request::Compact { revision, .. } if *revision > 0 => Role::MaybeCompaction(*revision),
         _ => Role::Nothing,
     }
-}
-
-pub(super) fn has_pins(request: &Request) -> bool {
-    pins(request).next().is_some()
-}
-
-/// Revisions that the ranges of a request are pinned to.
-fn pins(request: &Request) -> impl Iterator<Item = i64> {
-    let pins = ranges(request).map(|range| range.revision);
-    pins.filter(|pin| *pin > 0)
-}
-
-fn ranges(request: &Request) -> impl Iterator<Item = &RangeRequest> {
-    let (own, txn) = match request {
-        Request::Range(range) => (Some(range), None),
-        Request::Txn(txn) => (None, Some(txn)),
-        _ => (None, None),
-    };
-    let inner = txn.into_iter().flat_map(TxnRequest::ops);
-    let inner = inner.filter_map(|op| match op {
-        TxnOp::Range(range) => Some(range),
-        _ => None,
-    });
-    own.into_iter().chain(inner)
 }
 
 /// Calls for each operation of the branch taken, with its answer, nested ones included.
@@ -486,3 +427,6 @@ impl<'a> Operation<'a> {
         }
     }
 }
+
+/// An index into [`Operations::all`].
+pub(super) type Op = usize;

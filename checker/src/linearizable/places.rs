@@ -1,7 +1,7 @@
 //! Puts operations in the order of their revisions: the write that made each, then what saw it, by time.
 
-use super::calls::Calls;
-use super::operation::{NEVER, Operation, OperationId, Role, is_local};
+use super::calls::{Calls, NEVER, is_local};
+use super::operation::{Operation, OperationId, Role};
 use crate::history::Request;
 
 /// An operation, as far as its place goes.

@@ -1,9 +1,7 @@
 //! Indexes a history's revisions: the write that made each, by when it existed, and which are gaps.
 
-use super::operation::{NEVER, Operations, Role};
-
-/// An index into [`Operations::all`].
-pub(super) type Op = usize;
+use super::calls::NEVER;
+use super::operation::{Op, Operations, Role};
 
 /// Revisions 1 to [`Revisions::last`]; vectors are indexed by revision.
 pub(super) struct Revisions {

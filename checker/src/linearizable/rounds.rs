@@ -1,7 +1,7 @@
 //! Checks in rounds: reports and excludes operations that fit no order, then checks the rest again.
 
 use super::calls::Calls;
-use super::candidates::Domains;
+use super::candidates::{Domains, Step};
 use super::content::Checks;
 use super::explain::Explainer;
 use super::facts::Facts;
@@ -10,12 +10,10 @@ use super::gaps::{self, Hints};
 use super::layout::{Conflict, Stuck, lay_out};
 use super::leases::Leases;
 use super::left_out::{LeftOut, Part};
-use super::operation::{Operation, Operations, Role};
+use super::operation::{Op, Operation, Operations, Role};
 use super::places::Placed;
-use super::revisions::{Op, Revisions, slot};
-use super::search::{
-    Found, Known, Mismatch, Placement, Search, Searched, Step, Why, is_only_shown,
-};
+use super::revisions::{Revisions, slot};
+use super::search::{Found, Known, Mismatch, Placement, Search, Searched, Why, is_only_shown};
 use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
 use crate::history::{ObservationRecord, Record};
 use crate::verdict::Finding;

@@ -7,8 +7,8 @@ use super::explain::{Explainer, push_once};
 use super::leases::time_to_live;
 use super::left_out::{LeftOut, Part};
 use super::members::shift;
-use super::operation::Role;
-use super::revisions::{Op, slot};
+use super::operation::{Op, Role};
+use super::revisions::slot;
 use crate::history::Request;
 use crate::verdict::{self, FINDINGS_MAX, Finding};
 

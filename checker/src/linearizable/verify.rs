@@ -2,10 +2,10 @@
 
 use hashbrown::{HashMap, HashSet};
 
-use super::calls::{AHEAD, Calls};
+use super::calls::{AHEAD, Calls, is_local};
 use super::content::Checks;
 use super::leases::{Leases, lease_of};
-use super::operation::{Operation, OperationId, Operations, Role, is_local};
+use super::operation::{Operation, OperationId, Operations, Role};
 use super::{Options, OrderStep};
 use crate::history::{ObservationRecord, Record, Request, Response};
 use crate::model::{Checkpoint, Store};

@@ -1,12 +1,11 @@
 //! Computes the model's answer, and compares it with a recorded one.
 
+use std::cmp::Ordering;
 use std::rc::Rc;
 
-use super::Store;
 use super::difference::{Difference, DifferenceKind, Side};
-use super::range::RangeAnswer;
 use crate::history::{
-    DeleteRequest, KeyValue, RangeRequest, RangeResponse, Response, TxnOpResponse, TxnResponse,
+    DeleteRequest, KeyValue, RangeResponse, Response, SortTarget, TxnOpResponse, TxnResponse,
 };
 
 /// The store's answer, without a header.
@@ -275,7 +274,7 @@ impl RangeAnswer {
 }
 
 /// In a partial history 0 is not known; a key-value without its create revision lacks its lease too.
-fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
+pub(super) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
     let agrees = |own, answered| own == answered || partial && answered == 0;
     let lease_agrees = own.lease == answered.lease
         || partial && (answered.create_revision, answered.lease) == (0, 0);
@@ -285,20 +284,41 @@ fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
         && lease_agrees
 }
 
-impl Store {
-    /// Whether one key is asked for, and answered as it stands. No is no proof of the contrary: that takes
-    /// [`Store::apply`], which makes the whole answer.
-    pub(crate) fn plainly_shows(&self, request: &RangeRequest, response: &RangeResponse) -> bool {
-        let one = request.range_end.is_empty() && request.is_plain() && !response.more;
-        one && match (self.get(&request.key), &response.kvs[..]) {
-            (None, []) => response.count == 0,
-            (Some(own), [kv]) => {
-                response.count == 1
-                    && own.key == kv.key
-                    && own.value == kv.value
-                    && numbers_agree(own, kv, self.partial)
-            }
-            _ => false,
-        }
+/// What a range comes to.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RangeAnswer {
+    /// Everything that passes the filters, sorted, before the limit cuts it.
+    pub kvs: Vec<Rc<KeyValue>>,
+    /// How many of them the answer holds.
+    pub kept: usize,
+    /// Keys in the range, whatever filters and limit say.
+    pub count: i64,
+    /// What the key-values are sorted by; equal ones may come in any order, etcd's sort is not
+    /// stable.
+    pub sorted_by: SortTarget,
+    pub keys_only: bool,
+    /// Versions and revisions may be left out.
+    pub partial: bool,
+}
+
+impl RangeAnswer {
+    /// Whether the limit cut something off.
+    pub fn more(&self) -> bool {
+        self.kept < self.kvs.len()
+    }
+
+    /// How two key-values sort by this answer's target.
+    pub fn compare(&self, a: &KeyValue, b: &KeyValue) -> Ordering {
+        compare(self.sorted_by, a, b)
+    }
+}
+
+pub(super) fn compare(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
+    match target {
+        SortTarget::Key => a.key.cmp(&b.key),
+        SortTarget::Version => a.version.cmp(&b.version),
+        SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+        SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+        SortTarget::Value => a.value.cmp(&b.value),
     }
 }

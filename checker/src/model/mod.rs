@@ -23,9 +23,9 @@ mod store;
 mod tests;
 mod txn;
 
-pub use answer::Answer;
+pub use answer::{Answer, RangeAnswer};
 pub(crate) use difference::describe;
 pub use difference::{Difference, DifferenceKind, Side};
-pub use range::{RangeAnswer, bounds};
+pub use range::bounds;
 pub use store::{Checkpoint, Refusal, Store};
 pub use txn::is_serializable;

@@ -1,50 +1,11 @@
 //! Evaluates range requests: selection, order and counts.
 
-use std::cmp::Ordering;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use super::answer::{RangeAnswer, compare, numbers_agree};
 use super::{Answer, Refusal, Store};
-use crate::history::{Bytes, KeyValue, RangeRequest, SortOrder, SortTarget};
-
-/// What a range comes to.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RangeAnswer {
-    /// Everything that passes the filters, sorted, before the limit cuts it.
-    pub kvs: Vec<Rc<KeyValue>>,
-    /// How many of them the answer holds.
-    pub kept: usize,
-    /// Keys in the range, whatever filters and limit say.
-    pub count: i64,
-    /// What the key-values are sorted by; equal ones may come in any order, etcd's sort is not
-    /// stable.
-    pub sorted_by: SortTarget,
-    pub keys_only: bool,
-    /// Versions and revisions may be left out.
-    pub partial: bool,
-}
-
-impl RangeAnswer {
-    /// Whether the limit cut something off.
-    pub fn more(&self) -> bool {
-        self.kept < self.kvs.len()
-    }
-
-    /// How two key-values sort by this answer's target.
-    pub fn compare(&self, a: &KeyValue, b: &KeyValue) -> Ordering {
-        compare(self.sorted_by, a, b)
-    }
-}
-
-fn compare(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
-    match target {
-        SortTarget::Key => a.key.cmp(&b.key),
-        SortTarget::Version => a.version.cmp(&b.version),
-        SortTarget::Create => a.create_revision.cmp(&b.create_revision),
-        SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
-        SortTarget::Value => a.value.cmp(&b.value),
-    }
-}
+use crate::history::{Bytes, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
 /// A key range as etcd reads it: no end means the one key, `\0` means no end.
 pub fn bounds<'a>(key: &'a Bytes, end: &'a Bytes) -> Option<(Bound<&'a Bytes>, Bound<&'a Bytes>)> {
@@ -185,4 +146,22 @@ fn is_bounded(request: &RangeRequest) -> bool {
         request.max_create_revision,
     ];
     bounds.iter().any(|bound| *bound != 0)
+}
+
+impl Store {
+    /// Whether one key is asked for, and answered as it stands. No is no proof of the contrary: that takes
+    /// [`Store::apply`], which makes the whole answer.
+    pub(crate) fn plainly_shows(&self, request: &RangeRequest, response: &RangeResponse) -> bool {
+        let one = request.range_end.is_empty() && request.is_plain() && !response.more;
+        one && match (self.get(&request.key), &response.kvs[..]) {
+            (None, []) => response.count == 0,
+            (Some(own), [kv]) => {
+                response.count == 1
+                    && own.key == kv.key
+                    && own.value == kv.value
+                    && numbers_agree(own, kv, self.partial)
+            }
+            _ => false,
+        }
+    }
 }

@@ -30,7 +30,6 @@ mod clusters;
 mod cross_check;
 mod hash;
 mod projection;
-mod witness;
 
 pub use cross_check::{CrossCheck, ENGINE, cross_check};
 pub use projection::{Counts, Projection, Value, project};

@@ -4,7 +4,8 @@ use super::Model;
 use super::budget::{Exhausted, Purse};
 use super::configuration::{Antichain, Configuration};
 use super::machine::{Machine, Nowhere};
-use super::plan::{Event, Kind, Number};
+use super::plan::{Event, Kind};
+use super::tables::Number;
 
 /// What a walk comes to.
 pub(super) enum Walked<S> {

@@ -90,6 +90,7 @@ mod machine;
 mod parts;
 mod plan;
 mod replay;
+mod search;
 mod shrink;
 mod starting_at;
 mod tables;
@@ -97,8 +98,9 @@ mod witness;
 
 pub use parts::check;
 pub use replay::replay;
+pub use shrink::{CoreOperation, Start};
 pub use starting_at::StartingAt;
-pub use witness::{CoreOperation, Refused, Start, Survivor, Witness};
+pub use witness::{Refused, Survivor, Witness};
 
 use std::fmt::Debug;
 use std::hash::Hash;

@@ -4,9 +4,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::budget::{Budget, Exhausted, Purse};
-use super::machine::{Found, Nowhere, SLOTS_MAX, search};
+use super::machine::{Found, Nowhere};
 use super::plan::{BYTES_EACH, Plan};
 use super::replay::replay;
+use super::search::{SLOTS_MAX, search};
 use super::witness::Witness;
 use super::{Model, Operation, Options, Verdict};
 

@@ -3,11 +3,8 @@
 
 use std::collections::HashMap;
 
-use super::tables::Fast;
+use super::tables::{Fast, Number};
 use super::{Model, Operation};
-
-/// An operation's number within the plan.
-pub(super) type Number = u32;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {

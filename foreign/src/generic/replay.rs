@@ -1,7 +1,7 @@
 //! Extracts an order from a search, and verifies it by replay.
 
-use super::plan::{Event, Kind, Number, Plan};
-use super::tables::Placed;
+use super::plan::{Event, Kind, Plan};
+use super::tables::{Number, Placed};
 use super::{Model, Operation};
 
 /// The whole order, from the mutators and unknown operations that the search placed: reads take

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use super::budget::{Budget, Purse};
-use super::machine::{Found, middles, search};
+use super::machine::Found;
 use super::plan::{Event, Plan};
-use super::witness::{CoreOperation, Start};
+use super::search::{middles, search};
 use super::{Model, Operation, Options};
 
 /// A core of at most so many operations is not made smaller by cutting off what came before: it is
@@ -305,4 +305,21 @@ impl<M: Model> Shrinker<'_, M> {
             is_minimal,
         }
     }
+}
+
+/// One way in which everything before a core can have gone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Start<State> {
+    pub state: State,
+    /// Operations that were pending then and had taken effect, by index into the history. Those
+    /// that are in the core are no part of it here.
+    pub done: Vec<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CoreOperation<Op> {
+    /// Its index in the history.
+    pub index: usize,
+    /// The operation, weakened if it has no return.
+    pub operation: Operation<Op>,
 }

@@ -5,7 +5,6 @@ use std::hash::{BuildHasher, Hash, Hasher};
 
 use super::Model;
 use super::budget::{table_bytes, vec_bytes};
-use super::plan::Number;
 
 /// A multiplicative hash; tables compare in full, so that a collision only costs time.
 #[derive(Clone, Copy, Default)]
@@ -284,3 +283,6 @@ impl Trace {
         }
     }
 }
+
+/// An operation's number within the plan.
+pub(super) type Number = u32;

@@ -1,6 +1,6 @@
 //! The proof that a history is not linearizable.
 
-use super::shrink::shrink;
+use super::shrink::{CoreOperation, Start, shrink};
 use super::{Model, Operation, Options, StartingAt};
 
 /// A proof that a history is not linearizable.
@@ -24,15 +24,6 @@ pub struct Witness<State, Op> {
     pub is_minimal: bool,
 }
 
-/// One way in which everything before a core can have gone.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Start<State> {
-    pub state: State,
-    /// Operations that were pending then and had taken effect, by index into the history. Those
-    /// that are in the core are no part of it here.
-    pub done: Vec<usize>,
-}
-
 /// A state that survived until the operation without place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor<State> {
@@ -49,14 +40,6 @@ pub struct Refused {
     pub operation: usize,
     /// The model's refusal. Nothing, if it was possible but led nowhere.
     pub refusal: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CoreOperation<Op> {
-    /// Its index in the history.
-    pub index: usize,
-    /// The operation, weakened if it has no return.
-    pub operation: Operation<Op>,
 }
 
 /// Pending operations shown for a state.

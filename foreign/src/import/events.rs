@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::io::{BufRead, Read};
 
 use super::edn::{Form, Reader};
-use super::transactions::is_transaction;
 use super::{FORM_MAX, Format, ImportError, Place};
 
 /// One event of a client.
@@ -192,4 +191,20 @@ fn of_message(message_text: &str, place: Place) -> Result<Option<Event>, ImportE
         value,
         error,
     }))
+}
+
+/// Whether a value is a list of micro-operations.
+pub(super) fn is_transaction(value: &Form) -> bool {
+    let Form::Vector(ops) = value else {
+        return false;
+    };
+    let name = |op: &Form| match op {
+        Form::Vector(parts) => parts.first().and_then(Form::word).map(is_micro_op),
+        _ => None,
+    };
+    ops.first().and_then(name) == Some(true)
+}
+
+fn is_micro_op(name: &str) -> bool {
+    ["append", "r", "w", "read", "write"].contains(&name)
 }

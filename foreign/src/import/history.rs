@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 
 use super::edn::Form;
-use super::{EtcdHistory, ImportError, Place, Transactions};
+use super::{EtcdHistory, ImportError, Place};
 use crate::generic::Operation;
 use crate::models::{CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
@@ -201,4 +201,47 @@ impl History {
             Self::Etcd(all) => all.cut.as_ref(),
         }
     }
+}
+
+/// One transaction: appends to lists, and reads of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    pub process: u64,
+    /// When it was invoked, as a rank among the events of the file.
+    pub call: u64,
+    /// When it completed, likewise; nothing if it never did.
+    pub ret: Option<u64>,
+    pub outcome: TransactionOutcome,
+    /// What it did. Reads of one that did not succeed are without values.
+    pub ops: Vec<MicroOp>,
+}
+
+/// A transaction's outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionOutcome {
+    Ok,
+    Fail,
+    Info,
+}
+
+/// A part of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MicroOp {
+    /// An element was added at the end of a list.
+    Append { key: Atom, value: Atom },
+    Read {
+        key: Atom,
+        /// Its elements. Nothing if they are not known: a list that is not there reads as empty.
+        values: Option<Vec<Atom>>,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Transactions {
+    /// The transactions, by call.
+    pub transactions: Vec<Transaction>,
+    /// Where each of them stands in the file.
+    pub origins: Vec<Origin>,
+    /// Set if the file ends where more is due: then this is a prefix of a history.
+    pub cut: Option<ImportError>,
 }

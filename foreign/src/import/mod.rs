@@ -44,17 +44,25 @@ mod workload;
 
 pub use bare::bare;
 pub use etcd_report::EtcdHistory;
-pub use file::{OF_JEPSEN, of_jepsen, read_bytes, read_from, read_path};
-pub use format::{Format, PREFIX_BYTES, recognise};
-pub use history::{Atom, History, Objects, Origin, Values};
+pub use file::{OF_JEPSEN, PREFIX_BYTES, of_jepsen, read_bytes, read_from, read_path, recognise};
+pub use format::Format;
+pub use history::{
+    Atom, History, MicroOp, Objects, Origin, Transaction, TransactionOutcome, Transactions, Values,
+};
 pub(crate) use jepsen::OTHER_VALUE;
 pub use jepsen::{jepsen, jepsen_log};
 pub use judge::judge;
 pub(crate) use own_jsonl::WHOLE;
 pub use own_jsonl::own_jsonl;
 pub use porcupine_kv::porcupine_kv;
-pub use transactions::{MicroOp, Transaction, TransactionOutcome, Transactions, list_append};
+pub use transactions::list_append;
 pub use workload::{Workload, workload};
+
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+
+use crate::Error;
 
 /// Bytes of a line or form, at most.
 pub const FORM_MAX: usize = 1 << 20;
@@ -94,4 +102,14 @@ impl Place {
             ..self.error(what)
         }
     }
+}
+
+/// What is wrong with a file.
+pub(super) fn wrong(path: &Path, why: impl Display) -> Error {
+    Error::Unfit(format!("{}: {why}", path.display()))
+}
+
+/// Why a file cannot be opened or read.
+pub(super) fn unreadable(path: &Path, error: &io::Error) -> Error {
+    Error::Unfit(format!("cannot read {}: {error}", path.display()))
 }

@@ -5,66 +5,8 @@ use std::io::BufRead;
 
 use super::edn::Form;
 use super::events::{Event, Kind, events};
+use super::history::{MicroOp, Transaction, TransactionOutcome, Transactions};
 use super::{Atom, Format, ImportError, Origin, Place};
-
-/// One transaction: appends to lists, and reads of them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transaction {
-    pub process: u64,
-    /// When it was invoked, as a rank among the events of the file.
-    pub call: u64,
-    /// When it completed, likewise; nothing if it never did.
-    pub ret: Option<u64>,
-    pub outcome: TransactionOutcome,
-    /// What it did. Reads of one that did not succeed are without values.
-    pub ops: Vec<MicroOp>,
-}
-
-/// A transaction's outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransactionOutcome {
-    Ok,
-    Fail,
-    Info,
-}
-
-/// A part of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MicroOp {
-    /// An element was added at the end of a list.
-    Append { key: Atom, value: Atom },
-    Read {
-        key: Atom,
-        /// Its elements. Nothing if they are not known: a list that is not there reads as empty.
-        values: Option<Vec<Atom>>,
-    },
-}
-
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Transactions {
-    /// The transactions, by call.
-    pub transactions: Vec<Transaction>,
-    /// Where each of them stands in the file.
-    pub origins: Vec<Origin>,
-    /// Set if the file ends where more is due: then this is a prefix of a history.
-    pub cut: Option<ImportError>,
-}
-
-/// Whether a value is a list of micro-operations.
-pub(super) fn is_transaction(value: &Form) -> bool {
-    let Form::Vector(ops) = value else {
-        return false;
-    };
-    let name = |op: &Form| match op {
-        Form::Vector(parts) => parts.first().and_then(Form::word).map(is_micro_op),
-        _ => None,
-    };
-    ops.first().and_then(name) == Some(true)
-}
-
-fn is_micro_op(name: &str) -> bool {
-    ["append", "r", "w", "read", "write"].contains(&name)
-}
 
 /// Reads events such as `{:process 0, :type :ok, :f :txn, :value [[:append 3 1] [:r 4 [1 2]]]}`.
 pub fn list_append(input: impl BufRead, format: Format) -> Result<Transactions, ImportError> {

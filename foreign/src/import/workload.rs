@@ -3,8 +3,7 @@
 use std::io::BufRead;
 
 use super::edn::Form;
-use super::events::{Event, Kind, events};
-use super::transactions::is_transaction;
+use super::events::{Event, Kind, events, is_transaction};
 use super::{Format, ImportError};
 
 /// What a Jepsen test is about, as its operations (`:f`) show.

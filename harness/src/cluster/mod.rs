@@ -32,6 +32,7 @@ use failpoints::netns::{Namespaces, addresses_of};
 use failpoints::network::{Observer, PeerProxies};
 use failpoints::ports::{PortError, PortLease};
 use failpoints::process::{Handle, Spawner};
+use failpoints::trace::ReleasedBy;
 use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
@@ -42,8 +43,9 @@ pub use logs::LogTail;
 pub use member::Life;
 use member::Member;
 pub use processes::MemberEnded;
+use std::time::Duration;
 pub use template::{Program, Template, TemplateError};
-pub use tracing::{Armed, Happening, Happenings, tracer_killed};
+pub use tracing::{Armed, Happenings, tracer_killed};
 
 /// What a cluster is made of.
 #[derive(Clone, Debug)]
@@ -412,4 +414,27 @@ fn find_mut<'a>(
     members
         .get_mut(name)
         .ok_or_else(|| anyhow!("there is no member {name}"))
+}
+
+/// What happens to an armed fault.
+#[derive(Clone, Debug)]
+pub enum Happening {
+    Hit {
+        /// The number of the last hit, counted from 1 in this process.
+        number: u64,
+        /// On how many hits it acted since the last report.
+        times: u64,
+        /// The thread, and the path of a system call, where they are known.
+        at: Option<(i32, Option<String>)>,
+    },
+    /// A thread that was held runs on.
+    Released {
+        /// How long it was held.
+        held: Duration,
+        /// Whether other threads of the process ran in the meantime.
+        advanced: bool,
+        why: ReleasedBy,
+    },
+    /// What held it was killed.
+    TracerKilled,
 }

@@ -16,8 +16,7 @@ use tokio::task::JoinHandle;
 
 use super::ends::Doings;
 use super::member::Member;
-use super::tracing::Happening;
-use super::{Cluster, find};
+use super::{Cluster, Happening, find};
 
 /// How often a point's count is asked for. A request on loopback takes less.
 const POLL: Duration = Duration::from_millis(2);

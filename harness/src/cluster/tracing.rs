@@ -10,14 +10,14 @@ use anyhow::{Context as _, anyhow, bail};
 use failpoints::gofail::Gofail;
 use failpoints::process::Handle;
 use failpoints::symbol::{self, ResultUse, Symbols};
-use failpoints::trace::{self, ArmId, Event, ReleasedBy, Tracer, Tracers};
+use failpoints::trace::{self, ArmId, Event, Tracer, Tracers};
 use scenarios::plan::{Act, Arm, Binding, Edge, Place, Planted, PlantedBy, Returns};
 use tokio::sync::{Mutex, broadcast, mpsc};
 
 use super::ends::Doings;
 use super::functions::{self, first};
 use super::points::Point;
-use super::{Cluster, ends, find_mut, points};
+use super::{Cluster, Happening, ends, find_mut, points};
 use crate::recorder::Recorder;
 
 /// Tracers of members, and the functions of their binaries.
@@ -70,29 +70,6 @@ pub struct Armed {
 enum By {
     Tracer { id: ArmId, tracer: Arc<Tracer> },
     Point(Point),
-}
-
-/// What happens to an armed fault.
-#[derive(Clone, Debug)]
-pub enum Happening {
-    Hit {
-        /// The number of the last hit, counted from 1 in this process.
-        number: u64,
-        /// On how many hits it acted since the last report.
-        times: u64,
-        /// The thread, and the path of a system call, where they are known.
-        at: Option<(i32, Option<String>)>,
-    },
-    /// A thread that was held runs on.
-    Released {
-        /// How long it was held.
-        held: Duration,
-        /// Whether other threads of the process ran in the meantime.
-        advanced: bool,
-        why: ReleasedBy,
-    },
-    /// What held it was killed.
-    TracerKilled,
 }
 
 /// What happens to one armed fault, from before it was armed on.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use scenarios::bugs::NEWEST;
 use semver::{BuildMetadata, Version};
 
-use super::{InstallError, Options, installable, module};
+use super::{InstallError, Options, installable};
 
 /// A release, or the newest of a branch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,12 +102,12 @@ pub fn parse_version(text: &str) -> Result<Version, String> {
 }
 
 fn parse_build(build: &str) -> Result<BuildMetadata, String> {
-    let known = build.is_empty() || module::BUILDS.contains(&build);
+    let known = build.is_empty() || BUILDS.contains(&build);
     let read = BuildMetadata::new(build).ok().filter(|_| known);
     read.ok_or_else(|| {
         format!(
             "`+{build}` is no build of etcd: allowed are +{}",
-            module::BUILDS.join(" and +")
+            BUILDS.join(" and +")
         )
     })
 }
@@ -119,6 +119,9 @@ pub(super) fn plain(version: &Version) -> Version {
         ..version.clone()
     }
 }
+
+/// What can be built into a server, as semantic versions name it: `3.7.4+race`.
+pub(super) const BUILDS: [&str; 2] = ["race", "cover"];
 
 #[cfg(test)]
 mod tests {

@@ -12,8 +12,7 @@ use super::proof::{SHORT, user_of};
 use super::sentence::{changed, others};
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
-use crate::text::capital;
-use crate::{Report, clock};
+use crate::{Report, capital, clock};
 
 /// Characters of a line of a log.
 const LOG_CHARS: usize = 120;

@@ -28,8 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use proof::{Proof, Request};
 
 use crate::recorded::Recorded;
-use crate::text::capital;
-use crate::{Report, commands};
+use crate::{Report, capital, commands};
 
 /// What a reader sees first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

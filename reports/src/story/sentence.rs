@@ -8,8 +8,8 @@ use checker::run::Op;
 use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
 use super::proof::user_of;
+use crate::capital;
 use crate::recorded::Recorded;
-use crate::text::capital;
 
 /// The guarantees, the one first whose breach says most to a user.
 const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [

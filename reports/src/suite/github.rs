@@ -10,8 +10,7 @@ use checker::history::words::count;
 
 use super::rows::{self, Row};
 use super::{Cell, Outcome, Run, Suite};
-use crate::Part;
-use crate::text::capital;
+use crate::{Part, capital};
 
 /// Bytes of a step's summary, with some to spare.
 const SUMMARY_MOST: usize = 1_000_000;

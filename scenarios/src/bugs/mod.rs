@@ -24,7 +24,8 @@ pub use releases::{FIRST, NEWEST, Range, Releases};
 
 use crate::error::Error;
 use crate::names::nearest;
-use crate::plan::{Plan, PlantedBy, Returns, StoreKind};
+use crate::plan::{Plan, PlantedBy, Returns};
+use crate::stores::pin::StoreKind;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -7,7 +7,7 @@ use super::Target;
 use crate::draw::{HOUR, MS, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
-use crate::plan::{StoreKind, StorePin};
+use crate::stores::pin::{StoreKind, StorePin};
 
 /// A fault at a place of a member's process: it acts when a thread gets there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use failpoints::disk::Effect;
 use failpoints::trace::Act;
 
 use super::{Action, Step, Target};
-use crate::check::At;
+use crate::error::At;
 use crate::plan::Plan;
 
 /// The flag that says how many learners there may be, by its names in all releases.

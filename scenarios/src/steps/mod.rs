@@ -1,6 +1,7 @@
 //! Actions of the nemesis, a row for each.
 
 mod armed;
+mod choose;
 mod disk;
 mod event;
 pub(crate) mod ineffective;
@@ -20,7 +21,7 @@ pub(crate) use disk::read_disk;
 pub use disk::{DiskFault, PowerLoss, RecordPart};
 pub use event::{Event, When};
 pub use network::{Clients, Cut, DropConnections, Network, Shape, SlowLink};
-pub(crate) use rules::{all_members, check};
+pub(crate) use rules::{all_members, check, unknown_user};
 pub(crate) use step::read;
 pub use step::{Step, StepPhase};
 pub use table::About;

@@ -10,17 +10,22 @@ const ROUND_LEAST: u64 = SECOND;
 
 /// Draws rounds until their waits alone take this long, and notes where each begins. Each begins with
 /// putting right what the one before has left.
-pub(crate) fn read<'t>(f: &mut Fields<'t, '_>, steps: &Field<'t>, time_ms: u64) -> Vec<usize> {
+pub(crate) fn read<'t>(
+    f: &mut Fields<'t, '_>,
+    steps: &Field<'t>,
+    time_ms: u64,
+    out: &mut Vec<Step>,
+) -> Vec<usize> {
     let time = time_ms.saturating_mul(1_000);
     let mut rounds = Vec::new();
     let mut last = 0;
-    let mut planned = length(&f.draft.steps);
-    while planned < time && !f.draft.steps.is_empty() && f.table.source.is_sound() {
-        match between(&f.draft.steps[last..]) {
+    let mut planned = length(out);
+    while planned < time && !out.is_empty() && f.table.source.is_sound() {
+        match between(&out[last..]) {
             Ok(steps) => {
-                rounds.push(f.draft.steps.len());
-                f.draft.steps.extend(steps);
-                last = f.draft.steps.len();
+                rounds.push(out.len());
+                out.extend(steps);
+                last = out.len();
             }
             Err(why) => {
                 f.draft
@@ -28,8 +33,8 @@ pub(crate) fn read<'t>(f: &mut Fields<'t, '_>, steps: &Field<'t>, time_ms: u64) 
                 return rounds;
             }
         }
-        super::read(f, steps);
-        planned += length(&f.draft.steps[last..]).max(ROUND_LEAST);
+        super::read(f, steps, out);
+        planned += length(&out[last..]).max(ROUND_LEAST);
     }
     if !rounds.is_empty() {
         let most = rounds.len() + 1;

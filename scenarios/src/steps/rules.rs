@@ -6,7 +6,7 @@ use failpoints::disk::Effect;
 use failpoints::network::How;
 
 use super::{Action, Clients, Cut, Event, Network, Shape, Step, StepPhase, Target};
-use crate::check::{At, unknown_user};
+use crate::error::At;
 use crate::names::{is_member_name, suggest};
 use crate::plan::Plan;
 
@@ -401,4 +401,17 @@ impl<'p> Faults<'p> {
         });
         any
     }
+}
+
+/// Why this user cannot be used, if it cannot.
+pub(crate) fn unknown_user(plan: &Plan, user: &str, root: bool) -> Option<String> {
+    let Some(auth) = &plan.auth else {
+        return Some(format!("user {user:?} needs auth; add [auth] with users"));
+    };
+    let root = root.then_some("root");
+    let users: Vec<_> = root
+        .into_iter()
+        .chain(auth.users.iter().map(|u| u.name.as_str()))
+        .collect();
+    (!users.contains(&user)).then(|| format!("unknown user {user:?}{}", suggest(user, users)))
 }

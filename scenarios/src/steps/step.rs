@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ACTIONS, Action, When};
-use crate::check::At;
 use crate::draw::{Draw, HOUR, Unit};
-use crate::field::Field;
-use crate::fields::{Fields, Or, Table};
+use crate::error::At;
+use crate::field::{Field, Table};
+use crate::fields::{Fields, Or};
 use crate::names::suggest;
 
 /// One step of the nemesis.
@@ -49,22 +49,24 @@ impl StepPhase {
 /// Steps that one round may have, with all that is repeated.
 const STEPS_MAX: usize = 100_000;
 
-/// Adds the steps of a file to the draft: one round.
-pub(crate) fn read<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>) {
+/// Adds the steps of a file to `out`: one round.
+pub(crate) fn read<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, out: &mut Vec<Step>) {
     f.draft.room = STEPS_MAX;
-    lay_out(f, field, "step ");
+    lay_out(f, field, "step ", out);
 }
 
-fn lay_out<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str) {
+fn lay_out<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str, out: &mut Vec<Step>) {
     for table in field.tables("step", label) {
         if !f.has_room(&table) {
             return;
         }
         let mut f = f.of(table, "");
         match f.take("repeat") {
-            Some(rounds) if rounds.text() == Some("releases") => through_releases(&mut f, &rounds),
-            Some(rounds) => repeat(&mut f, &rounds),
-            None => step(&mut f),
+            Some(rounds) if rounds.text() == Some("releases") => {
+                through_releases(&mut f, &rounds, out)
+            }
+            Some(rounds) => repeat(&mut f, &rounds, out),
+            None => step(&mut f, out),
         }
     }
 }
@@ -85,31 +87,32 @@ impl<'t> Fields<'t, '_> {
 }
 
 /// Lays out steps as often as is drawn.
-fn repeat(f: &mut Fields<'_, '_>, rounds: &Field<'_>) {
+fn repeat(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
     let rounds = rounds.draw(Unit::Count, 0..=1_000);
     let rounds = rounds.unwrap_or(Draw::Fixed(0));
-    let path = format!("rounds from step {}", f.draft.steps.len() + 1);
+    let path = format!("rounds from step {}", out.len() + 1);
     let rounds = f.draft.draw(path, &rounds, Unit::Count);
     let steps = f.require("steps", "");
     f.finish();
     let Some(steps) = steps else { return };
     // Without a round they are read all the same, for their problems.
-    let without = (rounds == 0).then(|| f.draft.clone());
+    let without = (rounds == 0).then(|| (f.draft.clone(), out.len()));
     let label = format!("{}.", f.table.label);
     let table = f.table.clone();
     for _ in 0..rounds.max(1) {
         if !f.has_room(&table) {
             return;
         }
-        lay_out(f, &steps, &label);
+        lay_out(f, &steps, &label, out);
     }
-    if let Some(without) = without {
-        *f.draft = without;
+    if let Some((draft, steps)) = without {
+        *f.draft = draft;
+        out.truncate(steps);
     }
 }
 
 /// Lays out steps once for each release that members go through.
-fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>) {
+fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
     let steps = f.require("steps", "");
     f.finish();
     let Some(steps) = steps else { return };
@@ -120,12 +123,12 @@ fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>) {
     let label = format!("{}.", f.table.label);
     for release in f.draft.releases.clone() {
         f.draft.next = Some(release);
-        lay_out(f, &steps, &label);
+        lay_out(f, &steps, &label, out);
     }
     f.draft.next = None;
 }
 
-fn step(f: &mut Fields<'_, '_>) {
+fn step(f: &mut Fields<'_, '_>, out: &mut Vec<Step>) {
     let Some(field) = f.require("do", "") else {
         return;
     };
@@ -136,7 +139,8 @@ fn step(f: &mut Fields<'_, '_>) {
         let message = format!("{label}: unknown action {name:?}{hint}");
         return f.table.source.problem(field.place(), message);
     }
-    let index = f.draft.steps.len();
+    let index = out.len();
+    f.draft.step = index;
     f.path = format!("steps.{}.", index + 1);
     let or = match name.as_str() {
         "sleep" => Or::Missing("how long to sleep"),
@@ -163,5 +167,5 @@ fn step(f: &mut Fields<'_, '_>) {
         background,
         action,
     });
-    f.draft.steps.extend(step);
+    out.extend(step);
 }

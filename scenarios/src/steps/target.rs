@@ -5,15 +5,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::{At, Flaw};
-use crate::draft::Draft;
-use crate::field::Field;
-use crate::fields::Fields;
-use crate::names::{is_member_name, suggest};
-
-/// Words that targets are made of, and that no step may bind.
-const RESERVED: [&str; 5] = ["random", "all", "leader", "follower", "but"];
-
 /// Members an action is aimed at.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -59,9 +50,9 @@ pub(crate) struct Cast {
     /// Those that steps have added by then.
     pub(crate) added: u32,
     /// Names that earlier steps have bound.
-    bound: BTreeMap<String, Target>,
+    pub(super) bound: BTreeMap<String, Target>,
     /// The name that the step at hand binds.
-    binding: Option<(String, Target)>,
+    pub(super) binding: Option<(String, Target)>,
 }
 
 impl Cast {
@@ -70,139 +61,13 @@ impl Cast {
         self.bound.extend(self.binding.take());
     }
 
-    fn members(&self) -> impl Iterator<Item = String> {
+    pub(super) fn members(&self) -> impl Iterator<Item = String> {
         (1..=self.members + self.added).map(|number| format!("m{number}"))
     }
 
-    fn named(&self, name: &str) -> Option<Target> {
+    pub(super) fn named(&self, name: &str) -> Option<Target> {
         let member = || self.members().find(|member| member == name);
         let bound = self.bound.get(name).cloned();
         bound.or_else(|| member().map(Target::Member))
-    }
-}
-
-impl Fields<'_, '_> {
-    /// Whom the step is aimed at, and what later steps call them: `target` and `as`.
-    pub(super) fn target(&mut self) -> Target {
-        let field = self.require("target", "");
-        let name = self.binding();
-        let Some(field) = field else {
-            return Target::All;
-        };
-        let at = At::Target(self.draft.steps.len());
-        self.draft.origin(at, field.place(), &self.table.label);
-        self.choose(&field, "target", name)
-    }
-
-    /// Others that a step is about.
-    pub(super) fn others(&mut self, name: &'static str) -> Option<Target> {
-        let field = self.take(name)?;
-        Some(self.choose(&field, name, None))
-    }
-
-    /// Whom this field names, without a choice.
-    pub(super) fn whom(&mut self, name: &'static str) -> Option<Target> {
-        let text = self.optional(name)?;
-        Some(self.draft.find(&text, None))
-    }
-
-    /// The leader at that moment, instead of the step's target.
-    pub(super) fn leader_instead(&mut self) -> Target {
-        let name = self.draft.cast.binding.take().map(|(name, _)| name);
-        let leader = self.draft.find("leader", name.as_deref());
-        self.bind(name, &leader);
-        leader
-    }
-
-    /// The next member, and what later steps call it.
-    pub(super) fn newcomer(&mut self) -> String {
-        let name = self.binding();
-        let cast = &mut self.draft.cast;
-        cast.added += 1;
-        let member = format!("m{}", cast.members + cast.added);
-        self.bind(name, &Target::Member(member.clone()));
-        member
-    }
-
-    fn choose(&mut self, field: &Field<'_>, noted: &str, name: Option<String>) -> Target {
-        let Some(choices) = field.string_choices() else {
-            return Target::All;
-        };
-        let text = self.draft.pick(&choices);
-        let target = self.draft.find(text, name.as_deref());
-        if choices.len() > 1 || text.ends_with("random") {
-            self.note(noted, &target.to_string());
-        }
-        self.bind(name, &target);
-        target
-    }
-
-    fn bind(&mut self, name: Option<String>, target: &Target) {
-        let found = match target {
-            Target::Leader(name) | Target::Follower(name) => Target::Bound(name.clone()),
-            other => other.clone(),
-        };
-        if let Some(name) = name {
-            self.draft.cast.binding = Some((name, found));
-        }
-    }
-
-    fn binding(&mut self) -> Option<String> {
-        let field = self.take("as")?;
-        let name = field.string()?;
-        let word = name
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
-        if name.is_empty() || !word || is_member_name(&name) || RESERVED.contains(&name.as_str()) {
-            field.problem(format!(
-                "{name:?} cannot be bound; allowed: letters, digits, '_' and '-', but no member's \
-                 name and none of {}",
-                RESERVED.join(", ")
-            ));
-            return None;
-        }
-        Some(name)
-    }
-}
-
-impl Draft {
-    /// Whom a text means at the step at hand; what is found at run time is known by `name` then.
-    fn find(&mut self, text: &str, name: Option<&str>) -> Target {
-        let at_run_time = format!("{}@{}", name.unwrap_or_default(), self.steps.len() + 1);
-        match text {
-            "all" => return Target::All,
-            "random" => return Target::Member(self.any_member()),
-            "all but random" => return Target::AllBut(self.any_member()),
-            "leader" => return Target::Leader(at_run_time),
-            "follower" => return Target::Follower(at_run_time),
-            _ => {}
-        }
-        let (but, name) = match text.strip_prefix("all but ") {
-            Some(name) => (true, name.trim()),
-            None => (false, text),
-        };
-        let message = match (self.cast.named(name), but) {
-            (Some(target), false) => return target,
-            (Some(Target::Member(name)), true) => return Target::AllBut(name),
-            (Some(Target::Bound(name)), true) => return Target::AllButBound(name),
-            (Some(_), true) => {
-                format!("{name:?} is not one member here, so \"all but {name}\" says nothing")
-            }
-            (None, _) => {
-                let members: Vec<_> = self.cast.members().collect();
-                let words = ["random", "all", "leader", "follower", "all but NAME"];
-                let known = words.into_iter().chain(members.iter().map(String::as_str));
-                let hint = suggest(
-                    name,
-                    known.chain(self.cast.bound.keys().map(String::as_str)),
-                );
-                format!("target {name:?} is neither a member nor bound by an earlier \"as\"{hint}")
-            }
-        };
-        self.flaws.push(Flaw {
-            at: At::Target(self.steps.len()),
-            message,
-        });
-        Target::All
     }
 }

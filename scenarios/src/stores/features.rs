@@ -1,23 +1,14 @@
-//! Parts of etcd that a store may lack, and what becomes of a plan then.
+//! Parts of etcd that a store may lack.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-use semver::Version;
-
-use super::is_in;
-use crate::plan::{Action, Clients, Plan, Profile, WatchOf, WatcherPlan, Weights};
-use crate::profile;
-use crate::traffic::Operation;
-
-/// Makes the enum of its rows. A row is the feature, its name in `--without`, the releases of etcd that
-/// have it where not all do, and what of a plan needs it beside the actions and operations that name it
-/// in their own rows.
+/// Makes the enum of its rows. A row is the feature, its name in `--without`, and the releases of etcd that
+/// have it where not all do.
 macro_rules! features {
-    ($plan:ident; $(
+    ($(
         $(#[$about:meta])*
-        $variant:ident $name:literal $([$releases:literal])? $({ $($what:literal if $so:expr),+ })?
+        $variant:ident $name:literal $([$releases:literal])?
     )*) => {
         /// A part of etcd that a store may lack.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,28 +24,21 @@ macro_rules! features {
             }
 
             /// The releases of etcd that have it; none where all do.
-            fn releases(self) -> Option<&'static str> {
+            pub(super) fn releases(self) -> Option<&'static str> {
                 $($(if self == Self::$variant { return Some($releases) })?)*
                 None
             }
         }
-
-        /// Needs of a plan's parts that have no rows of their own.
-        fn needed_by_parts($plan: &Plan) -> Vec<(Feature, &'static str)> {
-            let mut needed = Vec::new();
-            $($($(if $so { needed.push((Feature::$variant, $what)); })+)?)*
-            needed
-        }
     };
 }
 
-features! { plan;
+features! {
     /// Leases.
     Lease "lease"
     /// Users, roles and permissions.
-    Auth "auth" { "[auth]" if plan.auth.is_some() }
+    Auth "auth"
     /// Watches.
-    Watch "watch" { "[[traffic.watchers]]" if !plan.traffic.watchers.is_empty() }
+    Watch "watch"
     /// Compactions that clients ask for.
     Compact "compact"
     /// Transactions.
@@ -68,7 +52,7 @@ features! { plan;
     /// Members that are listed, added and removed.
     Membership "membership"
     /// Learners.
-    Learner "learner" { "a member_add as a learner" if any(plan, adds_learner) }
+    Learner "learner"
     /// Maintenance.Snapshot.
     Snapshot "snapshot"
     /// Maintenance.Alarm.
@@ -76,81 +60,40 @@ features! { plan;
     /// Maintenance.MoveLeader.
     MoveLeader "move-leader"
     /// Peers that dial the advertised address, where a proxy can be.
-    PeerProxies "peer-proxies" {
-        "a proxy between peers" if plan.cluster.peer_proxies && plan.cluster.members > 1
-    }
+    PeerProxies "peer-proxies"
     /// Members that go to another release of etcd, and back.
     Downgrade "downgrade"
     /// TLS.
-    Tls "tls" { "TLS" if plan.cluster.tls }
+    Tls "tls"
     /// Tokens that are signed, so that every member knows them.
-    Jwt "jwt" { "--auth-token=jwt" if is_given(plan, "--auth-token=jwt") }
+    Jwt "jwt"
     /// Leaders that note how long leases have yet to live, for those after them.
-    LeaseCheckpoints "lease-checkpoints" {
-        "--feature-gates=LeaseCheckpoint" if is_given(plan, "--feature-gates=LeaseCheckpoint")
-    }
+    LeaseCheckpoints "lease-checkpoints"
     /// Users by the names in their certificates.
-    CertificateUsers "certificate-users" {
-        "--client-cert-auth" if is_given(plan, "--client-cert-auth")
-    }
+    CertificateUsers "certificate-users"
     /// Checks of its own for members that differ, at a start and while it runs.
-    CorruptionChecks "corruption-checks" {
-        "--corrupt-check-time" if is_given(plan, "--corrupt-check-time")
-    }
+    CorruptionChecks "corruption-checks"
     /// The same at each compaction.
-    CompactionChecks "compaction-checks" [">=3.5.5"] {
-        "--compact-hash-check-time" if is_given(plan, "--compact-hash-check-time")
-    }
+    CompactionChecks "compaction-checks" [">=3.5.5"]
     /// Compactions that nobody asks for.
-    AutoCompaction "auto-compaction" {
-        "--auto-compaction-mode" if is_given(plan, "--auto-compaction-mode")
-    }
+    AutoCompaction "auto-compaction"
     /// A log in etcd's form, in etcd's place.
     EtcdLog "etcd-log"
     /// A start with `--force-new-cluster`.
     ForceNewCluster "force-new-cluster"
     /// More than one member.
-    Clusters "clusters" {
-        "a cluster of several members" if plan.cluster.members > 1,
-        "a broken link between members" if any(plan, breaks_peer_links)
-    }
+    Clusters "clusters"
     /// Reads of a member's own state.
     Serializable "serializable"
     /// Versions of keys, an answer to each operation of a transaction, and events of deletes that have nothing but
     /// key and revision.
     Details "details"
     /// Reads and watches of all keys there are.
-    AllKeys "all-keys" { "a watcher of all keys" if plan.traffic.watchers.iter().any(watches_all) }
+    AllKeys "all-keys"
     /// Watches that get events in time on a connection that large answers keep busy.
-    FairConnections "fair-connections" {
-        "a watcher with readers" if plan.traffic.watchers.iter().any(|one| one.readers > 0)
-    }
+    FairConnections "fair-connections"
     /// New stores that are empty, and at revision 1.
     EmptyStart "empty-start"
-}
-
-fn watches_all(watcher: &WatcherPlan) -> bool {
-    watcher.of.contains(&WatchOf::All) || watcher.readers > 0
-}
-
-fn any(plan: &Plan, so: fn(&Action) -> bool) -> bool {
-    plan.steps.iter().any(|step| so(&step.action))
-}
-
-fn is_given(plan: &Plan, flag: &str) -> bool {
-    plan.cluster.flags.iter().any(|one| one.starts_with(flag))
-}
-
-fn adds_learner(action: &Action) -> bool {
-    matches!(action, Action::MemberAdd { learner: true, .. })
-}
-
-fn breaks_peer_links(action: &Action) -> bool {
-    match action {
-        Action::Cut(cut) => cut.clients != Clients::Only,
-        Action::SlowLink(slow) => slow.clients != Clients::Only,
-        _ => false,
-    }
 }
 
 impl fmt::Display for Feature {
@@ -171,275 +114,5 @@ impl FromStr for Feature {
                 names.join(", ")
             )
         })
-    }
-}
-
-/// Whether a plan's store lacks this.
-pub fn lacks(plan: &Plan, feature: Feature) -> bool {
-    plan.store.without.iter().any(|name| name == feature.name())
-}
-
-/// The parts that a store lacks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Without(BTreeSet<Feature>);
-
-impl Without {
-    /// Reads the names of a plan.
-    pub fn of_names(names: &[String]) -> Result<Self, String> {
-        let features: Result<_, _> = names.iter().map(|name| name.trim().parse()).collect();
-        Ok(Self(features?))
-    }
-
-    /// What this release of etcd lacks.
-    pub fn of_release(release: &Version) -> Self {
-        let lacks = |feature: &Feature| feature.releases().is_some_and(|has| !is_in(has, release));
-        Self(Feature::ALL.iter().copied().filter(lacks).collect())
-    }
-
-    /// The names, for a plan.
-    pub fn names(&self) -> Vec<String> {
-        self.0.iter().map(ToString::to_string).collect()
-    }
-
-    /// Whether the store lacks this.
-    pub fn lacks(&self, feature: Feature) -> bool {
-        self.0.contains(&feature)
-    }
-
-    /// Lacks what another does, too.
-    pub fn merge(&mut self, other: &Self) {
-        self.0.extend(&other.0);
-    }
-
-    /// Lacks these, too.
-    pub fn add(&mut self, features: impl IntoIterator<Item = Feature>) {
-        self.0.extend(features);
-    }
-
-    /// Leaves out of a plan's traffic what the store lacks, and notes it among what was drawn. What
-    /// else the plan needs and the store lacks is given: the plan cannot be run then.
-    ///
-    /// Operations that the scenario adds to its profile are what it is about, and so is most of the
-    /// traffic: a run without them would hold and say nothing.
-    pub fn fit(&self, plan: &mut Plan) -> Vec<String> {
-        let parts = needed_by_parts(plan).into_iter();
-        let mut needed: Vec<_> = parts
-            .map(|(feature, of)| (feature, of.to_owned()))
-            .collect();
-        for row in plan.steps.iter().map(|step| step.action.about()) {
-            let of = |feature: &Feature| (*feature, format!("the step {}", row.name));
-            needed.extend(row.needs.iter().map(of));
-        }
-        let (left_out, missed) = self.leave_out(&mut plan.traffic.profile);
-        if !left_out.is_empty() {
-            let note = ("traffic.left_out".to_owned(), left_out.join(", "));
-            plan.drawn.push(note);
-        }
-        needed.extend(missed);
-        needed.retain(|(feature, _)| self.lacks(*feature));
-        needed.sort();
-        needed.dedup();
-        let missing = needed.into_iter();
-        missing
-            .map(|(feature, of)| format!("{of} needs {feature}, which the store is without"))
-            .collect()
-    }
-
-    /// Gives what it leaves out, and as much of it as the scenario is about.
-    fn leave_out(&self, traffic: &mut Profile) -> (Vec<&'static str>, Vec<(Feature, String)>) {
-        let weights = traffic.weights.entries();
-        let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
-        let (mut lacking, mut replaced) = (Vec::new(), Vec::new());
-        for (operation, weight) in weights.into_iter().filter(|(_, weight)| *weight > 0) {
-            let mut needs = operation.needs().iter();
-            let Some(feature) = needs.find(|feature| self.lacks(**feature)) else {
-                continue;
-            };
-            *traffic.weights.of_mut(operation) = 0;
-            // Who has no RangeStream is asked for the whole list, as Kubernetes does; but not where the scenario
-            // is about streams.
-            if operation == Operation::ListStream && 5 * weight < total {
-                traffic.weights.list += weight;
-                replaced.push(operation.name());
-            } else {
-                lacking.push((*feature, operation, weight));
-            }
-        }
-        let most = 2 * lacking.iter().map(|(.., weight)| weight).sum::<u32>() > total;
-        let usual = profile(&traffic.name).map_or_else(Weights::none, |usual| usual.weights);
-        let mut about: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (feature, operation, _) in &lacking {
-            if most || usual.of(*operation) == 0 {
-                about.entry(*feature).or_default().push(operation.name());
-            }
-        }
-        let about = about.into_iter();
-        let about =
-            about.map(|(feature, names)| (feature, format!("traffic of {}", names.join(", "))));
-        let left_out = lacking.iter().map(|(_, operation, _)| operation.name());
-        (left_out.chain(replaced).collect(), about.collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Overrides, find, plan};
-
-    fn without(names: &[&str]) -> Without {
-        let names: Vec<_> = names.iter().map(ToString::to_string).collect();
-        Without::of_names(&names).unwrap()
-    }
-
-    fn plan_of(name: &str) -> Plan {
-        plan(&find(name).unwrap(), 1, &Overrides::default()).unwrap()
-    }
-
-    #[test]
-    fn a_feature_is_found_by_its_name_and_an_unknown_one_is_refused_with_all() {
-        for feature in Feature::ALL {
-            assert_eq!(feature.name().parse(), Ok(*feature));
-        }
-        let refusal = Without::of_names(&["leases".into()]).unwrap_err();
-        assert!(
-            refusal.contains("\"leases\"") && refusal.contains("lease, auth, watch"),
-            "{refusal}"
-        );
-    }
-
-    #[test]
-    fn the_documentation_names_every_feature() {
-        let text = include_str!("../../../docs/stores.md");
-        for feature in Feature::ALL {
-            assert!(text.contains(&format!("`{feature}`")), "{feature}");
-        }
-    }
-
-    #[test]
-    fn releases_lack_what_came_later() {
-        let lacks = |release: &str| {
-            Without::of_release(&release.parse().unwrap()).lacks(Feature::RangeStream)
-        };
-        assert!(lacks("3.5.36") && lacks("3.6.17"));
-        assert!(!lacks("3.7.0-rc.0") && !lacks("3.8.0-alpha.0"));
-        let fit = |release: &str| {
-            Without::of_release(&release.parse().unwrap()).fit(&mut plan_of("self-checks"))
-        };
-        assert_eq!(
-            fit("3.4.23"),
-            ["--compact-hash-check-time needs compaction-checks, which the store is without"]
-        );
-        assert!(fit("3.5.5").is_empty());
-    }
-
-    #[test]
-    fn traffic_is_left_out_and_reported() {
-        let mut plan = plan_of("steady");
-        assert!(
-            without(&["lease", "txn", "watch", "compact"])
-                .fit(&mut plan)
-                .is_empty()
-        );
-        let weights = &plan.traffic.profile.weights;
-        assert_eq!(
-            (weights.put_lease, weights.lease_grant, weights.txn_cas),
-            (0, 0, 0)
-        );
-        assert_eq!((weights.watch, weights.compact), (0, 0));
-        assert!(weights.put > 0 && weights.get > 0);
-        let (_, left_out) = plan
-            .drawn
-            .iter()
-            .find(|(name, _)| name == "traffic.left_out")
-            .unwrap();
-        assert!(
-            left_out.contains("txn_cas") && left_out.contains("watch"),
-            "{left_out}"
-        );
-    }
-
-    #[test]
-    fn a_few_streams_of_ranges_become_lists() {
-        let fit = |weight| {
-            let mut plan = plan_of("steady");
-            plan.traffic.profile.weights.list_stream = weight;
-            let list = plan.traffic.profile.weights.list;
-            let missing = without(&["range-stream"]).fit(&mut plan);
-            (missing.len(), plan.traffic.profile.weights.list - list)
-        };
-        assert_eq!(fit(3), (0, 3));
-        assert_eq!(fit(1_000), (1, 0));
-    }
-
-    #[test]
-    fn what_steps_and_clusters_need_is_missing_and_named_once() {
-        let missing = |scenario: &str, names: &[&str]| without(names).fit(&mut plan_of(scenario));
-        assert_eq!(
-            missing("defrag-crash", &["defragment"]),
-            ["the step defragment needs defragment, which the store is without"]
-        );
-        assert!(missing("auth-txn-read", &["auth"])[0].starts_with("[auth] needs auth"));
-        assert!(missing("auth-member-add", &["membership"])[0].contains("member_add"));
-        assert!(missing("auth-stale-permissions", &["peer-proxies"])[0].contains("proxy"));
-        assert!(missing("steady", &["clusters"])[0].contains("several members"));
-        assert!(missing("wal-crash", &["clusters", "membership", "auth", "hashkv"]).is_empty());
-        assert!(missing("steady", &[]).is_empty());
-    }
-
-    #[test]
-    fn what_a_scenario_is_about_is_not_left_out() {
-        let missing =
-            |scenario: &str, feature: &str| without(&[feature]).fit(&mut plan_of(scenario));
-        for (scenario, feature, why) in [
-            (
-                "watch-progress",
-                "watch",
-                "[[traffic.watchers]] needs watch",
-            ),
-            (
-                "watch-tombstone",
-                "watch",
-                "traffic of compact_delete needs watch",
-            ),
-            (
-                "watch-tombstone",
-                "compact",
-                "traffic of compact_delete needs compact",
-            ),
-            (
-                "compact-resume",
-                "watch",
-                "[[traffic.watchers]] needs watch",
-            ),
-            (
-                "lease-keepalive",
-                "lease",
-                "traffic of put_lease, lease_grant, lease_keep_alive, lease_time_to_live needs lease",
-            ),
-            (
-                "list-append",
-                "txn",
-                "traffic of txn_cas, txn_multi, list_append needs txn",
-            ),
-            (
-                "auth-txn-read",
-                "txn",
-                "traffic of txn_across_prefixes needs txn",
-            ),
-        ] {
-            let missing = missing(scenario, feature);
-            let named = missing.iter().any(|missing| missing.contains(why));
-            assert!(named, "{scenario} without {feature}: {missing:?}");
-        }
-        for (scenario, feature) in [
-            ("lease-keepalive", "txn"),
-            ("watch-progress", "txn"),
-            ("endurance", "watch"),
-        ] {
-            assert!(
-                missing(scenario, feature).is_empty(),
-                "{scenario} without {feature}"
-            );
-        }
     }
 }

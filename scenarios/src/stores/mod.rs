@@ -2,10 +2,13 @@
 
 mod features;
 pub mod flags;
+pub(crate) mod pin;
+mod without;
 
 use semver::{Version, VersionReq};
 
-pub use features::{Feature, Without, lacks};
+pub use features::Feature;
+pub use without::{Without, lacks};
 
 /// Whether a release is among these. A pre-release counts as the release that it leads to, but where it is named
 /// itself.

@@ -4,8 +4,6 @@ mod kinds;
 mod profiles;
 mod watchers;
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 pub use kinds::{Operation, Weights};
@@ -13,12 +11,9 @@ pub use profiles::{PROFILES, profile};
 pub use watchers::{WatchOf, WatchStart, WatcherPlan};
 
 use crate::Overrides;
-use crate::check::unknown_user;
+use crate::cluster::AuthPlan;
 use crate::draw::{Draw, HOUR, MS, SECOND, Unit};
 use crate::fields::Fields;
-use crate::names::suggest;
-use crate::plan::{AuthPlan, Plan};
-use crate::steps::all_members;
 use crate::stream::Stream;
 
 /// Requests per second that a client may reach by itself: a higher limit changes nothing.
@@ -201,63 +196,4 @@ fn profile_of(f: &mut Fields<'_, '_>, base: Profile) -> Profile {
     weighed.finish();
     f.path.truncate(path);
     profile
-}
-
-/// Everything wrong with a plan's traffic.
-pub(crate) fn flaws(plan: &Plan) -> Vec<String> {
-    let traffic = &plan.traffic;
-    let profile = &traffic.profile;
-    let mut flaws = Vec::new();
-    let mut flaw = |wrong: bool, message: &str| flaws.extend(wrong.then(|| message.to_owned()));
-    let idle = profile
-        .weights
-        .entries()
-        .iter()
-        .all(|(_, weight)| *weight == 0);
-    flaw(idle, "all weights are zero, so there is nothing to do");
-    flaw(
-        profile.prefixes.is_empty() || profile.keys == 0,
-        "there are no keys; name at least one prefix and one key",
-    );
-    flaw(traffic.clients.is_empty(), "there are no clients");
-    flaw(traffic.request_timeout_ms == 0, "the request timeout is 0");
-    let known = all_members(plan);
-    let mut ids = BTreeSet::new();
-    let mut messages = BTreeSet::new();
-    let watchers = traffic.watchers.iter();
-    let watchers = watchers.flat_map(|one| {
-        one.ids()
-            .map(move |id| ("watcher", id, &one.seed, &one.member))
-    });
-    let clients = traffic.clients.iter();
-    let clients = clients.map(|one| ("client", one.id, &one.seed, &one.member));
-    for (what, id, seed, member) in watchers.chain(clients) {
-        if !ids.insert(id) {
-            messages.insert(format!("client {id} is there twice"));
-        }
-        if seed.parse::<u64>().is_err() {
-            messages.insert(format!("{what} {id}: seed {seed:?} is no number"));
-        }
-        if !known.contains(member.as_str()) {
-            let hint = suggest(member, known.iter().copied());
-            messages.insert(format!(
-                "{what}s are pinned to unknown member {member:?}{hint}"
-            ));
-        }
-    }
-    for watcher in &traffic.watchers {
-        if watcher.of.is_empty() || watcher.starts.is_empty() {
-            messages.insert("a watcher has nothing to watch, or nowhere to start".into());
-        }
-        if plan.auth.is_some() {
-            messages.insert("watchers log in as nobody, so they go without [auth]".into());
-        }
-    }
-    let users = traffic
-        .clients
-        .iter()
-        .filter_map(|client| client.user.as_ref());
-    messages.extend(users.filter_map(|user| unknown_user(plan, user, true)));
-    flaws.extend(messages);
-    flaws
 }

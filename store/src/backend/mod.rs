@@ -18,6 +18,7 @@
 mod batch;
 mod bucket;
 mod commit;
+mod committer;
 mod copy;
 mod defragment;
 mod pending;
@@ -31,9 +32,9 @@ use std::time::Duration;
 pub use self::batch::Batch;
 use self::batch::Writer;
 pub use self::bucket::Bucket;
-use self::commit::Committer;
 use self::view::View;
 use crate::bugs::{Bug, Bugs};
+use committer::Committer;
 
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);

@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use anyhow::Context as _;
 use protobuf::Message as _;
-use raft::eraftpb::{self, ConfState, Entry, EntryType};
+use raft::eraftpb::{self, Entry, EntryType};
 
-use super::driver::Command;
+use super::command::{Changed, Command};
 use super::snapshots::Snapshots;
 use super::transport::Links;
 use super::wal::Mark;
@@ -28,16 +28,6 @@ pub(super) enum Task {
     /// A peer needs the database with this message.
     CopyFor(Box<eraftpb::Message>),
     Stop,
-}
-
-/// A change of the configuration, applied by the machine.
-pub(super) struct Changed {
-    pub(super) index: u64,
-    pub(super) raft: eraftpb::ConfChange,
-    pub(super) change: Change,
-    /// Not one of before the start.
-    pub(super) fresh: bool,
-    pub(super) reply: SyncSender<ConfState>,
 }
 
 pub(super) struct Applier {

@@ -6,6 +6,7 @@
 //! server/storage/wal, api/rafthttp.
 
 mod apply;
+mod command;
 mod driver;
 mod lines;
 mod memory;

@@ -11,10 +11,10 @@ use raft::eraftpb::Entry;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::driver::{Command, Proposal};
+use super::command::{Command, Proposal};
 use super::transport::Links;
 use super::wire::Change;
-use super::{Answer, ConfChange, Machine, Options, Peer, Shared, Status, start};
+use super::{Answer, ConfChange, Peer, Shared, Status};
 use crate::Error;
 
 /// Entries that may be committed and not applied, as in etcd (maxGapBetweenApplyAndCommitIndex,
@@ -116,16 +116,6 @@ impl Node {
             stop: parts.stop,
             running: Mutex::new(running),
         }))
-    }
-
-    /// Reads the log, starts listening, ticking and applying.
-    /// Fails when the log is damaged or of another member, or an address is taken.
-    pub async fn start(
-        options: Options,
-        machine: Box<dyn Machine>,
-        answer: Arc<dyn Answer>,
-    ) -> anyhow::Result<Self> {
-        start::start(options, machine, answer).await
     }
 
     /// Hands data to raft. That it is accepted here says nothing: it counts once it is applied.

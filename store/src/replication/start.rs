@@ -31,107 +31,111 @@ const QUEUE: usize = 8192;
 /// Appends on their way to a peer, as in etcd (maxInflightMsgs, server/etcdserver/raft.go).
 const IN_FLIGHT: usize = 512;
 
-pub(super) async fn start(
-    options: Options,
-    mut machine: Box<dyn Machine>,
-    answer: Arc<dyn Answer>,
-) -> anyhow::Result<Node> {
-    std::fs::create_dir_all(&options.data_dir)?;
-    let snapshots = Snapshots::open(options.data_dir.join("member").join("snap"))?;
-    wal::sync_dir(&options.data_dir)?;
-    let (wal, memory) = open(&options, &snapshots)?;
-    let mark = memory.mark().clone();
-    take_over(&mark, machine.as_mut(), &snapshots)?;
-    let consistent = machine.consistent_index();
-    snapshots.release(consistent)?;
+impl Node {
+    /// Reads the log, starts listening, ticking and applying.
+    /// Fails when the log is damaged or of another member, or an address is taken.
+    pub async fn start(
+        options: Options,
+        mut machine: Box<dyn Machine>,
+        answer: Arc<dyn Answer>,
+    ) -> anyhow::Result<Node> {
+        std::fs::create_dir_all(&options.data_dir)?;
+        let snapshots = Snapshots::open(options.data_dir.join("member").join("snap"))?;
+        wal::sync_dir(&options.data_dir)?;
+        let (wal, memory) = open(&options, &snapshots)?;
+        let mark = memory.mark().clone();
+        take_over(&mark, machine.as_mut(), &snapshots)?;
+        let consistent = machine.consistent_index();
+        snapshots.release(consistent)?;
 
-    let config = config(&options, mark.index);
-    // As etcd (adjustTicks, server/etcdserver/server.go): where there may be a leader already, its
-    // heartbeat is given a chance to come first.
-    let fresh = memory.hard_state().term <= 1 && !options.join;
-    let head_start = config.election_tick - if fresh { 1 } else { 2 };
-    let raft = RawNode::new(&config, memory, &lines::logger(options.id))?;
-    let hard_state = raft.raft.hard_state();
-    let shared = Arc::new(Shared {
-        status: watch::Sender::new(Status {
-            leader: 0,
-            term: hard_state.term,
-            committed: hard_state.commit,
-            applied: mark.index,
-        }),
-        backlog: AtomicU64::new(0),
-        stop: AtomicBool::new(false),
-    });
-    let (commands, command) = sync_channel(QUEUE);
-    let (tasks, task) = channel();
-    let links = Links::new(
-        options.id,
-        options.cluster_id,
-        options.tls.clone(),
-        commands.clone(),
-    );
-    let stop = watch::Sender::new(false);
-    let service = Service {
-        links: links.clone(),
-        answer: answer.clone(),
-        snapshots: snapshots.clone(),
-        stop: stop.subscribe(),
-    };
-    let mut serving = Vec::new();
-    for address in &options.listen {
-        let listening = listen(&service, *address, options.tls.as_ref()).await;
-        serving.push(listening.with_context(|| format!("listening to {address}"))?);
-    }
-    for peer in options.peers {
-        links.add(peer, true);
-    }
-    let limits = Limits::new(options.heartbeat, options.election);
-    let driver = Driver {
-        id: options.id,
-        raft,
-        wal,
-        snapshots: snapshots.clone(),
-        links: links.clone(),
-        shared: shared.clone(),
-        commands: command,
-        tasks,
-        reads: Reads::new(
+        let config = config(&options, mark.index);
+        // As etcd (adjustTicks, server/etcdserver/server.go): where there may be a leader already, its
+        // heartbeat is given a chance to come first.
+        let fresh = memory.hard_state().term <= 1 && !options.join;
+        let head_start = config.election_tick - if fresh { 1 } else { 2 };
+        let raft = RawNode::new(&config, memory, &lines::logger(options.id))?;
+        let hard_state = raft.raft.hard_state();
+        let shared = Arc::new(Shared {
+            status: watch::Sender::new(Status {
+                leader: 0,
+                term: hard_state.term,
+                committed: hard_state.commit,
+                applied: mark.index,
+            }),
+            backlog: AtomicU64::new(0),
+            stop: AtomicBool::new(false),
+        });
+        let (commands, command) = sync_channel(QUEUE);
+        let (tasks, task) = channel();
+        let links = Links::new(
             options.id,
-            limits.request,
-            options.bugs.has(Bug::StaleReadIndex),
-        ),
-        heartbeat: options.heartbeat,
-        head_start,
-        catchup_entries: options.catchup_entries,
-        bugs: options.bugs,
-        state: State::default(),
-    };
-    let applier = Applier {
-        machine,
-        commands: commands.clone(),
-        links: links.clone(),
-        snapshots,
-        shared: shared.clone(),
-        snapshot_count: options.snapshot_count,
-        snapshot: mark.index,
-        at: mark,
-        consistent,
-    };
-    let threads = vec![
-        spawn("raft", move || driver.run())?,
-        spawn("apply", move || applier.run(&task))?,
-    ];
-    Ok(Node::new(Parts {
-        id: options.id,
-        limits,
-        commands,
-        shared,
-        links,
-        answer,
-        stop,
-        threads,
-        serving,
-    }))
+            options.cluster_id,
+            options.tls.clone(),
+            commands.clone(),
+        );
+        let stop = watch::Sender::new(false);
+        let service = Service {
+            links: links.clone(),
+            answer: answer.clone(),
+            snapshots: snapshots.clone(),
+            stop: stop.subscribe(),
+        };
+        let mut serving = Vec::new();
+        for address in &options.listen {
+            let listening = listen(&service, *address, options.tls.as_ref()).await;
+            serving.push(listening.with_context(|| format!("listening to {address}"))?);
+        }
+        for peer in options.peers {
+            links.add(peer, true);
+        }
+        let limits = Limits::new(options.heartbeat, options.election);
+        let driver = Driver {
+            id: options.id,
+            raft,
+            wal,
+            snapshots: snapshots.clone(),
+            links: links.clone(),
+            shared: shared.clone(),
+            commands: command,
+            tasks,
+            reads: Reads::new(
+                options.id,
+                limits.request,
+                options.bugs.has(Bug::StaleReadIndex),
+            ),
+            heartbeat: options.heartbeat,
+            head_start,
+            catchup_entries: options.catchup_entries,
+            bugs: options.bugs,
+            state: State::default(),
+        };
+        let applier = Applier {
+            machine,
+            commands: commands.clone(),
+            links: links.clone(),
+            snapshots,
+            shared: shared.clone(),
+            snapshot_count: options.snapshot_count,
+            snapshot: mark.index,
+            at: mark,
+            consistent,
+        };
+        let threads = vec![
+            spawn("raft", move || driver.run())?,
+            spawn("apply", move || applier.run(&task))?,
+        ];
+        Ok(Node::new(Parts {
+            id: options.id,
+            limits,
+            commands,
+            shared,
+            links,
+            answer,
+            stop,
+            threads,
+            serving,
+        }))
+    }
 }
 
 /// The log of before, or a new one.

@@ -3,9 +3,9 @@
 use super::super::facts::Shown;
 use super::super::leases::time_to_live;
 use super::super::operation::Role;
-use super::super::revisions::Op;
 use super::{Explainer, millis, push_once};
 use crate::history::Request;
+use crate::linearizable::operation::Op;
 use crate::model::describe;
 use crate::verdict::Finding;
 

@@ -3,12 +3,12 @@
 use std::ops::RangeBounds as _;
 
 use super::super::operation::each_answered;
-use super::super::revisions::Op;
 use super::Explainer;
 use crate::history::{
     Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortTarget, TxnOp,
     TxnOpResponse,
 };
+use crate::linearizable::operation::Op;
 use crate::model::bounds;
 use crate::verdict::Kind;
 

@@ -4,9 +4,10 @@ mod evidence;
 mod kind;
 mod replay;
 
+use super::calls::NEVER;
 use super::facts::Facts;
-use super::operation::{NEVER, Operation, OperationId, Operations};
-use super::revisions::{Op, Revisions};
+use super::operation::{Op, Operation, OperationId, Operations};
+use super::revisions::Revisions;
 use crate::history::{Bytes, Request, TxnOp};
 use crate::verdict::Finding;
 

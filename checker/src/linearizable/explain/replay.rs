@@ -2,10 +2,10 @@
 
 use super::super::layout::Conflict;
 use super::super::operation::Role;
-use super::super::revisions::Op;
 use super::super::search::{Mismatch, Why};
 use super::{Explainer, push_once, what};
 use crate::history::{Bytes, EventKind};
+use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Refusal, Side};
 use crate::verdict::Finding;
 

@@ -3,9 +3,9 @@
 use super::super::facts::Facts;
 use super::super::footprint::{Footprints, KEY_BITS};
 use super::super::leases::lease_of;
-use super::super::revisions::Op;
 use super::{Mismatch, Search, Why};
 use crate::history::{KeyValue, RangeRequest, Request};
+use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Side};
 
 /// A set of frames, by their place on the stack.

@@ -4,11 +4,14 @@ use std::rc::Rc;
 
 use super::super::candidates::{Candidate, Domain};
 use super::super::leases::lease_of;
-use super::super::operation::{NEVER, Role};
-use super::super::revisions::{Op, slot};
+use super::super::operation::Role;
+use super::super::revisions::slot;
 use super::conflict::Conflict;
-use super::{Fill, Frame, Mismatch, Search, Step, Undo, Why};
+use super::{Fill, Frame, Mismatch, Search, Undo, Why};
 use crate::history::Bytes;
+use crate::linearizable::calls::NEVER;
+use crate::linearizable::candidates::Step;
+use crate::linearizable::operation::Op;
 use crate::model::{Checkpoint, DifferenceKind};
 
 /// Why a revision cannot be made, and the frames that this depends on.

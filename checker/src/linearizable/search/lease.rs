@@ -2,9 +2,11 @@
 //! have happened unseen for others to succeed.
 
 use super::super::leases::lease_of;
-use super::super::revisions::{Op, slot};
-use super::{Mismatch, Search, Step, Why};
+use super::super::revisions::slot;
+use super::{Mismatch, Search, Why};
 use crate::history::Request;
+use crate::linearizable::candidates::Step;
+use crate::linearizable::operation::Op;
 use crate::model::Refusal;
 
 impl<'a> Search<'a, '_> {

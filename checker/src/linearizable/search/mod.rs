@@ -10,29 +10,23 @@ mod conflict;
 mod fill;
 mod lease;
 
-use hashbrown::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use super::candidates::{Candidate, Domain, Domains};
+use hashbrown::{HashMap, HashSet};
+
+use super::candidates::{Candidate, Domain, Domains, Step};
 use super::content::Checks;
 use super::facts::{Facts, Shown};
 use super::footprint::Footprints;
 use super::leases::Leases;
-use super::operation::{Operations, Role};
-use super::revisions::{Op, Revisions};
+use super::operation::{Op, Operations, Role};
+use super::revisions::Revisions;
 use super::{Options, Progress};
 use crate::history::{Bytes, Request};
 use crate::model::{Checkpoint, Difference, Refusal, Store};
 use conflict::Conflict;
 pub(super) use fill::is_only_shown;
-
-/// What fills a place in the order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Step {
-    Op(Op),
-    Expiry { lease: i64, grant: Op },
-}
 
 /// Where and why a replay cannot go on.
 #[derive(Clone, Debug)]

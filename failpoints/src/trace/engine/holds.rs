@@ -9,52 +9,12 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 
 use super::frames::{self, Memory};
-use super::syscalls::AtExit;
-use super::threads::State;
+use super::thread::{Held, Hold, Next, State};
 use super::tracee::Tracee;
 use crate::trace::{Act, ArmId, Event, ReleasedBy, Returns};
 
 /// What stopping a thread costs the process itself.
 const NOISE: Duration = Duration::from_micros(50);
-
-/// One arm's hold of one thread.
-pub(super) struct Hold {
-    pub(super) arm: ArmId,
-    pub(super) name: String,
-    pub(super) since: Instant,
-    pub(super) until: Instant,
-    /// Processor time of the whole process when it began.
-    pub(super) cpu: Duration,
-}
-
-/// A held thread: by whom, and what is left to do.
-pub(super) struct Held {
-    pub(super) holds: Vec<Hold>,
-    pub(super) next: Next,
-}
-
-/// How a thread goes on from a point.
-pub(super) enum Next {
-    /// Executes the function, or leaves it at once.
-    Code {
-        address: u64,
-        skip: Option<(Returns, bool)>,
-    },
-    /// Enters or leaves the system call, changed.
-    Syscall(Change),
-}
-
-/// What is changed of a system call.
-#[derive(Default)]
-pub(super) struct Change {
-    pub(super) at_exit: Option<AtExit>,
-    /// Entry: it is not made.
-    pub(super) suppress: bool,
-    /// Entry: it writes no more than this.
-    pub(super) count: Option<u64>,
-    /// Exit: what it answers.
-    pub(super) answer: Option<i64>,
-}
 
 impl Tracee {
     /// Processor time of the process so far.

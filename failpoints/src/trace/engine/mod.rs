@@ -9,6 +9,7 @@ mod prologue;
 mod step;
 mod stops;
 mod syscalls;
+mod thread;
 mod threads;
 mod tracee;
 

@@ -1,4 +1,4 @@
-//! System calls by name, and the paths and addresses among their arguments.
+//! System calls and errors by name, and the paths and addresses among their arguments.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,12 @@ enum Names {
     /// A socket address and its length.
     Address(usize, usize),
 }
+use std::collections::BTreeSet;
+
 use Names::{Address, Fd, Path as P, PathAt};
+use nix::errno::Errno;
+
+use crate::trace::{Act, Edge};
 
 /// Name, number, and what names its file. From syscalls(2) and each call's
 /// page; calls that are not here have no file, or are not of use here.
@@ -201,6 +206,62 @@ fn socket_address(bytes: &[u8]) -> Option<String> {
     }
 }
 
+/// Calls whose third argument is how much to write.
+const COUNTED: [&str; 3] = ["write", "pwrite64", "sendto"];
+
+pub(super) fn numbers(calls: &[String]) -> Result<BTreeSet<u64>, String> {
+    if calls.is_empty() {
+        return Err("no system calls".into());
+    }
+    let number = |name: &String| {
+        number(name).ok_or_else(|| format!("unknown system call `{name}`; known: {}", known()))
+    };
+    calls.iter().map(number).collect()
+}
+
+/// Errors that a system call may be made to fail with: what disks and networks say.
+const ERRNOS: [(&str, Errno); 14] = [
+    ("EIO", Errno::EIO),
+    ("ENOSPC", Errno::ENOSPC),
+    ("EDQUOT", Errno::EDQUOT),
+    ("EROFS", Errno::EROFS),
+    ("EINTR", Errno::EINTR),
+    ("EAGAIN", Errno::EAGAIN),
+    ("ENOMEM", Errno::ENOMEM),
+    ("EACCES", Errno::EACCES),
+    ("EMFILE", Errno::EMFILE),
+    ("ENOENT", Errno::ENOENT),
+    ("ECONNREFUSED", Errno::ECONNREFUSED),
+    ("ECONNRESET", Errno::ECONNRESET),
+    ("ETIMEDOUT", Errno::ETIMEDOUT),
+    ("ENETUNREACH", Errno::ENETUNREACH),
+];
+
+pub(super) fn errno_of(name: &str) -> Result<Errno, String> {
+    let known = ERRNOS.into_iter().find(|(known, _)| *known == name);
+    known.map(|(_, errno)| errno).ok_or_else(|| {
+        let names = ERRNOS.map(|(name, _)| name).join(", ");
+        format!("unknown errno {name:?}; allowed: {names}")
+    })
+}
+
+pub(super) fn check(act: &Act, calls: &[String], at: Edge) -> Result<(), String> {
+    match act {
+        Act::Fail { errno } => errno_of(errno).map(drop),
+        Act::Skip { .. } if at == Edge::Return => {
+            Err("a system call can be skipped at its entry only".into())
+        }
+        Act::Short { .. }
+            if at == Edge::Return || calls.iter().any(|c| !COUNTED.contains(&c.as_str())) =>
+        {
+            let counted = COUNTED.join(", ");
+            Err(format!("only the entry of {counted} can be cut short"))
+        }
+        Act::Short { errno, .. } if !act.kills() => errno_of(errno).map(drop),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -259,5 +320,32 @@ mod tests {
         let memory = Flat(0x1000, bytes);
         assert_eq!(text(&memory, 0x1ff0).unwrap().len(), 26);
         assert_eq!(text(&memory, 0x1000), None, "longer than PATH_MAX");
+    }
+
+    #[test]
+    fn nonsense_is_refused_with_its_reason() {
+        let error = numbers(&["write".into(), "wriet".into()]).unwrap_err();
+        assert!(
+            error.contains("`wriet`") && error.contains("fdatasync"),
+            "{error}"
+        );
+        assert_eq!(numbers(&["write".into()]).unwrap().len(), 1);
+        let fail = |errno: &str| {
+            check(
+                &Act::Fail {
+                    errno: errno.into(),
+                },
+                &[],
+                Edge::Return,
+            )
+        };
+        assert!(fail("EOI").is_err() && fail("EIO").is_ok());
+        let short = Act::Short {
+            bytes: 1,
+            errno: "ENOSPC".into(),
+        };
+        assert!(check(&short, &["write".into()], Edge::Entry).is_ok());
+        assert!(check(&short, &["write".into()], Edge::Return).is_err());
+        assert!(check(&short, &["fsync".into()], Edge::Entry).is_err());
     }
 }

@@ -9,7 +9,8 @@ use nix::unistd::Pid;
 use super::frames::Memory;
 use super::prologue::{Goroutine, StackCheck};
 use super::stops::{News, TRAP_TRACE};
-use super::threads::{self, State};
+use super::thread;
+use super::thread::State;
 use super::tracee::Tracee;
 use crate::trace::sys::{self, Resume};
 
@@ -125,7 +126,7 @@ impl Tracee {
         loop {
             match sys::wait(tid, !leader) {
                 Ok(Some((_, status))) => return Some(status),
-                Ok(None) if !matches!(threads::state(tid, tid), None | Some('Z' | 'X')) => {
+                Ok(None) if !matches!(thread::state(tid, tid), None | Some('Z' | 'X')) => {
                     let soon = Instant::now() + Duration::from_millis(1);
                     super::wait(self, false, Some(soon));
                     while let Ok(Some(_)) = self.signals.read_signal() {}

@@ -3,7 +3,8 @@
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 
-use super::threads::{self, State, Thread};
+use super::thread;
+use super::thread::{State, Thread};
 use super::tracee::Tracee;
 use crate::trace::sys::{self, Resume};
 use crate::trace::{Event, ReleasedBy};
@@ -67,7 +68,7 @@ impl Tracee {
         if !self.threads.contains_key(&tid) {
             // A new thread may stop before its maker reports it. A new
             // process is none of ours.
-            if threads::state(self.pid, tid).is_none() {
+            if thread::state(self.pid, tid).is_none() {
                 let _ = sys::resume(tid, Resume::Detach, 0);
                 return;
             }
@@ -104,7 +105,7 @@ impl Tracee {
     /// with us.
     fn on_clone(&mut self, child: i32) {
         let own = nix::unistd::getpid().as_raw();
-        if !self.threads.contains_key(&child) && threads::tracer_of(self.pid, child) == Some(own) {
+        if !self.threads.contains_key(&child) && thread::tracer_of(self.pid, child) == Some(own) {
             self.threads.insert(child, Thread::new());
         }
     }

@@ -1,82 +1,18 @@
 //! Stops at system calls: which arms count them, and how calls are changed.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::ptrace;
 use nix::unistd::Pid;
 
-use super::holds::{Change, Decision, Next, monotonic};
+use super::holds::{Decision, monotonic};
 use super::paths;
+use super::paths::errno_of;
+use super::thread::{AtExit, Change, Next};
 use super::tracee::Tracee;
 use crate::trace::sys::{self, SyscallSide};
 use crate::trace::{Act, Edge, Event, Returns};
-
-/// What is done when a changed system call ends.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum AtExit {
-    Answer(i64),
-    /// Its third argument is put back; the kernel's ABI preserves it.
-    Third(u64),
-}
-
-/// Calls whose third argument is how much to write.
-const COUNTED: [&str; 3] = ["write", "pwrite64", "sendto"];
-
-pub(super) fn numbers(calls: &[String]) -> Result<BTreeSet<u64>, String> {
-    if calls.is_empty() {
-        return Err("no system calls".into());
-    }
-    let number = |name: &String| {
-        paths::number(name)
-            .ok_or_else(|| format!("unknown system call `{name}`; known: {}", paths::known()))
-    };
-    calls.iter().map(number).collect()
-}
-
-/// Errors that a system call may be made to fail with: what disks and networks say.
-const ERRNOS: [(&str, Errno); 14] = [
-    ("EIO", Errno::EIO),
-    ("ENOSPC", Errno::ENOSPC),
-    ("EDQUOT", Errno::EDQUOT),
-    ("EROFS", Errno::EROFS),
-    ("EINTR", Errno::EINTR),
-    ("EAGAIN", Errno::EAGAIN),
-    ("ENOMEM", Errno::ENOMEM),
-    ("EACCES", Errno::EACCES),
-    ("EMFILE", Errno::EMFILE),
-    ("ENOENT", Errno::ENOENT),
-    ("ECONNREFUSED", Errno::ECONNREFUSED),
-    ("ECONNRESET", Errno::ECONNRESET),
-    ("ETIMEDOUT", Errno::ETIMEDOUT),
-    ("ENETUNREACH", Errno::ENETUNREACH),
-];
-
-fn errno_of(name: &str) -> Result<Errno, String> {
-    let known = ERRNOS.into_iter().find(|(known, _)| *known == name);
-    known.map(|(_, errno)| errno).ok_or_else(|| {
-        let names = ERRNOS.map(|(name, _)| name).join(", ");
-        format!("unknown errno {name:?}; allowed: {names}")
-    })
-}
-
-pub(super) fn check(act: &Act, calls: &[String], at: Edge) -> Result<(), String> {
-    match act {
-        Act::Fail { errno } => errno_of(errno).map(drop),
-        Act::Skip { .. } if at == Edge::Return => {
-            Err("a system call can be skipped at its entry only".into())
-        }
-        Act::Short { .. }
-            if at == Edge::Return || calls.iter().any(|c| !COUNTED.contains(&c.as_str())) =>
-        {
-            let counted = COUNTED.join(", ");
-            Err(format!("only the entry of {counted} can be cut short"))
-        }
-        Act::Short { errno, .. } if !act.kills() => errno_of(errno).map(drop),
-        _ => Ok(()),
-    }
-}
 
 impl Tracee {
     pub(super) fn on_syscall(&mut self, tid: i32) {
@@ -212,37 +148,5 @@ impl Change {
             }
             Edge::Return => self.answer = Some(answer),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nonsense_is_refused_with_its_reason() {
-        let error = numbers(&["write".into(), "wriet".into()]).unwrap_err();
-        assert!(
-            error.contains("`wriet`") && error.contains("fdatasync"),
-            "{error}"
-        );
-        assert_eq!(numbers(&["write".into()]).unwrap().len(), 1);
-        let fail = |errno: &str| {
-            check(
-                &Act::Fail {
-                    errno: errno.into(),
-                },
-                &[],
-                Edge::Return,
-            )
-        };
-        assert!(fail("EOI").is_err() && fail("EIO").is_ok());
-        let short = Act::Short {
-            bytes: 1,
-            errno: "ENOSPC".into(),
-        };
-        assert!(check(&short, &["write".into()], Edge::Entry).is_ok());
-        assert!(check(&short, &["write".into()], Edge::Return).is_err());
-        assert!(check(&short, &["fsync".into()], Edge::Entry).is_err());
     }
 }

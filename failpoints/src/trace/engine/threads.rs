@@ -4,42 +4,11 @@ use nix::errno::Errno;
 use nix::sys::ptrace::{self, Options};
 use nix::unistd::Pid;
 
-use super::holds::Held;
 use super::points::MemoryFile;
-use super::syscalls::AtExit;
+use super::thread::{State, Thread, state, tracer_of};
 use super::tracee::Tracee;
 use crate::trace::sys::{self, Resume};
 use crate::trace::wire::Refusal;
-
-pub(super) enum State {
-    Running,
-    /// In a group-stop that is not ours to end.
-    Listening,
-    /// At a point, until its holds end.
-    Held(Box<Held>),
-    /// Stopped with its news in the queue, while the world stops.
-    Parked,
-    /// At a point, killed.
-    Doomed,
-}
-
-pub(super) struct Thread {
-    pub(super) state: State,
-    /// A stop was asked for that has not come yet.
-    pub(super) interrupted: bool,
-    /// What is left to do when its system call ends.
-    pub(super) at_exit: Option<AtExit>,
-}
-
-impl Thread {
-    pub(super) fn new() -> Self {
-        Self {
-            state: State::Running,
-            interrupted: false,
-            at_exit: None,
-        }
-    }
-}
 
 impl Tracee {
     /// Seizes every thread that is not traced yet.
@@ -150,31 +119,6 @@ impl Tracee {
 
 fn own_pid() -> i32 {
     nix::unistd::getpid().as_raw()
-}
-
-/// The process's start time (proc_pid_stat(5), field 22); none if it is gone.
-pub(super) fn birth(pid: i32) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, rest) = stat.rsplit_once(") ")?;
-    if rest.starts_with(['Z', 'X']) {
-        return None;
-    }
-    rest.split(' ').nth(19)?.parse().ok()
-}
-
-/// A thread's state (proc_pid_stat(5), field 3).
-pub(super) fn state(pid: i32, tid: i32) -> Option<char> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/task/{tid}/stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
-}
-
-/// The process that traces a thread; 0 if none does.
-pub(super) fn tracer_of(pid: i32, tid: i32) -> Option<i32> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/task/{tid}/status")).ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("TracerPid:"))?;
-    line.trim().parse().ok()
 }
 
 /// What a refusal to seize means, and what to do.

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::out::Out;
 use super::points::{MemoryFile, Points};
-use super::syscalls;
-use super::threads::{self, Thread};
+use super::thread::Thread;
+use super::{paths, thread};
 use crate::helper::{Message, Order};
 use crate::pattern::Pattern;
 use crate::trace::wire::{Notice, Planted, Refusal, What};
@@ -79,7 +79,7 @@ impl Tracee {
     pub(super) fn new(pid: i32, signals: SignalFd, out: Out) -> Self {
         Self {
             pid,
-            birth: threads::birth(pid),
+            birth: thread::birth(pid),
             signals,
             out,
             memory: MemoryFile::closed(),
@@ -141,7 +141,7 @@ impl Tracee {
 
     fn arm(&mut self, id: ArmId, arm: Arm) -> Result<(), Refusal> {
         let armed = prepare(arm).map_err(Refusal::Bad)?;
-        if self.birth.is_none() || threads::birth(self.pid) != self.birth {
+        if self.birth.is_none() || thread::birth(self.pid) != self.birth {
             return Err(Refusal::Ended);
         }
         let done = self.put_in_force(id, armed);
@@ -220,7 +220,7 @@ impl Tracee {
                 .map(|(tid, _)| *tid)
                 .collect();
             let is_stopped =
-                |tid: &i32| waited > STOP_PATIENCE && threads::state(self.pid, *tid) == Some('D');
+                |tid: &i32| waited > STOP_PATIENCE && thread::state(self.pid, *tid) == Some('D');
             if waiting.iter().all(is_stopped) {
                 return Ok(());
             }
@@ -323,10 +323,10 @@ fn prepare(arm: Arm) -> Result<Armed, String> {
             if !armed.arm.called_from.is_empty() {
                 return Err("`called_from` is for code points".into());
             }
-            armed.calls = syscalls::numbers(calls)?;
+            armed.calls = paths::numbers(calls)?;
             let pattern = path.as_deref().map(Pattern::new).transpose();
             armed.pattern = pattern.map_err(|e| format!("path: {e}"))?;
-            syscalls::check(&armed.arm.act, calls, *at)?;
+            paths::check(&armed.arm.act, calls, *at)?;
         }
     }
     Ok(armed)

@@ -21,12 +21,12 @@ mod shapes;
 use std::io::BufRead;
 use std::path::Path;
 
-use super::file::{unreadable, wrong};
-use super::json::Objects;
-use super::{ImportError, Place};
-use crate::Error;
 use checker::history::{Record, open_lines};
 use checker::run::Recorded;
+
+use super::json::Objects;
+use super::{ImportError, Place, unreadable, wrong};
+use crate::Error;
 use convert::Converter;
 
 /// Bytes of one watch with all that it delivered, at most.

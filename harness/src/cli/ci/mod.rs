@@ -130,7 +130,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let mut finished = work.suite;
     if hunts && finished.ended.is_none() {
         let time = args.time.map_or(HUNT, |time| time / 3);
-        let hunt = hunt::Args::of_suite(args, out_dir.join("hunt"), time);
+        let (stores, upload, out) = (
+            args.store.clone(),
+            args.upload.clone(),
+            out_dir.join("hunt"),
+        );
+        let hunt = hunt::Args::of_suite(stores, args.jobs, args.shard, upload, out, time);
         finished.finds = hunt::hunt(&hunt)?.new;
     }
     finished.took_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -94,18 +94,25 @@ pub(super) enum By {
 
 impl Args {
     /// The hunt that is a part of a suite.
-    pub(super) fn of_suite(suite: &super::ci::Args, out: PathBuf, time: Duration) -> Self {
+    pub(super) fn of_suite(
+        store: Vec<String>,
+        jobs: Jobs,
+        shard: Option<Shard>,
+        upload: Option<String>,
+        out: PathBuf,
+        time: Duration,
+    ) -> Self {
         Self {
-            store: suite.store.clone(),
+            store,
             time,
             out,
             seed: None,
-            jobs: suite.jobs,
+            jobs,
             by: vec![By::Requests, By::Places, By::Plans],
             forget: Vec::new(),
             bug: None,
-            shard: suite.shard,
-            upload: suite.upload.clone(),
+            shard,
+            upload,
             replay: None,
             list: false,
             known: super::KnownBugs { known: None },

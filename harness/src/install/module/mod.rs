@@ -34,9 +34,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Two cores took 72 s for a first server, and two minutes for one with the race detector.
 const BUILD_WITHIN: Duration = Duration::from_secs(20 * 60);
 
-/// What can be built into a server, as semantic versions name it: `3.7.4+race`.
-pub(super) const BUILDS: [&str; 2] = ["race", "cover"];
-
 pub(super) fn fetch(
     version: &Version,
     staging: &Staging,

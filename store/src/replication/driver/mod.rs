@@ -3,23 +3,23 @@
 mod ready;
 mod step;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use raft::eraftpb::{self, Entry};
+use raft::eraftpb::{self};
 use raft::{RawNode, SnapshotStatus, StateRole};
-use tokio::sync::oneshot;
 
 use super::Shared;
-use super::apply::{Changed, Task};
+use super::apply::Task;
+use super::command::{Command, Proposal};
 use super::memory::Memory;
-use super::reads::{Reads, Reply};
+use super::reads::Reads;
 use super::snapshots::Snapshots;
 use super::transport::Links;
-use super::wal::{Mark, Wal};
+use super::wal::Wal;
 use crate::Error;
 use crate::bugs::Bugs;
 
@@ -35,29 +35,6 @@ const HELD: usize = 4096;
 const EARLY_READS: usize = 1024;
 /// A follower that has just had a snapshot needs what came since.
 const RELEASE_AFTER_SNAPSHOT: Duration = Duration::from_secs(5);
-
-/// Messages to the thread.
-pub(super) enum Command {
-    Propose(Proposal),
-    Message(Box<eraftpb::Message>),
-    ReadIndex(Reply),
-    Progress(oneshot::Sender<BTreeMap<u64, u64>>),
-    Transfer(u64),
-    Unreachable(u64),
-    SnapshotSent { to: u64, ok: bool },
-    Connected,
-    Applied(u64),
-    ConfChanged(Changed),
-    Snapshot(Mark),
-    Stop,
-}
-
-/// An entry for raft, and who wants to know whether raft took it.
-pub(super) struct Proposal {
-    pub(super) entry: Entry,
-    pub(super) until: Instant,
-    pub(super) reply: oneshot::Sender<Result<(), Error>>,
-}
 
 pub(super) struct Driver {
     pub(super) id: u64,

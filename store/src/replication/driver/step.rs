@@ -7,13 +7,13 @@ use fail::fail_point;
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
 
-use super::super::apply::Changed;
 use super::super::planted;
 use super::super::wal::Mark;
 use super::super::wire::Kind;
 use super::{BACKLOG_BYTES, Driver, EARLY_READS, HELD, MESSAGE_BYTES, RELEASE_AFTER_SNAPSHOT};
 use crate::Error;
 use crate::bugs::Bug;
+use crate::replication::command::Changed;
 
 impl Driver {
     pub(super) fn message(&mut self, message: eraftpb::Message) {

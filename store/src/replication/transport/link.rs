@@ -10,9 +10,10 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::super::driver::{Command, MESSAGE_BYTES};
+use super::super::driver::MESSAGE_BYTES;
 use super::super::wire::Frame;
 use super::{BACK_OFF, Links, Peer, client, dial};
+use crate::replication::command::Command;
 
 /// Messages that wait to be sent, as etcd's stream has (streamBufSize, api/rafthttp/peer.go).
 const QUEUE: usize = 4096;

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
-use super::driver::Command;
+use super::command::Command;
 use super::wire::{CLUSTER_HEADER, FROM_HEADER, PeerClient, Question};
 use super::{Peer, PeerTls};
 use link::Link;

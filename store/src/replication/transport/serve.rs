@@ -15,11 +15,11 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::super::driver::Command;
 use super::super::snapshots::Snapshots;
 use super::super::wire::{Chunk, Frame, Nothing, PeerServer, PeerService, Question, Reply};
 use super::super::{Answer, PeerTls};
 use super::{KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Links, WINDOW, snapshot};
+use crate::replication::command::Command;
 
 #[derive(Clone)]
 pub(in super::super) struct Service {

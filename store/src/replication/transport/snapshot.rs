@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::super::driver::Command;
 use super::super::snapshots::Snapshots;
 use super::super::wire::{Chunk, Sum};
 use super::{Links, client, dial};
+use crate::replication::command::Command;
 
 const CHUNK: usize = 256 * 1024;
 /// A chunk that takes longer has failed: keep-alives notice a dead peer long before.

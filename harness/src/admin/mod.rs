@@ -1,6 +1,8 @@
 //! The harness's own requests: set-up, the nemesis, and everything asked when judging. They are
 //! observations, not traffic, and each is recorded with its answer.
 
+mod leftovers;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,14 +13,13 @@ use checker::history::{
     AuthRequest, Bytes, ClusterRequest, MaintenanceRequest, Outcome, Purpose, RangeRequest,
     Request, Response, StatusResponse,
 };
+use checker::run::{Class, class_of, error_text, is_last_word};
 use tokio::sync::Mutex;
 
-use checker::run::{Class, class_of, error_text, is_last_word};
-
 use crate::cluster::Cluster;
-use crate::leftovers::Left;
 use crate::recorder::Recorder;
 use crate::rpc::{Credentials, Session};
+use leftovers::Left;
 
 /// Time limit of one of the harness's own requests.
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@ use checker::history::MaintenanceRequest::{
 use checker::history::{AuthRequest, Outcome, Purpose, Request};
 use checker::run::{Class, class_of};
 
-use crate::admin::Admin;
+use super::Admin;
 
 /// How long one thing may take to be taken back.
 const LIMIT: Duration = Duration::from_secs(5);

@@ -1,0 +1,66 @@
+//! The store that a plan is pinned to.
+
+use serde::{Deserialize, Serialize};
+
+/// The binary a plan is pinned to.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StorePin {
+    /// As given to `--store`.
+    pub spec: String,
+    /// The version of etcd that the binary states, or behaves as. Of a command: what it was declared
+    /// to be, if anything.
+    pub version: String,
+    /// SHA-256 of the binary, hex.
+    pub sha256: String,
+    #[serde(default, skip_serializing_if = "StoreKind::is_etcd")]
+    pub kind: StoreKind,
+    /// Whether it serves failpoints, as builds with gofail do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub points: bool,
+    /// The parts of etcd that it lacks, by the names of `--without`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub without: Vec<String>,
+}
+
+impl StorePin {
+    /// The program that a command starts, by its name: `kine`.
+    pub fn program(&self) -> Option<String> {
+        let words = shlex::split(self.spec.strip_prefix("cmd:")?)?;
+        let name = words.first()?.rsplit('/').next()?;
+        Some(name.to_owned())
+    }
+
+    /// What people call a store that a command starts: `kine 0.17.6`.
+    pub fn called(&self) -> String {
+        let name = self.program().unwrap_or_else(|| self.spec.clone());
+        format!("{name} {}", self.version).trim_end().to_owned()
+    }
+
+    pub fn describe(&self) -> String {
+        let Self { spec, version, .. } = self;
+        match self.kind {
+            StoreKind::Etcd => version.clone(),
+            StoreKind::Embedded => format!("embedded store, as etcd {version}"),
+            StoreKind::Command if version.is_empty() => spec.clone(),
+            StoreKind::Command => format!("{spec}, said to be {version}"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoreKind {
+    /// A release or build of etcd.
+    #[default]
+    Etcd,
+    /// The store that gauntlet itself has.
+    Embedded,
+    /// Any other, started by a command of the user's.
+    Command,
+}
+
+impl StoreKind {
+    fn is_etcd(&self) -> bool {
+        *self == Self::Etcd
+    }
+}
