@@ -1,5 +1,5 @@
 name: gauntlet
-description: Does this etcd keep its promises? Fails for what the record of known bugs does not have.
+description: Does this etcd keep its guarantees? Fails for what the record of known bugs does not have.
 inputs:
   store:
     description: Stores, one per line. etcd@3.7.4, the path of a binary, or a command (docs/stores.md).

@@ -10,15 +10,18 @@ const ARCHIVED: &str = include_str!("commit.txt");
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=commit.txt");
-    let told = match ARCHIVED.starts_with('$') {
+    let reported = match ARCHIVED.starts_with('$') {
         true => checked_out(),
         false => Some(ARCHIVED.to_owned()),
     };
-    let told = told.as_deref().and_then(|told| told.trim().split_once(' '));
-    let told = told.and_then(|(commit, day)| Some(format!(" ({} {day})", commit.get(..9)?)));
+    let reported = reported
+        .as_deref()
+        .and_then(|reported| reported.trim().split_once(' '));
+    let reported =
+        reported.and_then(|(commit, day)| Some(format!(" ({} {day})", commit.get(..9)?)));
     println!(
         "cargo::rustc-env=GAUNTLET_COMMIT={}",
-        told.unwrap_or_default()
+        reported.unwrap_or_default()
     );
 }
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Skips functions of stock etcd, one per run and in one member only, and says which promises notice.
+# Skips functions of stock etcd, one per run and in one member only, and says which guarantees notice.
 #
 #   scenarios/skipped.sh etcd@3.6.17            every function of scenarios/skipped.txt
 #   scenarios/skipped.sh etcd@3.5.16 my-list    others, in the same form
@@ -24,8 +24,8 @@ one() {
     step="[[step]]\ndo = \"arm\"\nphase = \"$phase\"\ntarget = \"$member\"\nfault = \"skipped\"\nsymbol = [\"$symbols\"]\nact = \"skip\"\nreturns = \"$returns\"\n"
     awk -v step="$step" '/^\[\[step\]\]/ && !made { print step; made = 1 } { print } END { if (!made) print step }' \
         "$here/library/$scenario.toml" > "$dir/$scenario.toml"
-    told=$("$GAUNTLET" run "$dir/$scenario.toml" --store "$store" --seed "$number" --out "$dir" --json 2> "$dir/stderr" || true)
-    field() { printf '%s' "$told" | sed -n "s/.*\"$1\":$2.*/\1/p"; }
+    result=$("$GAUNTLET" run "$dir/$scenario.toml" --store "$store" --seed "$number" --out "$dir" --json 2> "$dir/stderr" || true)
+    field() { printf '%s' "$result" | sed -n "s/.*\"$1\":$2.*/\1/p"; }
     broken=$(field broken '\[\([^]]*\)\]' | tr -d '"' | sed 's/,/, /g')
     if [ -n "$broken" ]; then
         noticed=$broken

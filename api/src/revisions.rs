@@ -300,8 +300,8 @@ pub static ROWS: &[Row] = rows! {
          "server/etcdserver/api/v3rpc/watch.go:342 at v3.5.1"
          "mvcc/watchable_store.go:493 at v3.4.23"
          "etcdserver/api/v3rpc/watch.go:372 at v3.4.23"]
-        "Promises that every event up to it was delivered. Answers to a progress request break \
-         that promise at 3.4.23 and 3.5.1 (#15220), where they are sent past the queue of events.";
+        "Notifications that every event up to it was delivered. Answers to a progress request break \
+         that guarantee at 3.4.23 and 3.5.1 (#15220), where they are sent past the queue of events.";
     Authenticate Exact
         ["server/etcdserver/apply.go:833,1163 at v3.5.16"
          "server/etcdserver/apply.go:818,1148 at v3.5.1"

@@ -284,7 +284,7 @@ fn transactions_without_linearizable_ranges_are_local() {
 }
 
 #[test]
-fn what_was_seen_fits_what_is_said() {
+fn what_was_seen_fits_what_is_reported() {
     let releases: HashSet<_> = SEEN.iter().map(|seen| seen.release).collect();
     assert_eq!(releases, HashSet::from(["3.4.23", "3.5.1", "3.5.16"]));
     for row in ROWS {

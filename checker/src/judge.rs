@@ -73,13 +73,13 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
             .filter_map(|(name, trouble)| trouble.and(Some(name)))
             .collect();
         let title = format!(
-            "the run directory is a prefix ({} did not reach the end): the promise was kept up to there",
+            "the run directory is a prefix ({} did not reach the end): the guarantee holds up to there",
             cut.join(", ")
         );
-        let why = "kept so far, but the records are a prefix";
+        let why = "holds so far, but the records are a prefix";
         withhold(&mut checks, &[Finding::new(title, vec![])], why);
     }
-    let why = "kept, but not all that the plan counts on happened";
+    let why = "holds, but not all that the plan counts on happened";
     withhold(&mut checks, &planned::missing(run), why);
     for (guarantee, finding) in &options.seen {
         let check = checks.iter_mut().find(|one| one.guarantee == *guarantee);
@@ -268,7 +268,7 @@ mod tests {
             guarantee: Guarantee::Linearizable,
             verdict,
             engine: linearizable::ENGINE.to_owned(),
-            summary: "as the engine said".to_owned(),
+            summary: "as the engine reported".to_owned(),
             rest: None,
             findings: Vec::new(),
             findings_omitted: 0,

@@ -289,14 +289,14 @@ macro_rules! exits {
 }
 
 exits! {
-    Violated = 1 "a promise is broken";
+    Violated = 1 "a guarantee is violated";
     HarnessFault = 70 "the harness itself failed";
     Usage = 64 "wrong flags, files or names";
     Liveness = 3 "safe, but the cluster did not recover in time";
     Inconclusive = 2 "undecided, cut short, or data missing";
     NothingRan = 4 "nothing ran";
-    Known = 5 "a promise is broken, by known bugs of this release alone";
-    CommandFailed = 6 "your command failed, though the store kept its promises";
+    Known = 5 "a guarantee is violated, by known bugs of this release alone";
+    CommandFailed = 6 "your command failed, though every guarantee holds";
     Holds = 0 "every check that applies holds";
 }
 

@@ -113,7 +113,7 @@ fn two_puts() -> Builder {
 }
 
 #[test]
-fn a_stale_read_is_found_and_told() {
+fn a_stale_read_is_found_and_reported() {
     let mut h = two_puts();
     h.op((5, 6), 3, get("k"), got(7, &[kv("k", "a", 1, 1, 1)]));
     let [finding] = &cross_check(&h.records, &[]).violations[..] else {

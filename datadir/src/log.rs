@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_term_replaces_entries_and_a_cut_or_flipped_record_is_told_apart() {
+    fn a_later_term_replaces_entries_and_a_cut_or_flipped_record_is_distinguished() {
         let entries = (1..=50).map(|index| entry(index, 1));
         let mut records = vec![(CRC, Vec::new())];
         records.extend(entries);

@@ -73,10 +73,10 @@ impl Subject {
             BufReader::new(stream).read_line(&mut line).await.ok()?;
             line.strip_suffix('\n').map(str::to_owned)
         };
-        let said = timeout(LIMIT, exchange)
+        let printed = timeout(LIMIT, exchange)
             .await
             .expect("an answer or an end")?;
-        Some((said, start.elapsed()))
+        Some((printed, start.elapsed()))
     }
 
     async fn returned(&self, point: &str) -> String {

@@ -55,7 +55,7 @@ impl Member {
                 let stream = TcpStream::connect(("127.0.0.1", orders.port())).await;
                 let mut control = BufReader::new(stream.unwrap());
                 let mut answer = String::new();
-                let asked = control.get_mut().write_all(b"heard\n").await;
+                let asked = control.get_mut().write_all(b"received\n").await;
                 if asked.is_ok() && control.read_line(&mut answer).await.is_ok_and(|n| n > 0) {
                     break control;
                 }
@@ -79,8 +79,8 @@ impl Member {
             .await
             .unwrap();
         let mut answer = String::new();
-        let heard = timeout(PATIENCE, self.control.read_line(&mut answer)).await;
-        heard.expect("an answer").unwrap();
+        let received = timeout(PATIENCE, self.control.read_line(&mut answer)).await;
+        received.expect("an answer").unwrap();
         answer.trim_end().into()
     }
 
@@ -88,9 +88,9 @@ impl Member {
         format!("{}:{}", self.home.address, self.listen.port())
     }
 
-    async fn wait_heard(&mut self, bytes: &str) {
+    async fn wait_received(&mut self, bytes: &str) {
         let deadline = Instant::now() + PATIENCE;
-        while self.ask("heard").await != bytes {
+        while self.ask("received").await != bytes {
             assert!(Instant::now() < deadline, "not {bytes} bytes in time");
             sleep(Duration::from_millis(10)).await;
         }
@@ -126,18 +126,18 @@ async fn packets_are_lost_one_way_until_as_many_heals_and_nothing_is_left() {
     assert_eq!(a.ask("send ab ping").await, "ok");
     assert_eq!(b.ask("send ba pong").await, "ok");
     // b→a is open, whoever dialled.
-    a.wait_heard("9").await;
+    a.wait_received("9").await;
     assert_eq!(b.ask("tell news").await, "ok");
     assert_eq!(a.ask("wait ab 5000").await, "news");
     assert_eq!(b.ask("wait ba 300").await, "silence");
-    assert_eq!(b.ask("heard").await, "5");
+    assert_eq!(b.ask("received").await, "5");
     namespaces.heal(&links).await.unwrap();
     // Still cut: not even a handshake.
     assert_eq!(a.ask(&to_b.replace("ab", "new")).await, "error TimedOut");
-    assert_eq!(b.ask("heard").await, "5");
+    assert_eq!(b.ask("received").await, "5");
     namespaces.heal(&links).await.unwrap();
     // TCP delivers what was lost.
-    b.wait_heard("9").await;
+    b.wait_received("9").await;
     assert_eq!(a.ask("wait ab 5000").await, "ping");
     assert_eq!(b.ask("wait ba 5000").await, "pong");
 
@@ -160,9 +160,9 @@ fn the_helper_ends_with_whoever_started_it() {
         .unwrap();
     let mut pipe = helper.stdin.take().unwrap();
     pipe.write_all(b"nonsense\n").unwrap();
-    let mut said = std::io::BufReader::new(helper.stdout.take().unwrap()).lines();
-    assert!(said.next().unwrap().unwrap().contains("Ok"));
-    let answer = said.next().unwrap().unwrap();
+    let mut printed = std::io::BufReader::new(helper.stdout.take().unwrap()).lines();
+    assert!(printed.next().unwrap().unwrap().contains("Ok"));
+    let answer = printed.next().unwrap().unwrap();
     assert!(answer.contains("an order that is none"), "{answer}");
     drop(pipe);
     assert!(helper.wait().unwrap().success());

@@ -20,10 +20,10 @@ fn other_harness() -> (Child, u16) {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = String::new();
+    let mut printed = String::new();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
-    stdout.read_line(&mut said).unwrap();
-    (child, said.trim().parse().unwrap())
+    stdout.read_line(&mut printed).unwrap();
+    (child, printed.trim().parse().unwrap())
 }
 
 fn ephemeral() -> (u16, u16) {

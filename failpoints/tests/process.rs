@@ -48,10 +48,10 @@ async fn a_member_dies_with_the_process_that_started_it() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = String::new();
+    let mut printed = String::new();
     let mut stdout = BufReader::new(parent.stdout.take().unwrap());
-    stdout.read_line(&mut said).unwrap();
-    let sleeper: i32 = said.trim().parse().unwrap();
+    stdout.read_line(&mut printed).unwrap();
+    let sleeper: i32 = printed.trim().parse().unwrap();
     let parent_pid = i32::try_from(parent.id()).unwrap();
     let (_, started_by, _) = stat(sleeper).unwrap();
     assert_eq!(started_by, parent_pid);
@@ -224,9 +224,9 @@ fn a_launcher_whose_parent_is_gone_starts_nothing() {
         .stdin(reporter)
         .output()
         .unwrap();
-    let mut said = String::new();
-    report.read_to_string(&mut said).unwrap();
-    assert_eq!(said, "the parent 1 is gone");
+    let mut printed = String::new();
+    report.read_to_string(&mut printed).unwrap();
+    assert_eq!(printed, "the parent 1 is gone");
     assert_eq!(output.status.code(), Some(127));
     assert!(output.stdout.is_empty());
 }

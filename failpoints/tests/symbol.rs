@@ -175,7 +175,7 @@ fn one_function_is_found_or_the_error_says_what_to_write() {
 }
 
 #[test]
-fn two_functions_of_one_name_are_told_apart_by_address() {
+fn two_functions_of_one_name_are_distinguished_by_address() {
     let functions: [(_, &[Op]); 2] = [("runtime.memmove", &[RET]), ("runtime.memmove", &[RET])];
     let (symbols, built) = open(&Binary::new(Layout::Go120, &functions));
     let error = symbols.find("runtime.memmove").unwrap_err().to_string();
@@ -228,8 +228,11 @@ fn code_that_cannot_be_decoded_is_an_error() {
 fn files_that_are_no_go_binaries_are_named() {
     let open = |bytes: &[u8]| open_bytes(bytes).unwrap_err().to_string();
     let not = |bytes: &[u8], what: &str| {
-        let said = open(bytes);
-        assert!(said.contains(what) && said.contains("/etcd"), "{said}");
+        let printed = open(bytes);
+        assert!(
+            printed.contains(what) && printed.contains("/etcd"),
+            "{printed}"
+        );
     };
     not(b"", "no ELF file");
     not(b"hello", "no ELF file");

@@ -1,4 +1,4 @@
-//! Whether what a function returns is used, told from its callers' code.
+//! Whether what a function returns is used, derived from its callers' code.
 
 // The other users of the fixture build binaries in other ways.
 #[allow(dead_code)]

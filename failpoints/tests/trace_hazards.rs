@@ -151,10 +151,10 @@ async fn a_harness_that_is_killed_leaves_nothing() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = String::new();
+    let mut printed = String::new();
     let stdout = harness.stdout.take().unwrap();
-    BufReader::new(stdout).read_line(&mut said).unwrap();
-    assert_eq!(said, "armed\n");
+    BufReader::new(stdout).read_line(&mut printed).unwrap();
+    assert_eq!(printed, "armed\n");
     let tracer = tracer_of(subject.pid());
     assert_ne!(tracer, 0);
     subject.ask(&format!("once {}", dir.path().display()));
@@ -326,7 +326,7 @@ async fn a_process_has_one_tracer_for_all_its_arms() {
 }
 
 #[tokio::test]
-async fn a_process_whose_tracer_was_killed_is_told_from_others() {
+async fn a_process_whose_tracer_was_killed_is_distinguished_from_others() {
     for killed in [true, false] {
         let member = Passing::start().await;
         let tracers = Tracers::new(TRACED);

@@ -98,7 +98,7 @@ async fn calls_fail_by_name_and_path() {
 }
 
 #[tokio::test]
-async fn a_skipped_call_answers_what_it_is_told() {
+async fn a_skipped_call_answers_what_is_given() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));
     fs::write(&from, "x").unwrap();

@@ -121,7 +121,7 @@ fn recorded(criterion: &mut Criterion) {
 
 fn main() {
     if let Some(operations) = figures::asked_for_memory() {
-        figures::tell_memory(operations);
+        figures::print_memory(operations);
         return;
     }
     let mut criterion = criterion::Criterion::default()

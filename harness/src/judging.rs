@@ -41,14 +41,14 @@ pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, St
     recorded.judgeable()?;
     let mut run = Run::of(&recorded, about(&plan));
     let judgement = judge_run(&plan, &mut run, seen_in(folder)?);
-    let dir_told = dir.display().to_string();
+    let dir_shown = dir.display().to_string();
     let story = story_of(
         dir,
         &Report {
             plan: &plan,
             run: &run,
             judgement: &judgement,
-            dir: &dir_told,
+            dir: &dir_shown,
         },
     );
     Ok((judgement, story))

@@ -72,7 +72,7 @@ pub struct Interrupted {
 }
 
 /// Runs a plan.
-/// Fails when the harness fails: members cannot be started or set up, the disk is full. A promise that the store
+/// Fails when the harness fails: members cannot be started or set up, the disk is full. A guarantee that the store
 /// breaks is a verdict, not an error. Whatever happens, no member outlives the call.
 pub async fn run(
     plan: &Plan,
@@ -84,7 +84,7 @@ pub async fn run(
     let Driven {
         dir,
         operations,
-        came_to: faults,
+        result: faults,
     } = record(plan, options, progress, phases).await?;
 
     progress.now("judging");
@@ -120,7 +120,7 @@ pub(crate) struct Driven<T> {
     pub(crate) dir: PathBuf,
     /// How many requests clients made.
     pub(crate) operations: u64,
-    pub(crate) came_to: T,
+    pub(crate) result: T,
 }
 
 /// Starts the plan's members, lets `phases` do with them what it likes, and stops them. All of it is recorded in a
@@ -153,10 +153,10 @@ pub(crate) async fn record<T>(
     drop(recorder);
     let written = tokio::task::spawn_blocking(move || writer.finish()).await?;
     match (driven, written) {
-        (Ok(came_to), Ok(())) => Ok(Driven {
+        (Ok(result), Ok(())) => Ok(Driven {
             dir,
             operations,
-            came_to,
+            result,
         }),
         (Err(error), _) | (Ok(_), Err(error)) => {
             // Their logs were laid out in advance, and are mostly empty.
@@ -208,9 +208,9 @@ async fn drive<T>(
     }
     progress.now("stopping members");
     cluster.stop().await?;
-    let came_to = result?;
+    let result = result?;
     cluster.record_fatal_lines().await?;
-    Ok(came_to)
+    Ok(result)
 }
 
 /// The users that clients show certificates of, `""` for nobody; none where members ask for none.

@@ -57,7 +57,7 @@ pub(crate) fn held() -> watch::Receiver<&'static str> {
 }
 
 /// The signal that arrived while they were [`held`].
-pub(crate) fn came() -> Option<&'static str> {
+pub(crate) fn received() -> Option<&'static str> {
     Some(*SIGNALS.borrow()).filter(|name| !name.is_empty())
 }
 

@@ -64,10 +64,13 @@ fn look(browser: &mut Browser, page: &Path) {
         browser.size(width, 900);
         browser.open(page);
         browser.shoot(&page.with_file_name(format!("{name}-{width}.png")));
-        let said = browser.run(CLICK_THROUGH);
-        assert_eq!(said["note"], "Point at anything; drag to zoom.", "{name}");
+        let printed = browser.run(CLICK_THROUGH);
         assert_eq!(
-            said["wide"],
+            printed["note"], "Point at anything; drag to zoom.",
+            "{name}"
+        );
+        assert_eq!(
+            printed["wide"],
             json!([]),
             "{name} is wider than {width} pixels"
         );

@@ -158,7 +158,7 @@ fn conversions() {
         assert_eq!(code(&checked), exit, "{input}: {}", stdout(&checked));
         assert_eq!(code(&run(&["check", input])), exit, "{input}");
     }
-    let told = run(&[
+    let reported = run(&[
         "history",
         "convert",
         "jepsen.log",
@@ -167,7 +167,7 @@ fn conversions() {
         "jepsen-edn",
     ]);
     assert_eq!(
-        stdout(&told),
+        stdout(&reported),
         "told.edn: jepsen-log to jepsen-edn, 4 operations\n  \
          not expressed: 1 operations that failed or say nothing\n"
     );

@@ -73,10 +73,10 @@ fn a_signal_leaves_the_summary_of_the_runs_that_it_ends() {
     let pid = Pid::from_raw(child.id().try_into().unwrap());
     kill(pid, Signal::SIGTERM).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(2));
-    let told = std::fs::read(summary).unwrap();
-    let told: serde_json::Value = serde_json::from_slice(&told).unwrap();
-    assert_eq!(told.as_array().unwrap().len(), 1, "{told}");
-    assert_eq!(told[0]["verdict"], "inconclusive", "{told}");
+    let reported = std::fs::read(summary).unwrap();
+    let reported: serde_json::Value = serde_json::from_slice(&reported).unwrap();
+    assert_eq!(reported.as_array().unwrap().len(), 1, "{reported}");
+    assert_eq!(reported[0]["verdict"], "inconclusive", "{reported}");
 }
 
 #[test]

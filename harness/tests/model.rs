@@ -29,10 +29,10 @@ mod with_models {
     use super::{model, text};
 
     #[test]
-    fn a_bug_is_told_step_by_step() {
+    fn a_bug_is_reported_step_by_step() {
         let output = model(&["defrag-crash", "--bug"]);
-        let told = text(&output.stdout);
-        assert_eq!(output.status.code(), Some(1), "{told}");
+        let reported = text(&output.stdout);
+        assert_eq!(output.status.code(), Some(1), "{reported}");
         let lines = [
             "bounds: at most 2 members, 3 entries, 2 crashes",
             "  a shortest way there, 8 steps:",
@@ -40,28 +40,34 @@ mod with_models {
             "    So: m1 has applied entry 1 twice.",
         ];
         for line in lines {
-            assert!(told.lines().any(|found| found == line), "{line}\n{told}");
+            assert!(
+                reported.lines().any(|found| found == line),
+                "{line}\n{reported}"
+            );
         }
     }
 
     #[test]
-    fn a_mended_design_holds_in_all_states() {
+    fn a_fixed_design_holds_in_all_states() {
         let output = model(&["defrag-crash", "--fixed"]);
-        let told = text(&output.stdout);
-        assert_eq!(output.status.code(), Some(0), "{told}");
-        assert!(told.contains("19263 states, which are all, at most 21 steps"));
-        assert!(!told.contains("broken"), "{told}");
+        let reported = text(&output.stdout);
+        assert_eq!(output.status.code(), Some(0), "{reported}");
+        assert!(reported.contains("19263 states, which are all, at most 21 steps"));
+        assert!(!reported.contains("broken"), "{reported}");
     }
 
     #[test]
     fn both_are_run_where_neither_is_asked_for() {
         let output = model(&["auth-member-add"]);
-        let told = text(&output.stdout);
-        assert_eq!(output.status.code(), Some(0), "{told}");
+        let reported = text(&output.stdout);
+        assert_eq!(output.status.code(), Some(0), "{reported}");
         for title in ["with #14571", "with #13883", "the fixed design"] {
-            assert!(told.lines().any(|line| line.starts_with(title)), "{told}");
+            assert!(
+                reported.lines().any(|line| line.starts_with(title)),
+                "{reported}"
+            );
         }
-        assert!(told.contains("As expected"), "{told}");
+        assert!(reported.contains("As expected"), "{reported}");
     }
 
     #[test]

@@ -171,34 +171,34 @@ fn a_file_of_known_bugs_explains_what_it_names() {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_gauntlet"));
         let command = command.current_dir(dir.path()).args(["check", "."]);
         let output = command.args(more).output().expect("gauntlet");
-        let said = [output.stdout, output.stderr].concat();
+        let printed = [output.stdout, output.stderr].concat();
         (
             output.status.code(),
-            String::from_utf8_lossy(&said).into_owned(),
+            String::from_utf8_lossy(&printed).into_owned(),
         )
     };
     // In a scenario of any name it is known by what it does.
-    let (code, said) = check(&[]);
-    assert_eq!(code, Some(5), "{said}");
-    assert!(said.contains("as etcd #14685 does"), "{said}");
+    let (code, printed) = check(&[]);
+    assert_eq!(code, Some(5), "{printed}");
+    assert!(printed.contains("as etcd #14685 does"), "{printed}");
 
     let row = "[[bug]]\nid = \"ours-7\"\ntitle = \"it forgets\"\ncosts = \"time\"\nseverity = \"data\"\n\
                breaks = [\"linearizable\", \"durable\", \"converges\"]\nreleases = [\"3.5.0..\"]\n\
                scenarios = [\"mine\"]\nsource = \"run\"\n";
     write(dir.path(), "bugs.toml", row);
-    let (code, said) = check(&["--known", "bugs.toml"]);
-    assert_eq!(code, Some(5), "{said}");
+    let (code, printed) = check(&["--known", "bugs.toml"]);
+    assert_eq!(code, Some(5), "{printed}");
     assert!(
-        said.contains("as ours-7 does: it forgets (since 3.5.0, open)"),
-        "{said}"
+        printed.contains("as ours-7 does: it forgets (since 3.5.0, open)"),
+        "{printed}"
     );
 
     write(dir.path(), "bugs.toml", &row.replace("ours-7", "14685"));
-    let (code, said) = check(&["--known", "bugs.toml"]);
-    assert_eq!(code, Some(64), "{said}");
+    let (code, printed) = check(&["--known", "bugs.toml"]);
+    assert_eq!(code, Some(64), "{printed}");
     assert!(
-        said.contains("bugs.toml:1:1: bug \"14685\" has a row already"),
-        "{said}"
+        printed.contains("bugs.toml:1:1: bug \"14685\" has a row already"),
+        "{printed}"
     );
 }
 
@@ -221,14 +221,14 @@ fn row(tables: &mut Tables, name: &str, dir: &Path) {
     match harness::judging::judge(dir) {
         Ok((judgement, story)) => {
             judged(&mut tables.verdicts, name, &judgement);
-            told(&mut tables.stories, name, &story);
+            reported(&mut tables.stories, name, &story);
         }
         Err(error) => writeln!(tables.verdicts, "{name}: error: {error:#}\n").expect("text"),
     }
 }
 
 /// The sentence, the fix, the paragraph and the proof, and members in the wrong in brackets.
-fn told(table: &mut String, name: &str, story: &Story) {
+fn reported(table: &mut String, name: &str, story: &Story) {
     let marked = |text: &str| -> String {
         let parts = story.parts(text).into_iter();
         let parts = parts.map(|part| match part {
@@ -241,7 +241,7 @@ fn told(table: &mut String, name: &str, story: &Story) {
     let proof = story.proof.iter();
     let lead = proof.clone().map(|proof| &proof.lead);
     let question = proof.clone().map(|proof| &proof.question);
-    let texts = [&story.sentence, &story.mend, &story.about].into_iter();
+    let texts = [&story.sentence, &story.fix, &story.about].into_iter();
     for text in texts
         .chain(lead)
         .chain(question)

@@ -39,7 +39,7 @@ fn gauntlet(dir: &Path, args: &[&str]) -> Output {
 
 /// What a command prints that must end with this code.
 #[track_caller]
-fn told(dir: &Path, args: &[&str], code: i32) -> String {
+fn reported(dir: &Path, args: &[&str], code: i32) -> String {
     let output = gauntlet(dir, args);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{args:?}: {errors}");
@@ -59,7 +59,7 @@ fn runs_of_released_mains_are_judged_and_reported_again() {
     let known = released("d33d18f/known.toml");
     for main in MAINS {
         unpack(main, &dir.path().join(main));
-        let judged = told(dir.path(), &["check", main, "--json"], 0);
+        let judged = reported(dir.path(), &["check", main, "--json"], 0);
         let judged: Value = serde_json::from_str(&judged).unwrap();
         assert_eq!(judged["verdict"], "holds", "{main}");
         let fields = [
@@ -85,13 +85,13 @@ fn runs_of_released_mains_are_judged_and_reported_again() {
             "figures",
         ];
         has(&judged["checks"][0], &fields);
-        let again = told(
+        let again = reported(
             dir.path(),
             &["check", main, "--known", known.to_str().unwrap()],
             0,
         );
         assert!(!again.contains("differs"), "{again}");
-        told(dir.path(), &["report", main], 0);
+        reported(dir.path(), &["report", main], 0);
         let page = std::fs::read_to_string(dir.path().join(main).join("report.html")).unwrap();
         assert!(reports::plan_in(&page).is_some(), "{main}");
     }
@@ -128,10 +128,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
         list.contains("3 runs") && !list.contains("cut short"),
         "{list}"
     );
-    assert!(
-        list.contains("The embedded store kept every promise in tiny."),
-        "{list}"
-    );
+    assert!(list.contains("The embedded store passed tiny."), "{list}");
     let reports = [
         "/tiny/20261223T234158.409Z-1-20202/report.html",
         "/nights/of/the/year/2026/12/24/copied%20from%20there/report.html",
@@ -147,11 +144,11 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
 }
 
 #[test]
-fn histories_of_other_tools_are_told_in_the_fields_of_both_mains() {
+fn histories_of_other_tools_are_reported_in_the_fields_of_both_mains() {
     let dir = tempfile::tempdir().unwrap();
     let log = "INFO  jepsen.util - 0 :invoke :write 1\nINFO  jepsen.util - 0 :ok :write 1\n";
     std::fs::write(dir.path().join("jepsen.log"), log).unwrap();
-    let judged = told(dir.path(), &["check", "jepsen.log", "--json"], 0);
+    let judged = reported(dir.path(), &["check", "jepsen.log", "--json"], 0);
     let judged: Value = serde_json::from_str(&judged).unwrap();
     let fields = [
         "build",
@@ -170,7 +167,7 @@ fn histories_of_other_tools_are_told_in_the_fields_of_both_mains() {
 }
 
 #[test]
-fn a_run_is_told_in_the_fields_of_both_mains() {
+fn a_run_is_reported_in_the_fields_of_both_mains() {
     let dir = tempfile::tempdir().unwrap();
     // As people have it from November, with what is expected.
     let mine = "name = \"mine\"\ntitle = \"Mine\"\n[cluster]\nmembers = 1\n[traffic]\ntime = \"30 ms\"\n\
@@ -178,7 +175,7 @@ fn a_run_is_told_in_the_fields_of_both_mains() {
     std::fs::write(dir.path().join("mine.toml"), mine).unwrap();
     // Archives make folders of the links.
     std::fs::create_dir_all(dir.path().join("runs/latest/members")).unwrap();
-    let line = told(dir.path(), &["run", "mine.toml", "--json"], 0);
+    let line = reported(dir.path(), &["run", "mine.toml", "--json"], 0);
     let line: Value = serde_json::from_str(&line).unwrap();
     let fields = [
         "scenario",
@@ -207,21 +204,21 @@ fn a_run_is_told_in_the_fields_of_both_mains() {
 }
 
 #[test]
-fn an_audit_is_told_in_the_fields_of_december() {
+fn an_audit_is_reported_in_the_fields_of_december() {
     let dir = tempfile::tempdir().unwrap();
-    let told = gauntlet(dir.path(), &["audit", "etcd@3.5.1", "--json"]);
-    let told: Value = serde_json::from_slice(&told.stdout).unwrap();
-    has(&told, &["version", "bugs"]);
+    let reported = gauntlet(dir.path(), &["audit", "etcd@3.5.1", "--json"]);
+    let reported: Value = serde_json::from_slice(&reported.stdout).unwrap();
+    has(&reported, &["version", "bugs"]);
     let fields = ["id", "title", "costs", "severity", "mended_in", "open_in"];
-    has(&told["bugs"][0], &fields);
+    has(&reported["bugs"][0], &fields);
 }
 
 #[test]
-fn a_self_test_is_told_in_the_fields_of_december() {
+fn a_self_test_is_reported_in_the_fields_of_december() {
     let dir = tempfile::tempdir().unwrap();
     let args = "selftest --healthy-only --quick --scenario steady --json";
     let args: Vec<_> = args.split(' ').collect();
-    let row: Value = serde_json::from_str(&told(dir.path(), &args, 0)).unwrap();
+    let row: Value = serde_json::from_str(&reported(dir.path(), &args, 0)).unwrap();
     let fields = "bug scenario runs as_expected result broken undecided median_ms dirs exit";
     has(&row, &fields.split(' ').collect::<Vec<_>>());
     let results = std::fs::read(dir.path().join("runs/selftest.json")).unwrap();
@@ -237,12 +234,12 @@ fn programs_find_what_the_crates_show_first() {
     use foreign::import::{Format, judge as judge_file, judge::Options, read_bytes};
     use foreign::{export, generic, import, models};
 
-    let said = match linearizable::check(&[], &[], &linearizable::Options::default()) {
+    let printed = match linearizable::check(&[], &[], &linearizable::Options::default()) {
         linearizable::Outcome::Holds { order } => format!("{order:?}"),
         linearizable::Outcome::Violated { witness, .. } => format!("{witness:?}"),
         linearizable::Outcome::Inconclusive { reached, why, .. } => format!("{reached:?} {why:?}"),
     };
-    assert!(!said.is_empty());
+    assert!(!printed.is_empty());
     let registers = zones::check::<u8, u8>(&[]).outcome;
     assert_eq!(registers, zones::Outcome::Holds);
     let lists = transactions::check(&[], &transactions::Options::default()).outcome;

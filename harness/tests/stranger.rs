@@ -45,10 +45,10 @@ impl Given {
     /// Reproduces it, is refused with these words, and finds nothing that was not there.
     fn refused(&self, more: &[&str], says: &[&str]) {
         let output = self.call(&[&["reproduce", "theirs"], more].concat());
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(64), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(64), "{printed}");
         for part in says {
-            assert!(said.contains(part), "{part:?} is not said: {said}");
+            assert!(printed.contains(part), "{part:?} is not said: {printed}");
         }
         let names = |dir: &str| {
             let entries = std::fs::read_dir(self.path(dir)).unwrap();
@@ -56,8 +56,8 @@ impl Given {
             names.sort();
             names
         };
-        assert_eq!(names("."), ["work"], "{said}");
-        assert_eq!(names("work"), ["theirs"], "{said}");
+        assert_eq!(names("."), ["work"], "{printed}");
+        assert_eq!(names("work"), ["theirs"], "{printed}");
     }
 }
 
@@ -127,9 +127,12 @@ fn neither_a_pipe_nor_a_device_nor_a_line_without_end_is_waited_for() {
         let mut command = Command::new("timeout");
         command.args(["20", GAUNTLET, verb, "theirs"]);
         let output = command.current_dir(given.path("work")).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(64), "{verb} {name}: {said}");
-        assert!(said.contains(name) && said.contains(says), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(64), "{verb} {name}: {printed}");
+        assert!(
+            printed.contains(name) && printed.contains(says),
+            "{printed}"
+        );
     };
     for name in ["observations.jsonl", "history.jsonl", "faults.jsonl"] {
         let path = theirs.join(name);

@@ -113,12 +113,12 @@ fn json_has_every_address() {
 fn without_a_match_the_nearest_names_are_given() {
     let output = symbols(&["./etcd", "backend.(*backend).Defrag"]);
     assert_eq!(output.status.code(), Some(64));
-    let said = text(&output.stderr);
+    let printed = text(&output.stderr);
     assert!(
-        said.contains("nearest: etcd/a/backend.(*backend).defrag"),
-        "{said}"
+        printed.contains("nearest: etcd/a/backend.(*backend).defrag"),
+        "{printed}"
     );
-    assert!(said.contains("inlined"), "{said}");
+    assert!(printed.contains("inlined"), "{printed}");
     assert_eq!(text(&output.stdout), "");
 }
 
@@ -133,9 +133,12 @@ fn wrong_files_and_names_are_exit_64() {
         (["./etcd", ""], "PATTERN is empty"),
     ] {
         let output = symbols(&args);
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(64), "{said}");
-        assert!(said.contains(what), "{said}");
-        assert!(!said.contains("--store"), "there is no such flag: {said}");
+        let printed = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(64), "{printed}");
+        assert!(printed.contains(what), "{printed}");
+        assert!(
+            !printed.contains("--store"),
+            "there is no such flag: {printed}"
+        );
     }
 }

@@ -8,7 +8,7 @@ for (const name in overlay) overlay[name] = figure.appendChild(element("i", "", 
 // What is seen: `view` is a stretch of time, `picked` a request.
 const state = { run: null, sheet: null, view: null, picked: -1 };
 
-// What the parts draw with: colours come from the style, so that dark and paper are told once.
+// What the parts draw with: colours come from the style, so that dark and paper are defined once.
 function painter(ctx) {
   const style = getComputedStyle(document.documentElement);
   const colour = {};

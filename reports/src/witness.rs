@@ -41,12 +41,12 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
 fn write_story(text: &mut Text<'_>, story: &Story) {
     let sign = match story.verdict {
         Verdict::Holds => (Look::Dim, "✓ "),
-        _ if !story.mend.is_empty() => (Look::Wrong, "✕ "),
+        _ if !story.fix.is_empty() => (Look::Wrong, "✕ "),
         _ => (Look::Bold, "? "),
     };
     text.styled(sign, &story.sentence, &Look::Bold);
-    if !story.mend.is_empty() {
-        text.paragraph("  ", &story.mend);
+    if !story.fix.is_empty() {
+        text.paragraph("  ", &story.fix);
     }
     if !story.about.is_empty() {
         text.end();

@@ -5,7 +5,7 @@ use reports::suite::Outcome;
 
 fn run(number: u64, scenario: &str, release: &str, outcome: Outcome) -> Entry {
     let sentence = match outcome {
-        Outcome::Kept => "Every promise was kept.",
+        Outcome::Passed => "Every promise was kept.",
         _ => "m3 has <b>different</b> data from m1 and m2.",
     };
     Entry {
@@ -41,13 +41,13 @@ fn body(page: &str) -> String {
 }
 
 #[test]
-fn runs_are_listed_with_how_often_each_scenario_broke_a_promise() {
+fn runs_are_listed_with_how_often_each_scenario_violated_a_guarantee() {
     let mut runs = [
-        run(9, "defrag-crash", "3.5.16", Outcome::Kept),
+        run(9, "defrag-crash", "3.5.16", Outcome::Passed),
         run(8, "defrag-crash", "3.5.1", Outcome::Known),
-        run(7, "defrag-crash", "3.5.1", Outcome::Kept),
+        run(7, "defrag-crash", "3.5.1", Outcome::Passed),
         run(6, "apply-crash", "3.7.4", Outcome::New),
-        run(5, "steady", "3.7.4", Outcome::Kept),
+        run(5, "steady", "3.7.4", Outcome::Passed),
     ];
     runs[0].outcome = None;
     runs[0].judged = false;
@@ -142,7 +142,7 @@ fn a_hunt_is_listed_with_what_it_has_found() {
 #[test]
 fn thousands_of_runs_are_a_page_at_a_time() {
     let runs: Vec<_> = (0..10_000)
-        .map(|number| run(number, "steady", "3.7.4", Outcome::Kept))
+        .map(|number| run(number, "steady", "3.7.4", Outcome::Passed))
         .collect();
     let runs: Vec<_> = runs.iter().collect();
     let last = Search {

@@ -1,4 +1,4 @@
-//! Coverage as it is told.
+//! Coverage as it is reported.
 
 use reports::coverage::{Coverage, Function, MAJOR, Package, Scenario, html, text};
 

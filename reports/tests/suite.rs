@@ -1,4 +1,4 @@
-//! Suites as they are told.
+//! Suites as they are reported.
 
 use checker::verdict::Exit;
 use reports::suite::{Cell, Control, MAJOR, Outcome, Run, Store, Suite, github, html, junit, text};
@@ -19,7 +19,7 @@ fn story() -> Story {
 
 fn run(seed: u64, outcome: Outcome) -> Run {
     let (exit, summary) = match outcome {
-        Outcome::Kept => (0, "holds"),
+        Outcome::Passed => (0, "holds"),
         Outcome::Known => (5, "violated, as etcd #14685 does"),
         Outcome::New => (1, "m3 has different data from m1 and m2."),
         Outcome::Absent => (0, "a known bug did not show: etcd #14685"),
@@ -98,16 +98,16 @@ fn suite(cells: Vec<Cell>) -> Suite {
 
 #[test]
 fn runs_that_decide_nothing_are_made_up_for_and_new_ones_never() {
-    use Outcome::{Absent, Failed, Kept, Known, New, NotRun, Undecided};
-    let mut eleven = vec![Kept; 8];
+    use Outcome::{Absent, Failed, Known, New, NotRun, Passed, Undecided};
+    let mut eleven = vec![Passed; 8];
     eleven.extend([Undecided; 3]);
     for (runs, outcome, exit) in [
-        (&[Kept][..], Kept, Exit::Holds),
+        (&[Passed][..], Passed, Exit::Holds),
         (&[Known, Absent], Known, Exit::Holds),
         (&[Absent, Absent, Absent], Absent, Exit::Violated),
-        (&[New, Kept, Kept, Kept], New, Exit::Violated),
-        (&[Kept, Failed], Failed, Exit::HarnessFault),
-        (&[Undecided, Kept], Kept, Exit::Holds),
+        (&[New, Passed, Passed, Passed], New, Exit::Violated),
+        (&[Passed, Failed], Failed, Exit::HarnessFault),
+        (&[Undecided, Passed], Passed, Exit::Holds),
         (&[Undecided, Undecided], Undecided, Exit::Inconclusive),
         (&eleven, Undecided, Exit::Inconclusive),
         (&[NotRun], NotRun, Exit::NothingRan),
@@ -121,7 +121,7 @@ fn runs_that_decide_nothing_are_made_up_for_and_new_ones_never() {
 #[test]
 fn what_did_not_run_counts_where_asked() {
     let mut suite = suite(vec![
-        cell("steady", 0, &[Outcome::Kept]),
+        cell("steady", 0, &[Outcome::Passed]),
         cell("power-loss", 0, &[Outcome::NotRun]),
     ]);
     assert_eq!(suite.exit_code(false), Exit::Holds);
@@ -132,14 +132,14 @@ fn what_did_not_run_counts_where_asked() {
 
 #[test]
 fn surprises_come_first_and_all_fits_a_screen() {
-    use Outcome::{Kept, Known, New, NotRun};
+    use Outcome::{Known, New, NotRun, Passed};
     let some = suite(vec![
-        cell("steady", 0, &[Kept]),
-        cell("steady", 1, &[Kept]),
-        cell("defrag-crash", 0, &[Kept]),
+        cell("steady", 0, &[Passed]),
+        cell("steady", 1, &[Passed]),
+        cell("defrag-crash", 0, &[Passed]),
         cell("defrag-crash", 1, &[Known]),
-        cell("apply-crash", 0, &[New, Kept]),
-        cell("apply-crash", 1, &[Kept]),
+        cell("apply-crash", 0, &[New, Passed]),
+        cell("apply-crash", 1, &[Passed]),
         cell("power-loss", 0, &[NotRun]),
         cell("power-loss", 1, &[NotRun]),
     ]);

@@ -17,7 +17,7 @@ fn bug(protocol: Protocol, issue: u32) -> &'static Bug {
 }
 
 #[test]
-fn mended_designs_hold_in_every_state() {
+fn fixed_designs_hold_in_every_state() {
     let expected = [(19_263, 21), (99_780, 16)];
     for (protocol, expected) in Protocol::ALL.into_iter().zip(expected) {
         let checked = protocol.check(None);
@@ -45,18 +45,18 @@ fn every_bug_breaks_every_property() {
 }
 
 #[test]
-fn a_counterexample_is_told_in_sentences() {
+fn a_counterexample_is_reported_in_sentences() {
     let protocol = Protocol::DefragCrash;
     let checked = protocol.check(Some(bug(protocol, 14685)));
     let found = &checked.counterexamples[0];
-    let told: Vec<_> = found.steps.iter().map(|s| s.happens.as_str()).collect();
+    let reported: Vec<_> = found.steps.iter().map(|s| s.happens.as_str()).collect();
     assert_eq!(
-        told,
+        reported,
         [
             "A put of k is agreed on as entry 1 of the log.",
             "m1 begins entry 1.",
             "m1 applies entry 1 to its store in memory.",
-            "m1 is told to defragment, and first commits its batch.",
+            "m1 is asked to defragment, and first commits its batch.",
             "m1 crashes; what is not in its file is lost.",
             "m1 starts again from its file.",
             "m1 begins entry 1.",

@@ -59,7 +59,7 @@ async fn they_sit_where_etcd_has_them() {
     fail::cfg("beforeSendWatchResponse", "1*pause->off").expect("set");
     serving.member.put("a", "x");
     tokio::time::sleep(support::QUIET).await;
-    // Only its sending is held: what the client asks is heard.
+    // Only its sending is held: what the client asks is received.
     held.progress().await;
     free.create(create_all(last + 1)).await;
     assert_eq!(revisions_of(&free.next().await.events), [last + 1]);

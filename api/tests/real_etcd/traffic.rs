@@ -1,4 +1,4 @@
-//! Clients of three members, and what they heard.
+//! Clients of three members, and what they received.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
@@ -32,7 +32,7 @@ pub(super) struct Answer {
     pub(super) after: i64,
 }
 
-/// What was sent and heard, of all clients.
+/// What was sent and received, of all clients.
 #[derive(Default)]
 pub(super) struct Seen {
     acknowledged: AtomicI64,

@@ -70,7 +70,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         findings.broken("untrue-time-left", found_untrue(op, why, untrue.len() - 1));
     }
     let holds = format!(
-        "{} lived as long as was promised, and no longer; {} for leases that were gone heard so",
+        "{} lived as long as was granted, and no longer; {} for leases that were gone got that response",
         count(leases.len(), "lease"),
         count(asked, "question"),
     );
@@ -339,14 +339,14 @@ fn found_early(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
     let title = format!("lease {id} ended at least {left} early, as {member} says");
     let explanation = vec![
         format!(
-            "The {} was sent to {} at {}, and the answer promised {} from then on.",
+            "The {} was sent to {} at {}, and the answer granted {} from then on.",
             renewal.name(),
             renewal.member,
             ms(renewal.call),
             count(seconds as usize, "second"),
         ),
         format!(
-            "The {} was told by {member} at {} that there is no such lease.",
+            "The {} was answered by {member} at {}: there is no such lease.",
             gone.name(),
             ms(answered(gone)),
         ),
@@ -407,7 +407,7 @@ fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
         ),
         _ => (
             format!("it was found gone through {other}"),
-            "told that there is no such lease",
+            "reported as not found",
         ),
     };
     let title = format!("lease {id} was {done} through {member} after {after}");
@@ -419,7 +419,7 @@ fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
             ms(answered(gone)),
         ),
         format!(
-            "The {} was sent to {member} {} later, at {}, and was told that the lease has {}.",
+            "The {} was sent to {member} {} later, at {}, and the response gave the lease {}.",
             op.name(),
             ms(op.call - answered(gone)),
             ms(op.call),

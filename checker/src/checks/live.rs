@@ -158,7 +158,7 @@ fn serves(
     }
     let why = match (served, gone) {
         (Some(late), _) => format!(
-            "the first came after {}",
+            "the first arrived after {}",
             ms(late.until.saturating_sub(began))
         ),
         (None, Some(at)) => format!("its process ended by itself at {}", ms(at)),

@@ -77,7 +77,7 @@ checks! {
     Watch "watch" "events-by-revision 1" = watch::judge;
     /// while a member runs, its answers to local reads never go back
     Serializable "serializable" "revisions-by-process 1" = serializable::judge;
-    /// a lease lives as long as was promised, ends soon after, and stays gone
+    /// a lease lives as long as was granted, ends soon after, and stays gone
     Lease "lease" "leases-in-real-time 1" = lease::judge;
     /// nobody sees or changes what their roles do not allow
     Permitted "permitted" "needs-by-role 1" = permitted::judge;

@@ -167,7 +167,7 @@ fn describe(cause: &Cause) -> Option<String> {
         How::Killed | How::Stopped | How::Removed => return None,
         How::Failed => format!("made its system calls fail ({by})"),
         How::Damaged => format!("flipped bits of what it read ({by})"),
-        How::Unheard => "had it join before every member had heard of it".to_owned(),
+        How::Unheard => "had it join before every member knew of it".to_owned(),
         How::Panicked => format!("set a failpoint that panics ({by})"),
     };
     Some(what)

@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn bugs_of_one_scenario_are_told_apart_by_their_findings_or_not_at_all() {
+    fn bugs_of_one_scenario_are_distinguished_by_their_findings_or_not_at_all() {
         let bug = |name, marks: &[&str]| Bug {
             marks: marks.iter().map(ToString::to_string).collect(),
             ..bug(name, Often::Always, &[Watch])

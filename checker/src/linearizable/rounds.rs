@@ -97,10 +97,7 @@ pub(super) fn judge(
         };
         found.into_iter().for_each(|finding| add(list, finding));
         if left_out.size() == before {
-            order = Err((
-                1,
-                "what contradicts the rest cannot be told apart".to_owned(),
-            ));
+            order = Err((1, "what contradicts the rest cannot be isolated".to_owned()));
             break;
         }
         rest = Some(left_out.rest(history, observations));
@@ -308,7 +305,7 @@ fn by_search(
         Found::Complete(placement) => {
             settle(calls, operations, &revisions, &leases, &placement, options)
         }
-        Found::Contradiction(_) => unreachable!("told above"),
+        Found::Contradiction(_) => unreachable!("handled above"),
     }
 }
 

@@ -122,7 +122,7 @@ fn two_members_cannot_outvote_each_other() {
         report.findings[0]
             .explanation
             .iter()
-            .any(|line| line.contains("cannot be told"))
+            .any(|line| line.contains("cannot be decided"))
     );
 }
 
@@ -149,7 +149,7 @@ fn equal_revisions_do_not_hide_other_content() {
     assert_eq!(
         report.findings.len(),
         5,
-        "the missing hashes are told as well: {report:#?}"
+        "the missing hashes are reported as well: {report:#?}"
     );
     let own_checks = |report: &CheckReport| report.findings[4].title.clone();
     assert!(own_checks(&report).starts_with("the store had not noticed"));

@@ -149,7 +149,7 @@ fn a_lease_ends_soon_after_its_time_is_over_while_the_store_takes_writes() {
 }
 
 #[test]
-fn what_is_said_of_a_lease_is_true() {
+fn what_is_reported_of_a_lease_is_true() {
     let mut long = asked(&[(GRANT, End::Ok)]);
     left(&mut long, 61, &[]);
     let report = expect(&long.finish(), Lease, Violated);

@@ -249,7 +249,7 @@ fn who_refuses_by_order_of_the_plan_is_not_accused() {
 }
 
 #[test]
-fn nothing_is_said_of_healing_where_there_was_no_fault() {
+fn nothing_is_reported_of_healing_where_there_was_no_fault() {
     let lost = (14, "etcdserver: no leader");
     let undisturbed = About {
         undisturbed: true,

@@ -48,7 +48,7 @@ pub(crate) fn lists_that_differ(sim: &mut Sim) {
 }
 
 #[test]
-fn a_voter_that_one_lists_as_a_learner_is_told() {
+fn a_voter_that_one_lists_as_a_learner_is_reported() {
     let mut sim = Sim::new();
     lists_that_differ(&mut sim);
     let report = expect(&sim.finish(), Membership, Violated);
@@ -56,7 +56,7 @@ fn a_voter_that_one_lists_as_a_learner_is_told() {
 }
 
 #[test]
-fn a_member_whose_name_one_has_not_heard_is_told() {
+fn a_member_whose_name_one_has_not_noticed_is_reported() {
     let mut sim = Sim::new();
     lists(&mut sim, |member| {
         let mut members = all();

@@ -327,7 +327,7 @@ fn a_lease_with_keys_of_others_may_not_be_renewed_revoked_or_listed() {
                 header: header(),
                 leases: vec!["1".into(), "7".into()],
             },
-            "was told of leases, among them that of b/1",
+            "listed leases, among them that of b/1",
         ),
     ];
     for (request, response, did) in uses {

@@ -39,7 +39,7 @@ fn planned_ends_hold_and_others_do_not() {
 }
 
 #[test]
-fn an_unplanned_end_is_told_with_its_fatal_line_once() {
+fn an_unplanned_end_is_reported_with_its_fatal_line_once() {
     let mut sim = Sim::new();
     fatal(&mut sim, "m3");
     sim.process("m3", ProcessEventKind::Exited { code: 2 }, false);
@@ -142,8 +142,8 @@ fn an_end_is_the_plans_where_something_acted_that_explains_it() {
     let nil = judged(EXITED, &[(1, How::Failed)], NIL);
     let report = expect(&nil, ProcessStaysUp, Violated);
     says(&report, &["m1 exited", "nil pointer"]);
-    let told = report.findings[0].explanation.join(" ");
-    assert!(told.contains("does not explain"), "{told}");
+    let reported = report.findings[0].explanation.join(" ");
+    assert!(reported.contains("does not explain"), "{reported}");
     let killed = judged(EXITED, &[(1, How::Killed)], NIL);
     expect(&killed, ProcessStaysUp, Violated);
 }

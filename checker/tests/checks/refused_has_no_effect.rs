@@ -26,7 +26,7 @@ fn a_refused_write_that_is_never_seen_holds() {
 }
 
 #[test]
-fn a_refused_write_that_others_read_is_told_with_both_members() {
+fn a_refused_write_that_others_read_is_reported_with_both_members() {
     let mut sim = Sim::new();
     let refused = sim.client(
         "m2",
@@ -178,10 +178,10 @@ fn a_refused_transaction_is_one_finding_whatever_it_put() {
     let report = expect(&sim.finish(), RefusedHasNoEffect, Violated);
     assert_eq!(report.findings.len(), 1, "{report:#?}");
     assert_eq!(report.findings[0].operations, [id]);
-    let told = report.findings[0].explanation.join("\n");
+    let reported = report.findings[0].explanation.join("\n");
     assert!(
-        told.contains("2 values of this request") && told.contains("drop the reads"),
-        "{told}"
+        reported.contains("2 values of this request") && reported.contains("drop the reads"),
+        "{reported}"
     );
 }
 

@@ -1,4 +1,4 @@
-//! The promises of a watch, a kept and a broken one each.
+//! The guarantees of a watch, each with a history where it holds and one that violates it.
 
 mod rewrites;
 mod script;
@@ -372,20 +372,20 @@ fn reliable_by_versions_alone() {
 #[test]
 fn prompt_while_the_member_answers_others() {
     // Puts a second apart, and a watch that is told so many of them.
-    let watched = |seconds: i64, told: i64, key: &str| {
+    let watched = |seconds: i64, reported: i64, key: &str| {
         let mut script = Script::usual();
         let id = script.invoke(Request::Watch(since(0)));
         script.deliver(id, vec![created(8)]);
         for second in 0..seconds {
             script.put(key, "v");
-            if second < told {
+            if second < reported {
                 let events = script.events(script.revision, script.revision);
                 script.deliver(id, vec![message(&events)]);
             }
             script.now += 1_000 * MS;
         }
         let response = Response::WatchEnd {
-            messages: 1 + told as u64,
+            messages: 1 + reported as u64,
             meanwhile: Meanwhile::default(),
         };
         script.end(id, Outcome::Ok { response });
@@ -420,30 +420,31 @@ fn prompt_while_the_member_answers_others() {
 #[test]
 fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
     // The member answers others for nine seconds. A second watch may be on the same stream.
-    let watched = |request: WatchRequest, other: Option<WatchRequest>, told: bool, meanwhile| {
-        let mut script = Script::usual();
-        let id = script.invoke(Request::Watch(request));
-        script.deliver(id, vec![created(8)]);
-        let other = other.map(|other| {
-            let stream = Some(id);
-            let other = script.invoke(Request::Watch(WatchRequest { stream, ..other }));
-            script.deliver(other, vec![created(8)]);
-            other
-        });
-        for second in 0..9 {
-            script.put("other", "v");
-            script.now += 1_000 * MS;
-            if let (4, true, Some(other)) = (second, told, other) {
-                script.deliver(other, vec![progress(8)]);
+    let watched =
+        |request: WatchRequest, other: Option<WatchRequest>, reported: bool, meanwhile| {
+            let mut script = Script::usual();
+            let id = script.invoke(Request::Watch(request));
+            script.deliver(id, vec![created(8)]);
+            let other = other.map(|other| {
+                let stream = Some(id);
+                let other = script.invoke(Request::Watch(WatchRequest { stream, ..other }));
+                script.deliver(other, vec![created(8)]);
+                other
+            });
+            for second in 0..9 {
+                script.put("other", "v");
+                script.now += 1_000 * MS;
+                if let (4, true, Some(other)) = (second, reported, other) {
+                    script.deliver(other, vec![progress(8)]);
+                }
             }
-        }
-        let response = Response::WatchEnd {
-            messages: 1,
-            meanwhile,
+            let response = Response::WatchEnd {
+                messages: 1,
+                meanwhile,
+            };
+            script.end(id, Outcome::Ok { response });
+            script
         };
-        script.end(id, Outcome::Ok { response });
-        script
-    };
     let second = 1_000 * MS;
     let asked = |first: u64, last: u64| Meanwhile {
         asked_first: first * second,

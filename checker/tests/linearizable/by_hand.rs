@@ -300,7 +300,7 @@ fn refused_request_that_took_effect() {
 }
 
 #[test]
-fn gaps_are_filled_by_what_versions_tell() {
+fn gaps_are_filled_by_what_versions_report() {
     // Two unknown puts, one gap: the later version of `b` says which one took effect.
     let mut base = Builder::default();
     base.op((0, 10), 1, put("a", "1"), put_at(2));

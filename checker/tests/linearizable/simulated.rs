@@ -286,13 +286,13 @@ fn a_member_that_replays_puts_is_named() {
         let Outcome::Violated { witness, .. } = outcome(&history) else {
             panic!("{ahead}")
         };
-        let said = witness[0].explanation.join(" ");
+        let printed = witness[0].explanation.join(" ");
         assert!(
-            said.contains("Every answer of m2 from 1020.000 ms on"),
-            "{said}"
+            printed.contains("Every answer of m2 from 1020.000 ms on"),
+            "{printed}"
         );
-        assert!(said.contains(&format!("{ahead} revision")), "{said}");
-        assert!(said.contains("ahead of"), "{said}");
+        assert!(printed.contains(&format!("{ahead} revision")), "{printed}");
+        assert!(printed.contains("ahead of"), "{printed}");
         assert!(witness[0].members.contains(&"m2".to_owned()));
     }
 }
@@ -427,7 +427,7 @@ fn two_changes_are_both_reported() {
         let Outcome::Violated { witness, .. } = outcome(&history) else {
             panic!("{seed}: two violations come to none");
         };
-        let told = |change: &Change| {
+        let reported = |change: &Change| {
             witness.iter().any(|finding| {
                 finding.operations.contains(&(change.at as u64))
                     || change.alone.iter().any(|alone| {
@@ -436,7 +436,7 @@ fn two_changes_are_both_reported() {
                     })
             })
         };
-        if !changes.iter().all(told) {
+        if !changes.iter().all(reported) {
             missed.push((seed, changes.map(|change| change.mutation)));
         }
     }

@@ -169,8 +169,8 @@ fn term(text: &str) -> Option<Term> {
 /// One request; the connection ends with it.
 fn serve(points: &Points, stream: &TcpStream) {
     if let Ok((method, key, body)) = request(stream) {
-        let (status, said) = answer(points, &method, &key, &body);
-        let _ = write!(&*stream, "HTTP/1.0 {status} Something\r\n\r\n{said}");
+        let (status, printed) = answer(points, &method, &key, &body);
+        let _ = write!(&*stream, "HTTP/1.0 {status} Something\r\n\r\n{printed}");
     }
 }
 

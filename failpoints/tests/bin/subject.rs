@@ -79,7 +79,7 @@ fn lease() -> ExitCode {
 struct Guests {
     streams: Mutex<Vec<TcpStream>>,
     /// Bytes that came from them.
-    heard: AtomicU64,
+    received: AtomicU64,
 }
 
 impl Guests {
@@ -90,13 +90,13 @@ impl Guests {
             if read == 0 {
                 return stream.shutdown(Shutdown::Write);
             }
-            self.heard.fetch_add(read as u64, Ordering::SeqCst);
+            self.received.fetch_add(read as u64, Ordering::SeqCst);
             stream.write_all(&buffer[..read])?;
         }
     }
 
     /// Says this to all of them, unasked.
-    fn tell(&self, text: &str) {
+    fn notify(&self, text: &str) {
         for mut stream in self.streams.lock().expect("no panic").iter() {
             let _ = stream.write_all(text.as_bytes());
         }
@@ -227,10 +227,10 @@ fn obey(
             }
         }
         ["tell", text] => {
-            guests.tell(text);
+            guests.notify(text);
             Ok("ok".into())
         }
-        ["heard"] => Ok(guests.heard.load(Ordering::SeqCst).to_string()),
+        ["received"] => Ok(guests.received.load(Ordering::SeqCst).to_string()),
         ["hang_up", name] => {
             dialled.remove(name).ok_or_else(unknown)?;
             Ok("ok".into())

@@ -70,8 +70,8 @@ fn addresses() {
         ("spare", spare as fn(u64) -> u64 as usize),
         ("more", more as fn(u64) -> u64 as usize),
     ];
-    let said: Vec<String> = points.map(|(name, at)| format!("{name}={at}")).into();
-    println!("{}", said.join(" "));
+    let printed: Vec<String> = points.map(|(name, at)| format!("{name}={at}")).into();
+    println!("{}", printed.join(" "));
 }
 
 #[inline(never)]
@@ -196,12 +196,14 @@ impl Subject {
             ["signals"] => self.signals.load(Ordering::Relaxed).to_string(),
             ["write", path, bytes] => {
                 let file = OpenOptions::new().create(true).append(true).open(path);
-                said(file.and_then(|mut file| file.write(&vec![b'x'; number(bytes) as usize])))
+                printed(file.and_then(|mut file| file.write(&vec![b'x'; number(bytes) as usize])))
             }
-            ["sync", path] => said(File::open(path).and_then(|file| file.sync_data())),
+            ["sync", path] => printed(File::open(path).and_then(|file| file.sync_data())),
             ["writeall", path, bytes] => {
                 let file = OpenOptions::new().create(true).append(true).open(path);
-                said(file.and_then(|mut file| file.write_all(&vec![b'x'; number(bytes) as usize])))
+                printed(
+                    file.and_then(|mut file| file.write_all(&vec![b'x'; number(bytes) as usize])),
+                )
             }
             ["writer", path] => {
                 let (path, passed) = (path.to_owned(), Arc::clone(&self.passed));
@@ -211,8 +213,8 @@ impl Subject {
                 });
                 "ok".into()
             }
-            ["rename", from, to] => said(fs::rename(from, to)),
-            ["connect", address] => said(std::net::TcpStream::connect(address).map(drop)),
+            ["rename", from, to] => printed(fs::rename(from, to)),
+            ["connect", address] => printed(std::net::TcpStream::connect(address).map(drop)),
             ["exec"] => {
                 let own = std::env::current_exe().unwrap();
                 panic!("{}", Command::new(own).exec());
@@ -241,7 +243,7 @@ impl Subject {
     }
 }
 
-fn said<T: std::fmt::Debug>(result: io::Result<T>) -> String {
+fn printed<T: std::fmt::Debug>(result: io::Result<T>) -> String {
     match result {
         Ok(value) => format!("{value:?}"),
         Err(error) => format!("errno {}", error.raw_os_error().unwrap_or(0)),

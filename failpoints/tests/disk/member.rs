@@ -91,11 +91,11 @@ fn a_killed_harness_leaves_neither_process_nor_mount() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = String::new();
+    let mut printed = String::new();
     let mut out = BufReader::new(harness.stdout.take().unwrap());
-    out.read_line(&mut said).unwrap();
-    let pids: Vec<String> = said.split_whitespace().map(str::to_owned).collect();
-    assert_eq!(pids.len(), 2, "{said}");
+    out.read_line(&mut printed).unwrap();
+    let pids: Vec<String> = printed.split_whitespace().map(str::to_owned).collect();
+    assert_eq!(pids.len(), 2, "{printed}");
     let alive = |pid: &String| Path::new(&format!("/proc/{pid}/exe")).read_link().is_ok();
     assert!(pids.iter().all(alive));
     harness.kill().unwrap();

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::links::{HELD, LOST, PATIENCE, SILENCE, arm, one_way, pair, stats, until, wait_heard};
+use crate::links::{
+    HELD, LOST, PATIENCE, SILENCE, arm, one_way, pair, stats, until, wait_received,
+};
 use crate::support::Cluster;
 use failpoints::network::{CLIENTS, Effect, How, NetworkError, Slow, shapes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,10 +22,10 @@ async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed(
     assert_eq!(cluster.peer("a").ask("send ab ping").await, "ok");
     // Dialled by the receiver.
     assert_eq!(cluster.peer("b").ask("send ba pong").await, "ok");
-    wait_heard(&mut cluster, "a", 5 + 4).await;
+    wait_received(&mut cluster, "a", 5 + 4).await;
     let silent = format!("wait ba {SILENCE}");
     assert_eq!(cluster.peer("b").ask(&silent).await, "silence");
-    assert_eq!(cluster.peer("b").ask("heard").await, "5");
+    assert_eq!(cluster.peer("b").ask("received").await, "5");
     assert_eq!(cluster.peer("b").ask("tell news").await, "ok");
     assert_eq!(cluster.peer("a").ask("wait ab 5000").await, "news");
     let during = stats(&cluster, "a", "b");
@@ -37,11 +39,11 @@ async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed(
     assert_eq!(cluster.peer("a").ask("send new hello").await, "ok");
     assert_eq!(cluster.peer("b").dial("new", to_a).await, "ok");
     assert_eq!(cluster.peer("b").ask("send new hello").await, "ok");
-    wait_heard(&mut cluster, "a", 5 + 4 + 5).await;
+    wait_received(&mut cluster, "a", 5 + 4 + 5).await;
     let silent = format!("wait new {SILENCE}");
     assert_eq!(cluster.peer("a").ask(&silent).await, "silence");
     assert_eq!(cluster.peer("b").ask(&silent).await, "silence");
-    assert_eq!(cluster.peer("b").ask("heard").await, "5");
+    assert_eq!(cluster.peer("b").ask("received").await, "5");
 
     cluster.proxies.lift(armed);
     assert_eq!(cluster.peer("b").ask("wait ba 5000").await, "pong");
@@ -72,7 +74,7 @@ async fn a_lossy_blackhole_never_stalls_the_sender_and_resets_what_it_tore() {
     // A dial in the blackhole is swallowed too.
     let during = stats(&cluster, "a", "b");
     assert_eq!((during.bytes, during.lost), (before.bytes, 50_000_000));
-    assert_eq!(cluster.peer("b").ask("heard").await, "6");
+    assert_eq!(cluster.peer("b").ask("received").await, "6");
     assert_eq!(cluster.peer("b").ask("send ba pong").await, "ok");
     let silent = format!("wait ba {SILENCE}");
     assert_eq!(cluster.peer("b").ask(&silent).await, "silence");
@@ -115,10 +117,13 @@ async fn news_of_an_end_waits_in_a_blackhole_and_dials_that_gave_up_are_forgotte
     let silent = format!("wait ba {SILENCE}");
     assert_eq!(cluster.peer("b").ask(&silent).await, "silence");
     cluster.proxies.lift(armed);
-    let told = cluster.peer("b").ask("wait ba 5000").await;
-    assert!(told.is_empty() || told == "error ConnectionReset", "{told}");
+    let reported = cluster.peer("b").ask("wait ba 5000").await;
+    assert!(
+        reported.is_empty() || reported == "error ConnectionReset",
+        "{reported}"
+    );
     assert_eq!(
-        cluster.peer("b").ask("heard").await,
+        cluster.peer("b").ask("received").await,
         "5",
         "a stale dial arrived"
     );
@@ -139,7 +144,7 @@ async fn faults_of_one_link_need_as_many_heals() {
     let silent = format!("wait ab {SILENCE}");
     cluster.proxies.lift(first);
     assert_eq!(cluster.peer("a").ask(&silent).await, "silence");
-    assert_eq!(cluster.peer("b").ask("heard").await, "5");
+    assert_eq!(cluster.peer("b").ask("received").await, "5");
     cluster.proxies.lift(second);
     assert_eq!(cluster.peer("a").ask("wait ab 5000").await, "ping");
     let started = Instant::now();
@@ -222,7 +227,7 @@ async fn clients_are_one_end_of_links_of_their_own() {
 
     let answers = arm(&cluster, HELD, one_way("a", CLIENTS)).await;
     assert!(echo(&mut to_a).await.is_err(), "an answer passed");
-    wait_heard(&mut cluster, "a", 15).await;
+    wait_received(&mut cluster, "a", 15).await;
     echo(&mut to_b).await.unwrap().unwrap();
     cluster.proxies.lift(answers);
     let mut back = [0; 5];

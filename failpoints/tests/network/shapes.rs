@@ -10,12 +10,12 @@ fn members(count: usize) -> Vec<String> {
 
 /// Whom each hears, as `m1:m1,m2`.
 fn receivers(members: &[String], cut: &BTreeSet<Link>) -> Vec<String> {
-    let heard: BTreeMap<_, _> = shapes::receivers(members, cut);
+    let received: BTreeMap<_, _> = shapes::receivers(members, cut);
     let spell = |(to, from): (String, BTreeSet<String>)| {
         let from: Vec<_> = from.into_iter().collect();
         format!("{to}:{}", from.join(","))
     };
-    heard.into_iter().map(spell).collect()
+    received.into_iter().map(spell).collect()
 }
 
 #[test]
@@ -72,15 +72,15 @@ fn a_bridge_is_seen_by_both_halves() {
 fn in_a_ring_everyone_hears_a_majority_and_no_two_the_same() {
     for count in 3..=9 {
         let names = members(count);
-        let heard = shapes::receivers(&names, &shapes::ring(&names));
+        let received = shapes::receivers(&names, &shapes::ring(&names));
         let majority = count / 2 + 1;
         assert!(
-            heard.values().all(|from| from.len() >= majority),
-            "{count}: {heard:?}"
+            received.values().all(|from| from.len() >= majority),
+            "{count}: {received:?}"
         );
-        let distinct: BTreeSet<_> = heard.values().collect();
-        let all = heard.values().any(|from| from.len() == count);
-        assert!(distinct.len() == count && !all, "{count}: {heard:?}");
+        let distinct: BTreeSet<_> = received.values().collect();
+        let all = received.values().any(|from| from.len() == count);
+        assert!(distinct.len() == count && !all, "{count}: {received:?}");
     }
     let five = members(5);
     let ring = receivers(&five, &shapes::ring(&five));

@@ -157,9 +157,12 @@ fn write(port: u16, round: usize, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHan
 /// (<https://github.com/etcd-io/etcd/issues/14370>).
 fn answers_too_early() -> bool {
     let etcd = std::env::var("ETCD").expect("ETCD names the binary to test against");
-    let said = std::process::Command::new(etcd).arg("--version").output();
-    let said = String::from_utf8(said.unwrap().stdout).unwrap();
-    let version = said.split_whitespace().nth(2).expect("etcd Version: 3.5.1");
+    let printed = std::process::Command::new(etcd).arg("--version").output();
+    let printed = String::from_utf8(printed.unwrap().stdout).unwrap();
+    let version = printed
+        .split_whitespace()
+        .nth(2)
+        .expect("etcd Version: 3.5.1");
     let numbers: Vec<u32> = version
         .split('.')
         .map(|part| part.parse().unwrap())

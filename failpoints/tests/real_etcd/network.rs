@@ -44,8 +44,8 @@ async fn a_leader_that_nobody_hears_is_replaced_also_under_tls() {
         // It hears of the new term, by streams that are open.
         let new = cluster.wait_leader(old, |leader| leader != old).await;
         let back = Link::new(NAMES[new], NAMES[old]);
-        let heard = cluster.proxies.stats()[&back].bytes;
-        assert!(heard > stats[&back].bytes, "{back} is silent");
+        let received = cluster.proxies.stats()[&back].bytes;
+        assert!(received > stats[&back].bytes, "{back} is silent");
         cluster.proxies.lift(armed);
         cluster.converge().await;
     }

@@ -41,16 +41,16 @@ pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl 
     timeout(PATIENCE, waiting).await.expect(what);
 }
 
-pub(crate) async fn wait_heard(cluster: &mut Cluster, name: &str, bytes: u64) {
+pub(crate) async fn wait_received(cluster: &mut Cluster, name: &str, bytes: u64) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let heard = cluster.peer(name).ask("heard").await;
-        if heard == bytes.to_string() {
+        let received = cluster.peer(name).ask("received").await;
+        if received == bytes.to_string() {
             return;
         }
         assert!(
             Instant::now() < deadline,
-            "{name} heard {heard}, not {bytes}"
+            "{name} received {received}, not {bytes}"
         );
         sleep(Duration::from_millis(2)).await;
     }

@@ -55,8 +55,8 @@ impl Peer {
     pub(crate) async fn hear(&mut self) -> String {
         let mut answer = String::new();
         let control = self.control.as_mut().unwrap();
-        let heard = timeout(PATIENCE, control.read_line(&mut answer)).await;
-        heard.expect("an answer").unwrap();
+        let received = timeout(PATIENCE, control.read_line(&mut answer)).await;
+        received.expect("an answer").unwrap();
         answer.trim_end().into()
     }
 

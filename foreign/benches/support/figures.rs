@@ -85,7 +85,7 @@ pub(crate) fn asked_for_memory() -> Option<usize> {
     std::env::var(ASKED).ok()?.parse().ok()
 }
 
-pub(crate) fn tell_memory(operations: usize) {
+pub(crate) fn print_memory(operations: usize) {
     let history = history(operations, 128, false);
     let before = high_water();
     assert!(holds(&Revisions, &history, &Options::default()));

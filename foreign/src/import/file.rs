@@ -60,7 +60,7 @@ pub fn read_from<R: BufRead>(
             let mut prefix = Vec::new();
             let mut file = open().map_err(io)?.take(PREFIX_BYTES as u64);
             file.read_to_end(&mut prefix).map_err(io)?;
-            let why = |why| format!("cannot tell the format of {}: {why}", path.display());
+            let why = |why| format!("cannot detect the format of {}: {why}", path.display());
             recognise(&prefix).map_err(|error| Error::Unfit(why(error)))?
         }
     };

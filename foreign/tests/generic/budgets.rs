@@ -134,7 +134,7 @@ fn configurations_are_kept() {
 }
 
 #[test]
-fn a_stop_is_heard() {
+fn a_stop_is_noticed() {
     let puts = unknown_puts();
     let stop = AtomicBool::new(false);
     let options = Options {

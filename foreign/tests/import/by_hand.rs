@@ -315,7 +315,7 @@ fn read(text: impl AsRef<[u8]>, format: Format) -> Result<History, ImportError> 
 }
 
 #[test]
-fn errors_tell_where() {
+fn errors_report_where() {
     assert_eq!(
         place(log(&["0 :invoke :write 1", "1 :invoke :write {"])),
         (2, 38)

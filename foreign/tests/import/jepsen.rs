@@ -13,7 +13,7 @@ fn verdict(history: &History) -> Verdict {
     judged.verdict()
 }
 
-/// The verdict on a text, whose format is told by its content.
+/// The verdict on a text, whose format is detected by its content.
 fn of(text: &str) -> Verdict {
     let format = recognise(text.as_bytes()).expect("a format");
     verdict(&read_bytes(text.as_bytes(), format).expect("a history"))

@@ -67,7 +67,7 @@ fn with_results(all: &Objects<CasRegisterOp>, kept: &[u64]) -> History {
 }
 
 #[test]
-fn each_result_that_is_told_is_needed() {
+fn each_result_that_is_reported_is_needed() {
     let mut violated = 0;
     for seed in 0..60 {
         let text = drawn(seed);
@@ -78,25 +78,26 @@ fn each_result_that_is_told_is_needed() {
             continue;
         };
         violated += 1;
-        let told = &judged.report.findings[0];
+        let reported = &judged.report.findings[0];
         assert!(
-            told.explanation[0].starts_with(&format!("These {} results", told.operations.len())),
-            "{told:?}"
+            reported.explanation[0]
+                .starts_with(&format!("These {} results", reported.operations.len())),
+            "{reported:?}"
         );
-        let proof = with_results(all, &told.operations);
+        let proof = with_results(all, &reported.operations);
         assert_eq!(
             verdict(&proof).verdict(),
             Verdict::Violated,
-            "{told:?}\n{text}"
+            "{reported:?}\n{text}"
         );
-        for spared in &told.operations {
-            let mut fewer = told.operations.clone();
+        for spared in &reported.operations {
+            let mut fewer = reported.operations.clone();
             fewer.retain(|index| index != spared);
             let rest = verdict(&with_results(all, &fewer)).verdict();
             assert_ne!(
                 rest,
                 Verdict::Violated,
-                "without {spared}: {told:?}\n{text}"
+                "without {spared}: {reported:?}\n{text}"
             );
         }
     }

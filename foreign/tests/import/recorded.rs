@@ -34,11 +34,11 @@ fn comes_to(row: &str) {
     archive.unpack(dir.path()).expect("a report");
     let (_, history) = read_path(dir.path(), None).expect("a report");
     let judged = judge(&history, &Options::default()).expect("a judgement");
-    assert_eq!(said(&judged), expected, "{row}: {judged:#?}");
+    assert_eq!(printed(&judged), expected, "{row}: {judged:#?}");
 }
 
 /// The first check that does not hold, with the kind of its first finding.
-fn said(judged: &Judged) -> String {
+fn printed(judged: &Judged) -> String {
     let broken = judged
         .checks()
         .find(|check| check.verdict != Verdict::Holds);

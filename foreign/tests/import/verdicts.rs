@@ -88,10 +88,10 @@ fn a_register_may_hold_something_at_first() {
 {:process 0, :type :ok, :f :cas, :value [7 8]}
 ";
     let history = read_bytes(text.as_bytes(), Format::JepsenEdn).expect("a history");
-    let told = judged(&history).report.findings[0].explanation.join("\n");
+    let reported = judged(&history).report.findings[0].explanation.join("\n");
     assert!(
-        told.contains("Nobody wrote 7") && told.contains("--initial '7'"),
-        "{told}"
+        reported.contains("Nobody wrote 7") && reported.contains("--initial '7'"),
+        "{reported}"
     );
     let first = |initial| {
         let initial = Some(initial);
@@ -143,9 +143,9 @@ fn the_proof_names_lines() {
     );
     assert_eq!(finding.keys, ["\"k\""]);
     assert_eq!(finding.operations, [0, 1, 2]);
-    let told = finding.explanation.join("\n");
+    let reported = finding.explanation.join("\n");
     assert_eq!(
-        told,
+        reported,
         "These 3 results cannot all be true of one register:
   lines 2 and 3: process 0 wrote 1
   lines 4 and 5: process 0 wrote 2
@@ -284,9 +284,9 @@ fn transactions_on_lists() {
     let history = read_bytes(stale.as_bytes(), Format::JepsenEdn).expect("transactions");
     let judged = judged(&history);
     assert_eq!(judged.exit(), Exit::Violated);
-    let told = judged.report.findings[0].explanation.join(" ");
+    let reported = judged.report.findings[0].explanation.join(" ");
     assert!(
-        told.contains("lines 1 and 2") && told.contains("lines 3 and 4"),
-        "{told}"
+        reported.contains("lines 1 and 2") && reported.contains("lines 3 and 4"),
+        "{reported}"
     );
 }

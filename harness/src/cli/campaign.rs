@@ -194,7 +194,7 @@ pub(super) struct Outcome {
     pub(super) as_expected: Option<bool>,
     /// The known bugs that show, as `etcd #22209`.
     pub(super) known: Vec<String>,
-    /// The number of proofs of broken promises that no known bug explains.
+    /// The number of proofs of violations that no known bug explains.
     pub(super) new: u64,
     /// What is wrong, in a sentence.
     pub(super) sentence: String,
@@ -419,7 +419,7 @@ pub(super) fn run<T: Send, R: Send>(
     thread::scope(|scope| {
         loop {
             while end.is_ok() && room.has_one_more(under_way) {
-                if let Some(signal) = signals::came() {
+                if let Some(signal) = signals::received() {
                     let dir = out.to_owned();
                     end = Err(Interrupted { signal, dir }.into());
                     break;

@@ -23,7 +23,7 @@ Examples:
   gauntlet check jepsen.log --timeout 1m --json
   gauntlet check /tmp/TestRobustness     a report directory of etcd's robustness test
 
-Formats of files, told by content:
+Formats of files, detected by content:
   history-jsonl    gauntlet's own history.jsonl
   jepsen-edn       history.edn: register, set, queue, mutex, list-append; independent keys
   jepsen-log       the same in jepsen.log or history.txt

@@ -24,7 +24,7 @@ Examples:
 It takes data directories, databases and snapshots, and writes to none of them. Copy them first all the same: what a
 member is started on is no evidence any more. Running members are compared by reads alone.
 
-Exit codes: 0 the same and sound, 1 they differ or one is damaged, 2 the files cannot tell, 64 no files of etcd's.";
+Exit codes: 0 the same and sound, 1 they differ or one is damaged, 2 inconclusive, 64 no files of etcd's.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {

@@ -66,16 +66,16 @@ All commands: gauntlet --help";
 const EXIT_CODES: &str = "\
 Exit codes:
    0  every check that applies holds (with --expect: as expected)
-   1  a promise is broken (with --expect: not as expected)
+   1  a guarantee is violated (with --expect: not as expected)
    2  inconclusive: undecided, cut short, or data missing
    3  safe, but the cluster did not recover in time
    4  nothing ran
-   5  a promise is broken, by known bugs of this release alone
-   6  your command failed, though the store kept its promises (gauntlet test)
+   5  a guarantee is violated, by known bugs of this release alone
+   6  your command failed, though every guarantee holds (gauntlet test)
   64  wrong flags, files or names
   70  the harness itself failed";
 
-/// Proves from recorded histories whether an etcd-compatible store keeps its promises.
+/// Proves from recorded histories whether an etcd-compatible store keeps its guarantees.
 #[derive(Debug, Parser)]
 #[command(name = "gauntlet", version = crate::VERSION, after_help = EXIT_CODES)]
 struct Cli {
@@ -107,7 +107,7 @@ enum Verb {
     /// comes back.
     #[command(after_help = reproduce::EXAMPLES)]
     Reproduce(reproduce::Args),
-    /// Find the smallest plan that still breaks the same promise, and so what matters.
+    /// Find the smallest plan that still violates the same guarantee, and so what matters.
     #[command(after_help = shrink::EXAMPLES)]
     Shrink(shrink::Args),
     /// Say which known bugs affect a release, the worst first, and which upgrade fixes them.

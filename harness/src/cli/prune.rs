@@ -16,7 +16,7 @@ Examples:
   gauntlet prune --max-size 2GiB
   gauntlet prune --max-size 0 --violated     delete everything
 
-Runs that broke a promise are kept unless --violated is given, whatever their size. Those that are
+Runs that violated a guarantee are kept unless --violated is given, whatever their size. Those that are
 still going on are left alone.";
 
 #[derive(Debug, ClapArgs)]
@@ -27,7 +27,7 @@ pub(super) struct Args {
     /// Directory of the run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
-    /// Delete runs that broke a promise too.
+    /// Delete runs that violated a guarantee too.
     #[arg(long)]
     violated: bool,
 }

@@ -20,8 +20,8 @@ Examples:
   gauntlet reproduce runs/latest-violated --attempts 20 --all
   gauntlet reproduce ~/Downloads/report.html
 
-Exit code 0: an attempt came to the verdict that the run had, by one of the same findings: where the
-run showed something new, a known bug that breaks the same promise is not the same. 1: none did. A plan.toml alone has no verdict: any broken promise counts. Real processes are not
+Exit code 0: an attempt reached the verdict that the run had, by one of the same findings: where the
+run showed something new, a known bug that violates the same guarantee is not the same. 1: none did. A plan.toml alone has no verdict: any violation counts. Real processes are not
 deterministic: the plan is the same, the interleaving need not be.";
 
 #[derive(Debug, ClapArgs)]
@@ -78,7 +78,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     })?;
     let (Count { shown, runs }, (low, high)) = (seen, seen.interval());
     outln!(
-        "{} came back in {shown} of {runs} attempts: with 95 % confidence, in {low:.0} to {high:.0} % of all",
+        "{} reproduced in {shown} of {runs} attempts: with 95 % confidence, in {low:.0} to {high:.0} % of all",
         with_broken(&before)
     );
     Ok(match (shown, strongest) {

@@ -297,7 +297,7 @@ impl Args {
         let again = story.command.as_deref().unwrap_or_default();
         out_painted(&reports::terminal_text(story, &report, again));
         if outcome.rounds > 1 {
-            outln!("  The faults came in {} rounds.", outcome.rounds);
+            outln!("  Faults were injected in {} rounds.", outcome.rounds);
         }
         if let Some(stated) = &outcome.expected {
             let expected = match stated.verdict {

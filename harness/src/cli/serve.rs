@@ -16,7 +16,7 @@ Examples:
   gauntlet serve                       every run below runs/
   gauntlet serve nights --port 8080    results that were collected from pipelines
 
-The page lists runs and suites, finds them by words, says how often each scenario broke a promise,
+The page lists runs and suites, finds them by words, says how often each scenario violated a guarantee,
 and shows two runs side by side, or one while it goes on. It is served on loopback alone.";
 
 #[derive(Debug, clap::Args)]

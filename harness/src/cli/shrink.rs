@@ -26,11 +26,11 @@ Examples:
   gauntlet shrink runs/latest-violated
   gauntlet shrink report.html --for 30m --jobs 4
 
-It looks for the smallest plan that still breaks the same promise: the fewest steps and clients,
+It looks for the smallest plan that still violates the same guarantee: the fewest steps and clients,
 then members, then the shortest time. Runs are noisy, so each smaller plan is run until it is
 clear whether it still does. In the end each fault that is left is taken out once more, and the
 counts say what it matters. Exit code 0: a plan was found, and its run directory is printed. 1:
-the promise was not broken again. 2: it was ended by Ctrl-C or SIGTERM; the smallest plan until
+the guarantee was not violated again. 2: it was ended by Ctrl-C or SIGTERM; the smallest plan until
 then is kept and printed.";
 
 #[derive(Debug, ClapArgs)]
@@ -121,7 +121,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let verdict_text = reproduce::with_broken(&before);
     if before.verdict != Some(Verdict::Violated) {
         return Err(usage(format!(
-            "the run's verdict is {verdict_text}: there is no broken promise to keep"
+            "the run's verdict is {verdict_text}: there is no violation to shrink"
         )));
     }
     let mut plan = ready.plan.clone();
@@ -151,10 +151,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
             let why = early.map_or_else(up, signal)?;
             match &found {
                 Some(run) => {
-                    outln!("{why}: {verdict_text} came back, and nothing smaller was tried");
+                    outln!("{why}: {verdict_text} reproduced, and nothing smaller was tried");
                     keep(run, &plan, &out)?;
                 }
-                None => outln!("{why}: {verdict_text} had not come back, and nothing is kept"),
+                None => outln!("{why}: {verdict_text} had not reproduced, and nothing is saved"),
             }
             return Ok(Exit::Inconclusive);
         }

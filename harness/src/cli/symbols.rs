@@ -22,7 +22,7 @@ Closures and wrappers match only a pattern that names them.
 
 skip says what a fault that skips the function would do:
   skippable        no caller uses a result, and all callers are known
-  returns a value  a caller uses a result, so the fault has to be told which to return
+  returns a value  a caller uses a result, so the fault has to specify which to return
   unknown          it is called through pointers, as methods are through interfaces, or not at all
 
 Exit codes: 0 when a function matches, 64 when none does.";

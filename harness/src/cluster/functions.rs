@@ -8,33 +8,33 @@ use failpoints::symbol::{Function, SymbolError, Symbols};
 use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan};
 
 /// Binaries that are kept: each takes as much memory as the file is large.
-const KEPT_MAX: usize = 2;
+const CACHE_MAX: usize = 2;
 
-struct Kept {
+struct Cached {
     path: PathBuf,
     modified: Option<SystemTime>,
     symbols: Arc<Symbols>,
 }
 
-static KEPT: Mutex<Vec<Kept>> = Mutex::new(Vec::new());
+static CACHE: Mutex<Vec<Cached>> = Mutex::new(Vec::new());
 
 /// The functions of a binary.
 pub(super) fn of(binary: &Path) -> Result<Arc<Symbols>, SymbolError> {
     let metadata = std::fs::metadata(binary);
     let modified = metadata.and_then(|metadata| metadata.modified()).ok();
-    let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-    kept.retain(|one| one.path != binary || one.modified == modified);
-    if let Some(one) = kept.iter().find(|one| one.path == binary) {
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    cache.retain(|one| one.path != binary || one.modified == modified);
+    if let Some(one) = cache.iter().find(|one| one.path == binary) {
         return Ok(one.symbols.clone());
     }
     let symbols = Arc::new(Symbols::open(binary)?);
-    kept.truncate(KEPT_MAX - 1);
-    let one = Kept {
+    cache.truncate(CACHE_MAX - 1);
+    let one = Cached {
         path: binary.to_owned(),
         modified,
         symbols: symbols.clone(),
     };
-    kept.insert(0, one);
+    cache.insert(0, one);
     Ok(symbols)
 }
 

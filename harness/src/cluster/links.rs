@@ -94,7 +94,7 @@ impl Cluster {
             for link in &broken.links {
                 let of = |stats: &BTreeMap<Link, LinkStats>| stats.get(link).copied();
                 let before = of(&broken.before).unwrap_or_default();
-                details.extend(of(&now).and_then(|now| came_of(link, before, now)));
+                details.extend(of(&now).and_then(|now| outcome_of(link, before, now)));
             }
             if let (Some(proxies), Some(imposed)) = (&self.inner.proxies, broken.imposed) {
                 proxies.lift(imposed);
@@ -166,7 +166,7 @@ fn is_of_members(link: &Link) -> bool {
 }
 
 /// What an effect did to a link, in words; none if nothing.
-fn came_of(link: &Link, before: LinkStats, now: LinkStats) -> Option<String> {
+fn outcome_of(link: &Link, before: LinkStats, now: LinkStats) -> Option<String> {
     let counts = [
         ("bytes passed", now.bytes - before.bytes),
         ("bytes held", now.held - before.held),

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn fatal_lines_of_each_logger_are_told_from_mentions() {
+    fn fatal_lines_of_each_logger_are_distinguished_from_mentions() {
         assert!(is_fatal(
             r#"{"level":"fatal","ts":"…","msg":"discovery failed"}"#
         ));

@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// A newcomer has joined: nobody asks who it is any more.
-    pub async fn heard_of(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn wait_until_known(&self, name: &str) -> anyhow::Result<()> {
         find_mut(&mut *self.inner.members.lock().await, name)?.unknown_to_some = false;
         Ok(())
     }

@@ -26,7 +26,7 @@ pub enum MemberEnded {
     #[error("{member} refuses a flag: {why}")]
     FlagRefused { member: String, why: String },
     /// It is new, and asked a member that does not know it yet.
-    #[error("{member} could not join: it ended, having asked a member that has not heard of it")]
+    #[error("{member} could not join: it ended, having asked a member that does not know of it")]
     Unheard { member: String },
     #[error("{member} ended by itself ({status}); its last log lines:\n    {lines}")]
     ByItself {

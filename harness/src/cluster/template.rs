@@ -48,7 +48,7 @@ pub enum TemplateError {
     #[error("unknown placeholder {{{name}}}; allowed: {}", allowed())]
     Unknown { name: String },
     /// It does not use what every store has to be given.
-    #[error("the command has no {0}: every member has its own, so it must be told")]
+    #[error("the command has no {0}: every member has its own, so it must be given")]
     Missing(&'static str),
     /// Braces or quotes do not match.
     #[error("{0}")]

@@ -129,7 +129,7 @@ impl Playing<'_> {
             self.shared.over.store(false, Ordering::Relaxed);
             cluster.restart(&member, None).await?;
         }
-        cluster.heard_of(&member).await?;
+        cluster.wait_until_known(&member).await?;
         let id = cluster.id(&member).await;
         lock(&self.shared.names)
             .0

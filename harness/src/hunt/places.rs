@@ -72,7 +72,7 @@ pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
         })?;
         std::fs::remove_dir_all(run.dir)?;
         for function in symbols.functions() {
-            if !run.came_to.contains(function.name) || !names.remove(function.name) {
+            if !run.result.contains(function.name) || !names.remove(function.name) {
                 continue;
             }
             // What never returns, or leaves by a jump to another, has no end to be held at.

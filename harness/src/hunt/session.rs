@@ -162,9 +162,7 @@ impl Player {
         let phases =
             async |admin: &Admin| Playing::new(admin, sequence, look)?.play(sequence).await;
         let Driven {
-            dir,
-            came_to: ended,
-            ..
+            dir, result: ended, ..
         } = self.record(&plan, phases)?;
         let lines = ended.sent.iter().map(|at| sequence.lines[*at].clone());
         let mut played = Played {

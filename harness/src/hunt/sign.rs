@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Sign {
-    /// The promise that is broken.
+    /// The guarantee that is violated.
     pub(crate) by: String,
     /// The request whose answer is wrong.
     pub(crate) call: String,

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_told_apart() {
+    fn names_are_distinguished() {
         let release = Store::Release(Version::new(3, 5, 1));
         assert_eq!(Store::parse("etcd@3.5.1").unwrap(), release);
         assert_eq!(Store::parse("etcd@v3.5.1").unwrap(), release);

@@ -90,7 +90,7 @@ fn bare(event: &mut Event) {
 fn no_answer() -> Outcome {
     Outcome::Error {
         code: 4,
-        message: "gauntlet: not told as etcd tells it".to_owned(),
+        message: "gauntlet: not reported as etcd reports it".to_owned(),
         origin: ErrorOrigin::Deadline,
     }
 }

@@ -127,7 +127,7 @@ impl Nemesis {
         Ok(match starts {
             1 => format!("{name} joined as a {role}"),
             _ => format!(
-                "{name} joined as a {role}, started {starts} times: it had asked a member that had not heard of it"
+                "{name} joined as a {role}, started {starts} times: it had asked a member that did not know of it"
             ),
         })
     }
@@ -170,7 +170,7 @@ impl Nemesis {
             cluster.restart(name, None).await?;
             starts += 1;
         }
-        cluster.heard_of(name).await?;
+        cluster.wait_until_known(name).await?;
         Ok(starts)
     }
 

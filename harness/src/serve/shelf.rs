@@ -336,14 +336,14 @@ impl Shelf {
     /// What a run's directory says, read anew only where that may have changed.
     fn of_run(&self, place: &Place, known: Option<Known>) -> Known {
         // Builds of November left no story.
-        let told_in =
+        let reported_in =
             ["story.json", "verdict.json"].map(|name| self.open(&joined(&place.dir, name)));
-        let written = told_in.iter().flatten().next().and_then(written);
+        let written = reported_in.iter().flatten().next().and_then(written);
         let over = |known: &Known| known.runs.iter().any(|run| run.outcome.is_some());
         if let Some(known) = known.filter(|known| known.written == written && over(known)) {
             return known;
         }
-        let run = match &told_in {
+        let run = match &reported_in {
             [None, None] => self.without_story(place),
             [story, _] => Some(self.describe(place, story.as_ref())),
         };
@@ -360,7 +360,7 @@ impl Shelf {
                 .map(|(plan, judgement)| Story::by_verdict(&plan, &judgement)),
         };
         let Some(story) = story else {
-            return place.entry("This build cannot read what it came to.");
+            return place.entry("This build cannot read its verdict.");
         };
         let mut outcome = story.outcome();
         let mut bugs: Vec<_> = story.bugs.iter().map(|bug| short(&bug.name)).collect();

@@ -91,8 +91,8 @@ fn a_release_is_built_from_its_module_with_what_was_asked_for() {
         ("3.9+cover", "3.9.4+cover", "coverage.go", "-race"),
     ] {
         let output = machine.gauntlet(&["install", wanted]).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{said}");
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{message}");
         let binary = machine.cache().join(version).join("etcd");
         let printed = format!("{version} {}\n", binary.display());
         assert_eq!(String::from_utf8_lossy(&output.stdout), printed);

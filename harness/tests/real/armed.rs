@@ -57,20 +57,23 @@ fn a_known_bug_is_back_where_its_fix_is_skipped_and_is_named_as_planted() {
         assert_eq!(code, 1, "{scenario} on {store}: {lines:?}");
         let dir = dir_of(&lines[0]);
         for file in ["verdict.json", "witness.txt", "report.html", "plan.toml"] {
-            let told = text(&dir.join(file));
-            assert!(told.contains(bug), "{file} does not name the planted bug");
+            let reported = text(&dir.join(file));
+            assert!(
+                reported.contains(bug),
+                "{file} does not name the planted bug"
+            );
         }
         assert!(text(&dir.join("witness.txt")).contains("planted"));
     }
 }
 
 #[test]
-fn a_bug_that_cannot_be_planted_is_refused_and_one_that_is_there_is_said() {
+fn a_bug_that_cannot_be_planted_is_refused_and_one_that_is_there_is_reported() {
     let gauntlet = Gauntlet::new();
     let refused = gauntlet.call(&["run", "steady", "--store", "etcd@3.4.23", "--bug", "14685"]);
     assert_eq!(refused.status.code(), Some(64));
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("cannot be planted in 3.4.23"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(printed.contains("cannot be planted in 3.4.23"), "{printed}");
     let args = [
         "run",
         "steady",
@@ -82,8 +85,8 @@ fn a_bug_that_cannot_be_planted_is_refused_and_one_that_is_there_is_said() {
         "1s",
     ];
     let present = gauntlet.call(&args);
-    let said = String::from_utf8_lossy(&present.stderr).into_owned();
-    assert!(said.contains("has #14685 as it is"), "{said}");
+    let printed = String::from_utf8_lossy(&present.stderr).into_owned();
+    assert!(printed.contains("has #14685 as it is"), "{printed}");
 }
 
 const NEVER_HIT: &str = r#"
@@ -115,7 +118,7 @@ fn a_run_whose_fault_was_never_hit_is_not_green_unless_the_fault_is_optional() {
 }
 
 #[test]
-fn a_function_that_the_binary_lacks_is_said_before_the_run_with_the_nearest_names() {
+fn a_function_that_the_binary_lacks_is_reported_before_the_run_with_the_nearest_names() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("lacks.toml");
     let lacks = NEVER_HIT
@@ -132,8 +135,8 @@ fn a_function_that_the_binary_lacks_is_said_before_the_run_with_the_nearest_name
     let gauntlet = Gauntlet::new();
     let listed = gauntlet.call(&["symbols", "etcd@3.5.16", "backend.(*backend).defragment"]);
     assert_eq!(listed.status.code(), Some(64));
-    let said = String::from_utf8_lossy(&listed.stderr).into_owned();
-    assert!(said.contains("backend.(*backend).defrag"), "{said}");
+    let printed = String::from_utf8_lossy(&listed.stderr).into_owned();
+    assert!(printed.contains("backend.(*backend).defrag"), "{printed}");
 }
 
 /// Eight steps of four kinds a round. By hand, 200 rounds: `ROUNDS=200`.
@@ -188,7 +191,7 @@ fn held(gauntlet: &Gauntlet) -> (Child, u32) {
     let child = command.stderr(Stdio::piped()).spawn().unwrap();
     let faults = gauntlet.out.path().join("runs/latest/faults.jsonl");
     let start = Instant::now();
-    while !std::fs::read_to_string(&faults).is_ok_and(|said| said.contains("\"hit\"")) {
+    while !std::fs::read_to_string(&faults).is_ok_and(|printed| printed.contains("\"hit\"")) {
         assert!(
             start.elapsed() < Duration::from_secs(60),
             "no thread is held"
@@ -206,12 +209,12 @@ fn a_tracer_that_is_killed_is_no_fault_of_the_store() {
     let (child, tracer) = held(&gauntlet);
     kill(Pid::from_raw(tracer.cast_signed()), Signal::SIGKILL).unwrap();
     let ended = child.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert_eq!(ended.status.code(), Some(70), "{said}");
-    assert!(said.contains("the tracer of m1 was killed"), "{said}");
+    let printed = String::from_utf8_lossy(&ended.stderr);
+    assert_eq!(ended.status.code(), Some(70), "{printed}");
+    assert!(printed.contains("the tracer of m1 was killed"), "{printed}");
     let checked = gauntlet.call(&["check", "runs/latest"]);
-    let said = String::from_utf8_lossy(&checked.stdout);
-    assert_eq!(checked.status.code(), Some(2), "{said}");
+    let printed = String::from_utf8_lossy(&checked.stdout);
+    assert_eq!(checked.status.code(), Some(2), "{printed}");
 }
 
 #[test]
@@ -265,7 +268,7 @@ fn without_root_faults_at_functions_and_system_calls_work() {
             .unwrap()
     };
     let output = as_nobody(&["doctor"]);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     for works in [
         "processes",
         "link cuts",
@@ -273,12 +276,15 @@ fn without_root_faults_at_functions_and_system_calls_work() {
         "faults at functions",
         "faults at system calls",
     ] {
-        assert!(said.contains(&format!("ok   {works}")), "{works}: {said}");
+        assert!(
+            printed.contains(&format!("ok   {works}")),
+            "{works}: {printed}"
+        );
     }
     for needs_root in ["disks that lose power", "network namespaces"] {
         assert!(
-            said.contains(&format!("OFF  {needs_root}")),
-            "{needs_root}: {said}"
+            printed.contains(&format!("OFF  {needs_root}")),
+            "{needs_root}: {printed}"
         );
     }
 
@@ -290,7 +296,7 @@ fn without_root_faults_at_functions_and_system_calls_work() {
     let path = String::from_utf8_lossy(&path.stdout).trim().to_owned();
     std::fs::copy(path, dir.path().join("etcd")).unwrap();
     let output = as_nobody(&["run", "power-loss", "--store", "./etcd", "--runs", "3"]);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(4), "{said}");
-    assert!(said.contains("power-loss is skipped"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(4), "{printed}");
+    assert!(printed.contains("power-loss is skipped"), "{printed}");
 }

@@ -47,7 +47,7 @@ fn a_malformed_scenario_names_file_line_and_field() {
 }
 
 #[test]
-fn a_missing_binary_and_one_that_is_not_etcd_are_told_apart() {
+fn a_missing_binary_and_one_that_is_not_etcd_are_distinguished() {
     let gauntlet = Gauntlet::new();
     refused(
         &gauntlet,
@@ -90,7 +90,7 @@ fn a_flag_that_the_release_does_not_have_is_the_users_error() {
 }
 
 #[test]
-fn too_few_open_files_are_said_before_the_run() {
+fn too_few_open_files_are_reported_before_the_run() {
     let gauntlet = Gauntlet::new();
     let command = format!(
         "ulimit -n 32; exec {} run steady",

@@ -13,13 +13,13 @@ fn a_pipeline_fails_for_what_is_new() {
         .env("GITHUB_STEP_SUMMARY", out.join("summary.md"))
         .output()
         .unwrap();
-    let told = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{told}");
+    let reported = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{reported}");
     assert!(
-        told.contains("::error title=defrag-crash on the embedded store::"),
-        "{told}"
+        reported.contains("::error title=defrag-crash on the embedded store::"),
+        "{reported}"
     );
-    assert!(told.contains("One surprise in 1 run."), "{told}");
+    assert!(reported.contains("One surprise in 1 run."), "{reported}");
 
     let results: serde_json::Value =
         serde_json::from_str(&text(&out.join("runs/results.json"))).unwrap();

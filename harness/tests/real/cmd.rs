@@ -35,8 +35,11 @@ fn a_store_of_several_members_runs_by_its_own_flags() {
     assert!(plan.contains("traffic.left_out"), "{plan}");
     assert!(text(&dir.join("verdict.json")).contains("the store has no HashKV"));
     let again = gauntlet.call(&["check", &dir.display().to_string()]);
-    let said = String::from_utf8_lossy(&again.stdout).into_owned();
-    assert!(said.contains("the same as the stored verdict"), "{said}");
+    let printed = String::from_utf8_lossy(&again.stdout).into_owned();
+    assert!(
+        printed.contains("the same as the stored verdict"),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -89,12 +92,12 @@ fn what_a_command_gets_wrong_is_named() {
         ("cmd-file:/nowhere.toml", "/nowhere.toml"),
     ] {
         let refused = gauntlet.call(&["run", "steady", "--store", store]);
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert_eq!(refused.status.code(), Some(64), "{said}");
-        assert!(said.contains(says), "{store}: {said}");
+        let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert_eq!(refused.status.code(), Some(64), "{printed}");
+        assert!(printed.contains(says), "{store}: {printed}");
     }
     let unknown = gauntlet.call(&["run", "steady", "--without", "leases"]);
-    let said = String::from_utf8_lossy(&unknown.stderr).into_owned();
+    let printed = String::from_utf8_lossy(&unknown.stderr).into_owned();
     assert_eq!(unknown.status.code(), Some(64));
-    assert!(said.contains("lease, auth, watch"), "{said}");
+    assert!(printed.contains("lease, auth, watch"), "{printed}");
 }

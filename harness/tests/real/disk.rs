@@ -11,7 +11,7 @@ fn is_root() -> bool {
 }
 
 #[test]
-fn power_losses_are_told_and_kept_data_are_plain_files() {
+fn power_losses_are_reported_and_kept_data_are_plain_files() {
     let gauntlet = Gauntlet::new();
     let args = ["power-loss", "--seed", "3", "--keep-data"];
     let (lines, code) = gauntlet.run(&[&args[..], &STORE].concat());
@@ -25,9 +25,9 @@ fn power_losses_are_told_and_kept_data_are_plain_files() {
     let losses = faults
         .lines()
         .filter(|line| line.contains("power_loss") && line.contains(r#""phase":"end""#));
-    let told: Vec<_> = losses.collect();
-    assert!(!told.is_empty(), "{faults}");
-    for loss in told {
+    let reported: Vec<_> = losses.collect();
+    assert!(!reported.is_empty(), "{faults}");
+    for loss in reported {
         assert!(
             loss.contains("writes lost") || loss.contains("everything was synced"),
             "{loss}"

@@ -15,8 +15,8 @@ fn the_embedded_store_is_the_default_and_holds() {
     }
     let plan = text(&dir_of(&lines[0]).join("plan.toml"));
     assert!(plan.contains("kind = \"embedded\""), "{plan}");
-    let told = text(&dir_of(&lines[0]).join("witness.txt"));
-    assert!(told.contains("embedded"), "{told}");
+    let reported = text(&dir_of(&lines[0]).join("witness.txt"));
+    assert!(reported.contains("embedded"), "{reported}");
 }
 
 #[test]
@@ -28,15 +28,15 @@ fn a_bug_is_switched_on_caught_named_and_reproduced() {
     assert!(broken.contains(&"linearizable".into()), "{broken:?}");
     let dir = dir_of(&lines[0]);
     for file in ["verdict.json", "witness.txt", "report.html", "plan.toml"] {
-        let told = text(&dir.join(file));
-        assert!(told.contains("prev-kv"), "{file} does not name the bug");
+        let reported = text(&dir.join(file));
+        assert!(reported.contains("prev-kv"), "{file} does not name the bug");
     }
     let dir = dir.display().to_string();
     let judged = gauntlet.call(&["check", &dir]);
     assert_eq!(judged.status.code(), Some(1));
     let again = gauntlet.call(&["reproduce", &dir]);
-    let said = String::from_utf8_lossy(&again.stdout).into_owned();
-    assert_eq!(again.status.code(), Some(0), "{said}");
+    let printed = String::from_utf8_lossy(&again.stdout).into_owned();
+    assert_eq!(again.status.code(), Some(0), "{printed}");
 }
 
 /// A thread is held at a failpoint, and the member killed in the meantime.
@@ -103,8 +103,8 @@ fn a_fault_that_cannot_be_armed_ends_the_run() {
     std::fs::write(gauntlet.out.path().join("unarmed.toml"), UNARMED).unwrap();
     let (lines, code) = gauntlet.run(&["./unarmed.toml", "--store", "etcd@3.5.16"]);
     assert_eq!((code, &lines[0]["faults_failed"]), (2, &1.into()));
-    let told = text(&dir_of(&lines[0]).join("witness.txt"));
-    assert!(told.contains("no function"), "{told}");
+    let reported = text(&dir_of(&lines[0]).join("witness.txt"));
+    assert!(reported.contains("no function"), "{reported}");
     let took = lines[0]["time_to_verdict_ms"].as_u64().unwrap();
     assert!(took < 20_000, "{took} ms, though nothing can come of it");
 }
@@ -114,8 +114,8 @@ fn a_bug_that_there_is_not_is_refused_with_those_that_there_are() {
     let gauntlet = Gauntlet::new();
     let refused = gauntlet.call(&["run", "steady", "--bug", "1"]);
     assert_eq!(refused.status.code(), Some(64));
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("allowed: 14685, 14571"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(printed.contains("allowed: 14685, 14571"), "{printed}");
     let listed = gauntlet.call(&["list", "--bugs"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     for part in [
@@ -132,9 +132,9 @@ fn a_bug_that_there_is_not_is_refused_with_those_that_there_are() {
 fn the_selftest_catches_and_holds() {
     let gauntlet = Gauntlet::new();
     let caught = gauntlet.call(&["selftest", "--quick", "--bug", "prev-kv", "--json"]);
-    let said = String::from_utf8_lossy(&caught.stdout).into_owned();
-    assert_eq!(caught.status.code(), Some(0), "{said}");
-    let row: serde_json::Value = serde_json::from_str(said.trim()).unwrap();
+    let printed = String::from_utf8_lossy(&caught.stdout).into_owned();
+    assert_eq!(caught.status.code(), Some(0), "{printed}");
+    let row: serde_json::Value = serde_json::from_str(printed.trim()).unwrap();
     assert_eq!(
         (&row["bug"], &row["result"]),
         (&"prev-kv".into(), &"ok".into())
@@ -148,6 +148,6 @@ fn the_selftest_catches_and_holds() {
     ];
     let sound = gauntlet.call(&args);
     assert_eq!(sound.status.code(), Some(0));
-    let told = text(&gauntlet.out.path().join("runs/selftest.json"));
-    assert!(told.contains("\"sound\""), "{told}");
+    let reported = text(&gauntlet.out.path().join("runs/selftest.json"));
+    assert!(reported.contains("\"sound\""), "{reported}");
 }

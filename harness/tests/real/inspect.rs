@@ -62,7 +62,7 @@ fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
 }
 
 #[test]
-fn sound_members_are_the_same_and_damage_is_said_and_ends_nothing() {
+fn sound_members_are_the_same_and_damage_is_reported_and_ends_nothing() {
     let gauntlet = Gauntlet::new();
     let data = data(&gauntlet, "steady", "etcd@3.6.17", "holds");
     let members: Vec<&Path> = data.iter().map(PathBuf::as_path).collect();

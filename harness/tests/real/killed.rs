@@ -48,10 +48,10 @@ fn end_in_mid_run(signal: Signal) {
     }
 
     let checked = gauntlet.call(&["check", "runs/latest"]);
-    let said = String::from_utf8_lossy(&checked.stdout).into_owned();
-    assert_eq!(checked.status.code(), Some(2), "{said}");
-    assert!(said.contains("verdict: inconclusive"), "{said}");
-    assert!(said.contains("cut short"), "{said}");
+    let printed = String::from_utf8_lossy(&checked.stdout).into_owned();
+    assert_eq!(checked.status.code(), Some(2), "{printed}");
+    assert!(printed.contains("verdict: inconclusive"), "{printed}");
+    assert!(printed.contains("cut short"), "{printed}");
 }
 
 fn wait_until(what: &str, mut done: impl FnMut() -> bool) {

@@ -40,7 +40,7 @@ fn scenario(gauntlet: &Gauntlet, cluster: &str, steps: &str) {
 }
 
 #[test]
-fn a_mute_leader_follows_another_and_what_links_did_is_said() {
+fn a_mute_leader_follows_another_and_what_links_did_is_reported() {
     let gauntlet = Gauntlet::new();
     scenario(&gauntlet, "peer_proxies = true\ntls = true", STEPS);
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {

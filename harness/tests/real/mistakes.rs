@@ -295,17 +295,17 @@ fn is_observed(program: &str, faults: &str, observation: &str) {
         ]);
         let args = ["test", file, "--strict", "--"].into_iter().chain(command);
         let output = gauntlet.call(&args.collect::<Vec<_>>());
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         println!(
             "{program} {mistake}: {:?} after {:?}",
             output.status.code(),
             began.elapsed()
         );
-        assert_eq!(said.contains(observation), mistake, "{said}");
+        assert_eq!(printed.contains(observation), mistake, "{printed}");
         assert_eq!(
             output.status.code(),
             Some(if mistake { 6 } else { 0 }),
-            "{said}"
+            "{printed}"
         );
     }
 }

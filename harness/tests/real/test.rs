@@ -51,8 +51,8 @@ fn how_a_command_ended_and_what_the_store_did_are_two_things() {
     let test = |command: &[&str]| {
         let args = [&["test", "--seed", "1", "--"], command].concat();
         let output = gauntlet.call(&args);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code(), said)
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        (output.status.code(), printed)
     };
     let own = std::env::current_exe().unwrap();
     let client = [
@@ -61,17 +61,17 @@ fn how_a_command_ended_and_what_the_store_did_are_two_things() {
         "--exact",
         "test::client",
     ];
-    let (code, said) = test(&client);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("kept every promise"), "{said}");
+    let (code, printed) = test(&client);
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("passed in"), "{printed}");
 
     // The first run passes, and the second fails.
     let fails = "\"$@\" > /dev/null && mkdir first";
-    let (code, said) = test(&[&["sh", "-c", fails, "sh"], &client[..]].concat());
-    assert_eq!(code, Some(6), "{said}");
+    let (code, printed) = test(&[&["sh", "-c", fails, "sh"], &client[..]].concat());
+    assert_eq!(code, Some(6), "{printed}");
 
-    let (code, said) = test(&["true"]);
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains("asked this cluster nothing"), "{said}");
+    let (code, printed) = test(&["true"]);
+    assert_eq!(code, Some(4), "{printed}");
+    assert!(printed.contains("asked this cluster nothing"), "{printed}");
     assert_eq!(test(&["/no/such/command"]).0, Some(64));
 }

@@ -31,12 +31,12 @@ fn two_harnesses_in_one_directory_lose_nothing() {
     }
     let summary = text(&gauntlet.out.path().join("runs/summary.json"));
     let summary: Vec<serde_json::Value> = serde_json::from_str(&summary).unwrap();
-    let mut told: Vec<_> = summary.iter().map(|run| run["dir"].clone()).collect();
-    assert_eq!(told.len(), 6);
-    for list in [&mut dirs, &mut told] {
+    let mut reported: Vec<_> = summary.iter().map(|run| run["dir"].clone()).collect();
+    assert_eq!(reported.len(), 6);
+    for list in [&mut dirs, &mut reported] {
         list.sort_by_key(ToString::to_string);
     }
-    assert_eq!(dirs, told);
+    assert_eq!(dirs, reported);
     let (_, code) = gauntlet.run(&["steady", "--members", "1", "--time", "300ms"]);
     let summary = text(&gauntlet.out.path().join("runs/summary.json"));
     assert_eq!(

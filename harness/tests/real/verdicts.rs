@@ -89,8 +89,11 @@ fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
         .output()
         .unwrap();
     assert_eq!(checked.status.code(), Some(5));
-    let said = String::from_utf8_lossy(&checked.stdout).into_owned();
-    assert!(said.contains("the same as the stored verdict"), "{said}");
+    let printed = String::from_utf8_lossy(&checked.stdout).into_owned();
+    assert!(
+        printed.contains("the same as the stored verdict"),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -156,9 +159,9 @@ fn a_violation_is_reproduced_from_its_directory() {
     let dir = dir_of(hit);
     let dir = dir.to_str().unwrap();
     let output = gauntlet.call(&["reproduce", dir]);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert_eq!(output.status.code(), Some(0), "{said}");
-    assert!(said.contains("came back in 1 of"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    assert!(printed.contains("came back in 1 of"), "{printed}");
 
     let other = ["reproduce", dir, "--store", "etcd@3.5.16"];
     let refused = gauntlet.call(&other);
@@ -171,8 +174,8 @@ fn ends_that_behave_alike_have_nothing_between_them() {
     let gauntlet = Gauntlet::new();
     let ends = ["--from", "3.5.0", "--to", "v3.5.1", "--runs", "1", "--json"];
     let output = gauntlet.call(&[&["bisect", "steady"][..], &ends].concat());
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(4), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(4), "{printed}");
     let answer: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(answer["found"].is_null(), "{answer}");
     let of = |end: usize| &answer["releases"][end];

@@ -13,7 +13,7 @@ const RUNS_MAX: usize = 100;
 /// What runs come to that show nothing new, in words that follow their number.
 const OTHERS: [(Outcome, &str); 6] = [
     (Outcome::Known, "with known bugs alone"),
-    (Outcome::Kept, "kept every promise"),
+    (Outcome::Passed, "passed"),
     (Outcome::Absent, "without the known bug that always shows"),
     (Outcome::Undecided, "undecided"),
     (Outcome::Failed, "failed in the harness"),
@@ -69,7 +69,7 @@ pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older
         }
         @if search.text.is_empty() { (hunts::section(hunts)) }
         section #rates data-live hidden[rates.is_none()] aria-labelledby="rates-head" {
-            h2 #rates-head { "How often a promise broke" }
+            h2 #rates-head { "How often a guarantee was violated" }
             @if let Some(rates) = rates { (rates) }
         }
         section #runs data-live aria-labelledby="runs-head" {
@@ -159,7 +159,7 @@ struct Rates {
 /// The rates of scenarios that broke something on any store; none where nothing was broken.
 fn rates(runs: &[&Entry]) -> Option<Markup> {
     let decided = runs.iter().filter_map(|run| match run.outcome? {
-        outcome @ (Outcome::New | Outcome::Known | Outcome::Kept | Outcome::Absent) => {
+        outcome @ (Outcome::New | Outcome::Known | Outcome::Passed | Outcome::Absent) => {
             Some((*run, outcome))
         }
         _ => None,

@@ -65,7 +65,7 @@ impl Entry {
             None => "running",
             Some(Outcome::New) => "violated",
             Some(Outcome::Known) => "violated known",
-            Some(Outcome::Kept | Outcome::Absent) => "holds",
+            Some(Outcome::Passed | Outcome::Absent) => "holds",
             Some(Outcome::Undecided) => "inconclusive",
             Some(Outcome::NotRun) => "not run",
             Some(Outcome::Failed) => "harness failed",
@@ -85,7 +85,7 @@ impl Entry {
             Some(Outcome::New | Outcome::Known | Outcome::Failed) => "✕",
             Some(Outcome::Undecided) => "?",
             Some(Outcome::NotRun) => "–",
-            Some(Outcome::Kept | Outcome::Absent) => "✓",
+            Some(Outcome::Passed | Outcome::Absent) => "✓",
         };
         let odd = self.outcome.is_some_and(Outcome::is_surprise);
         html! { i.odd[odd] title=(self.verdict()) { (sign) } }
@@ -96,7 +96,7 @@ impl Story {
     /// The run's outcome, among others.
     pub fn outcome(&self) -> Outcome {
         match (self.verdict, Exit::of(self.exit)) {
-            (Verdict::Holds, _) => Outcome::Kept,
+            (Verdict::Holds, _) => Outcome::Passed,
             (_, Exit::HarnessFault) => Outcome::Failed,
             (_, Exit::Known) => Outcome::Known,
             (Verdict::Violated, _) | (_, Exit::Liveness) => Outcome::New,

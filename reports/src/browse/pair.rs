@@ -45,7 +45,7 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
             thead { tr { th {} @for run in runs { th { (run.sign()) " " (run.sentence) } } } }
             tbody {
                 @for (name, values) in &facts { (row(name, values)) }
-                tr.group { th colspan="3" { "Promises" } }
+                tr.group { th colspan="3" { "Guarantees" } }
                 @for guarantee in Guarantee::ALL { (guarantee_row(guarantee, sides)) }
                 @if !settings.is_empty() {
                     tr.group { th colspan="3" { "Settings that differ" } }

@@ -17,7 +17,7 @@ const LINES_MAX: usize = 12;
 const ORDER: [(Verdict, &str); 4] = [
     (Verdict::Violated, "broken"),
     (Verdict::Inconclusive, "undecided"),
-    (Verdict::Holds, "kept"),
+    (Verdict::Holds, "passed"),
     (Verdict::NotRun, "did not apply"),
 ];
 
@@ -34,7 +34,7 @@ pub(super) fn section(recorded: &Recorded<'_>) -> Markup {
     html! {
         section.checks aria-labelledby="checks-head" {
             h2 #checks-head { "Checks" }
-            p.small { @if checks.is_empty() { "No check ran." } @else { "Promises: " (counts) } }
+            p.small { @if checks.is_empty() { "No check ran." } @else { "Guarantees: " (counts) } }
             @for check in ORDER.iter().flat_map(|(verdict, _)| of(*verdict)) { (line(recorded, check)) }
         }
     }
@@ -50,7 +50,7 @@ fn line(recorded: &Recorded<'_>, check: &CheckReport) -> Markup {
                 span.what { (clip(&check.summary)) }
             }
             div.found {
-                p.small { "The promise: " (check.guarantee.promise()) "." }
+                p.small { "The guarantee: " (check.guarantee.promise()) "." }
                 @for found in check.findings.iter().take(FINDINGS_MAX) { (finding(recorded, found)) }
                 @if left > 0 { p.small { (clock::grouped(left)) " more: see " code { "verdict.json" } "." } }
                 p.small {

@@ -21,7 +21,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
         p.small { (whence(recorded, story)) }
         h1.long[story.sentence.chars().count() > LONG] {
             (describe(story, &story.sentence))
-            @if !story.mend.is_empty() { " " small { (describe(story, &story.mend)) } }
+            @if !story.fix.is_empty() { " " small { (describe(story, &story.fix)) } }
         }
         div.first.beside[beside] {
             div {

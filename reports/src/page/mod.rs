@@ -104,7 +104,7 @@ fn legend(recorded: &Recorded<'_>, story: &Story, figure: &Figure) -> Markup {
         @if story.verdict != Verdict::Holds { ", and a check names the marked ones" } ". "
         @if figure.whole < figure.requests {
             "Of " (clock::grouped(figure.requests as u64)) " requests, the " (clock::grouped(figure.whole as u64))
-            " nearest to what is told here are there one by one, the others drawn together; all are in "
+            " nearest to what is reported here are there one by one, the others drawn together; all are in "
             code { "history.jsonl.gz" } ". "
         }
         @if recorded.run.traffic().is_empty() { "The history holds no request. " }

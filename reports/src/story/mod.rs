@@ -44,8 +44,8 @@ pub struct Story {
     pub sentence: String,
     /// Whether that is known, and what fixes it: "A known bug, fixed in etcd 3.5.6: #14685." Empty
     /// where nothing is broken.
-    #[serde(default)]
-    pub mend: String,
+    #[serde(default, rename = "mend")]
+    pub fix: String,
     /// Since when, and what clients notice: some sentences, or nothing.
     #[serde(default)]
     pub about: String,
@@ -94,9 +94,9 @@ impl Story {
     pub fn of(report: &Report<'_>) -> Self {
         let recorded = Recorded::new(report);
         let judgement = report.judgement;
-        let (mend, bugs) = about::fix(report);
+        let (fix, bugs) = about::fix(report);
         let mut story = Self {
-            mend,
+            fix,
             bugs,
             command: commands::run_again(report),
             requests: report.run.traffic().len() as u64,
@@ -125,7 +125,7 @@ impl Story {
             ..Self::default()
         };
         if judgement.verdict == Verdict::Holds {
-            let passed = format!("{} kept every promise in {}", story.store, plan.scenario);
+            let passed = format!("{} passed {}", story.store, plan.scenario);
             story.sentence = match plan.store.kind {
                 StoreKind::Embedded => format!("{}.", capital(&passed)),
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
@@ -311,7 +311,7 @@ mod tests {
     fn members_that_differ_and_bugs_with_a_page_stand_out() {
         let story = Story {
             sentence: "m1 differs from m10 and m2: é.".into(),
-            mend: "A known bug: #1, #12.".into(),
+            fix: "A known bug: #1, #12.".into(),
             odd: vec!["m1".into()],
             bugs: vec![Bug {
                 name: "#1".into(),
@@ -325,7 +325,7 @@ mod tests {
             [Part::Odd("m1"), Part::Plain(" differs from m10 and m2: é.")]
         );
         assert_eq!(
-            story.parts(&story.mend),
+            story.parts(&story.fix),
             [
                 Part::Plain("A known bug: "),
                 Part::Bug("#1", "u"),

@@ -78,7 +78,7 @@ pub(super) fn broken(recorded: &Recorded<'_>, check: &CheckReport, finding: &Fin
             "renewed-when-gone" => "A lease was renewed after it had been revoked.".into(),
             "ended-early" => "A lease ended before its time was over.".into(),
             "outlived" => "A lease that nobody renewed did not end.".into(),
-            "untrue-time-left" => "A member said of a lease what cannot be.".into(),
+            "untrue-time-left" => "A member reported an impossible TTL for a lease.".into(),
             _ => "A lease is shown as alive after it was revoked.".into(),
         }),
         Guarantee::Quota => Some(match what {
@@ -272,12 +272,12 @@ fn watch(check: &CheckReport, finding: &Finding, what: &str) -> String {
         "ordered" => "got events out of order",
         "unique" => "got events twice",
         "atomic" => "got the events of one revision in pieces",
-        "bookmarkable" => "were told of progress ahead of the events",
-        "prompt" => "were told nothing for seconds",
+        "bookmarkable" => "received progress ahead of the events",
+        "prompt" => "received nothing for seconds",
         "prev-kv" => "got a wrong previous value",
-        "is-create" => "were told wrongly which keys are new",
+        "is-create" => "received wrong marks of which keys are new",
         "reliable" if finding.facts.missing.is_none() => "got events that never happened",
-        _ => "missed events, and were not told",
+        _ => "silently missed events",
     };
     match alike.count() {
         1 => format!("A watch{place} {}.", did.replace("were ", "was ")),
@@ -295,7 +295,7 @@ fn of_object(guarantee: Guarantee, finding: &Finding, what: &str) -> Option<Stri
             format!("A controller's cache keeps {object} for ever, though it was deleted.")
         }
         (Guarantee::Watch, _) if missing == Some(EventKind::Put) => {
-            format!("A controller's cache misses {object} as it was written, and is never told.")
+            format!("A controller's cache misses {object} as it was written, without an error.")
         }
         (Guarantee::Watch, "bookmarkable") => {
             format!(

@@ -83,7 +83,7 @@ fn more(run: &Run) -> String {
     let Some(story) = &run.story else {
         return String::new();
     };
-    let texts = [&story.mend, &story.about];
+    let texts = [&story.fix, &story.about];
     let parts = texts.iter().filter(|text| !text.is_empty()).map(|text| {
         let parts = story.parts(text).into_iter().map(|part| match part {
             Part::Plain(text) | Part::Odd(text) => escaped(text),
@@ -98,11 +98,11 @@ fn more(run: &Run) -> String {
 fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
     let passed: Vec<_> = rows
         .iter()
-        .filter(|row| row.outcome() == Outcome::Kept)
+        .filter(|row| row.outcome() == Outcome::Passed)
         .collect();
     let others: Vec<_> = rows
         .iter()
-        .filter(|row| row.outcome() != Outcome::Kept)
+        .filter(|row| row.outcome() != Outcome::Passed)
         .collect();
     let mut text = String::new();
     if !others.is_empty() {
@@ -141,7 +141,7 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
         let names = names.join(", ");
         let _ = writeln!(
             text,
-            "\n<details><summary>{count} kept every promise on every store</summary>\n\n{names}\n\n</details>"
+            "\n<details><summary>{count} passed on every store</summary>\n\n{names}\n\n</details>"
         );
     }
     text.push_str("\nThe whole of it is `index.html` in this job's artifacts.\n");
@@ -153,10 +153,10 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
     let mut lines = Vec::new();
     for cell in suite.surprises().into_iter().take(ANNOTATIONS_MOST) {
         let Some(run) = cell.deciding() else { continue };
-        let (sentence, mend) = rows::describe(run);
+        let (sentence, fix) = rows::describe(run);
         let title = format!("{} on {}", cell.scenario, suite.stores[cell.store].name);
         let mut message = cut(sentence);
-        for more in mend.into_iter().chain(run.command.as_deref()) {
+        for more in fix.into_iter().chain(run.command.as_deref()) {
             let _ = write!(message, "\n{}", cut(more));
         }
         lines.push(command("error", &title, &message));

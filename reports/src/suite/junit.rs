@@ -76,11 +76,15 @@ fn case(cell: &Cell, class: &str) -> Markup {
                 }
             }
             @match cell.outcome {
-                Outcome::Kept => {}
+                Outcome::Passed => {}
                 Outcome::Known | Outcome::NotRun => {
                     skipped message={ (cell.outcome.words()) ": " (message) } {}
                 }
-                Outcome::New | Outcome::Absent => {
+                // Pipelines match on the type, so it keeps its released wording.
+                Outcome::New => {
+                    failure type="broke a promise" message=(message) { (run.map_or(String::new(), details)) }
+                }
+                Outcome::Absent => {
                     failure type=(cell.outcome.words()) message=(message) { (run.map_or(String::new(), details)) }
                 }
                 Outcome::Failed | Outcome::Undecided => {

@@ -123,7 +123,8 @@ pub enum Outcome {
     NotRun,
     /// Known bugs of the release showed, and nothing else.
     Known,
-    Kept,
+    #[serde(rename = "kept")]
+    Passed,
 }
 
 impl Outcome {
@@ -134,20 +135,20 @@ impl Outcome {
             Self::Undecided => "?",
             Self::NotRun => "–",
             Self::Known => "known",
-            Self::Kept => "✓",
+            Self::Passed => "✓",
         }
     }
 
     /// In words that follow a scenario.
     pub fn words(self) -> &'static str {
         match self {
-            Self::New => "broke a promise",
+            Self::New => "violated a guarantee",
             Self::Failed => "failed in the harness",
             Self::Absent => "did not show its known bug",
             Self::Undecided => "decided nothing",
             Self::NotRun => "could not run here",
             Self::Known => "shows known bugs",
-            Self::Kept => "kept every promise",
+            Self::Passed => "passed",
         }
     }
 
@@ -177,7 +178,7 @@ impl Cell {
             return Outcome::Undecided;
         }
         match (count(Outcome::Known), count(Outcome::Absent)) {
-            (0, 0) => Outcome::Kept,
+            (0, 0) => Outcome::Passed,
             (0, _) => Outcome::Absent,
             _ => Outcome::Known,
         }
@@ -213,7 +214,7 @@ impl Cell {
             Outcome::Failed => Exit::HarnessFault,
             Outcome::Undecided => Exit::Inconclusive,
             Outcome::NotRun if strict => Exit::NothingRan,
-            Outcome::NotRun | Outcome::Known | Outcome::Kept => Exit::Holds,
+            Outcome::NotRun | Outcome::Known | Outcome::Passed => Exit::Holds,
         }
     }
 }

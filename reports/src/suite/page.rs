@@ -61,7 +61,7 @@ fn surprise(suite: &Suite, cell: &Cell) -> Markup {
                 }
             }
             @if let Some(story) = &run.story {
-                p { (describe(story, &story.mend)) " " (describe(story, &story.about)) }
+                p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
             }
             @if let Some(command) = &run.command { (document::command(command)) }
             @if let Some(often) = cell.often() { p.small { "So it was in " (often) "." } }
@@ -100,7 +100,7 @@ fn group(outcome: Outcome) -> &'static str {
         Outcome::Undecided => "Undecided",
         Outcome::NotRun => "Could not run here",
         Outcome::Known => "Known bugs, as recorded",
-        Outcome::Kept => "Kept every promise",
+        Outcome::Passed => "Passed",
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) fn others(suite: &Suite) -> String {
     let (_, counts) = suite.runs();
     let sections = [
         (Outcome::Known, "1 shows known bugs", "show known bugs"),
-        (Outcome::Kept, "1 kept every promise", "kept every promise"),
+        (Outcome::Passed, "1 passed", "passed"),
         (Outcome::Undecided, "1 decided nothing", "decided nothing"),
     ];
     let parts = sections.iter().filter_map(|(outcome, one, many)| {
@@ -128,7 +128,7 @@ pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
     match &run.story {
         Some(story) => (
             &story.sentence,
-            Some(story.mend.as_str()).filter(|mend| !mend.is_empty()),
+            Some(story.fix.as_str()).filter(|fix| !fix.is_empty()),
         ),
         None => (&run.summary, None),
     }

@@ -88,7 +88,7 @@ fn surprise(suite: &Suite, cell: &Cell, place: &str) -> String {
 
 /// What is not as it should be, or shows known bugs, by scenario and store; nothing where that is too wide.
 fn table(suite: &Suite, rows: &[Row<'_>]) -> String {
-    let shown = |row: &&Row<'_>| !matches!(row.outcome(), Outcome::Kept | Outcome::NotRun);
+    let shown = |row: &&Row<'_>| !matches!(row.outcome(), Outcome::Passed | Outcome::NotRun);
     let cells = rows.iter().filter(shown).map(|row| {
         let marks = row.cells.iter();
         let marks = marks.map(|cell| cell.map_or("", |cell| cell.outcome.mark()).to_owned());
@@ -125,15 +125,15 @@ fn not_run(suite: &Suite) -> String {
 
 /// What held, and where the rest is.
 fn end(suite: &Suite, rows: &[Row<'_>], place: &str) -> String {
-    let passed = rows.iter().filter(|row| row.outcome() == Outcome::Kept);
+    let passed = rows.iter().filter(|row| row.outcome() == Outcome::Passed);
     let everywhere = match suite.stores.len() {
         1 => "",
         _ => " on every store",
     };
     let passed = match passed.count() {
         0 => String::new(),
-        1 => format!("One scenario kept every promise{everywhere}. "),
-        many => format!("{many} scenarios kept every promise{everywhere}. "),
+        1 => format!("One scenario passed{everywhere}. "),
+        many => format!("{many} scenarios passed{everywhere}. "),
     };
     let took = rows::took(suite);
     format!("\n  {passed}{took}.\n  All of it  {place}/index.html\n")

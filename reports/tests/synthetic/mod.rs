@@ -41,15 +41,15 @@ pub struct Made {
 
 impl Made {
     pub fn html(&self) -> String {
-        self.told(|report| reports::html(report, &Story::of(report)))
+        self.reported(|report| reports::html(report, &Story::of(report)))
     }
 
     pub fn text(&self) -> String {
-        self.told(|report| reports::witness_text(report, &Story::of(report)))
+        self.reported(|report| reports::witness_text(report, &Story::of(report)))
     }
 
-    fn told(&self, tell: impl Fn(&Report<'_>) -> String) -> String {
-        tell(&Report {
+    fn reported(&self, notify: impl Fn(&Report<'_>) -> String) -> String {
+        notify(&Report {
             plan: &self.plan,
             run: &Run::of(&self.recorded, About::default()),
             judgement: &self.judgement,

@@ -66,7 +66,7 @@ fn flaw<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<Stri
     let shown = !bug.scenarios.is_empty() || !bug.sometimes.is_empty() || !bug.shows.is_empty();
     if shown && bug.breaks.is_empty() {
         return Some(format!(
-            "bug {id:?} shows in runs, but \"breaks\" names no promise; name those that it can break"
+            "bug {id:?} shows in runs, but \"breaks\" names no guarantee; name those that it can break"
         ));
     }
     let names = library::names();
@@ -183,7 +183,11 @@ mod tests {
                 "`linearizable`",
             ),
             (with("scenario = [\"steady\"]"), "8:1", "`scenarios`"),
-            (with("scenarios = [\"steady\"]"), "1:1", "names no promise"),
+            (
+                with("scenarios = [\"steady\"]"),
+                "1:1",
+                "names no guarantee",
+            ),
             (
                 with("breaks = [\"durable\"]\nscenarios = [\"stedy\"]"),
                 "1:1",

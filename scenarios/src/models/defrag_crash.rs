@@ -292,7 +292,7 @@ impl stateright::Model for Model {
             Action::Commit(m) => format!("{} commits its batch to its file", name(m)),
             Action::Defragment(m) => {
                 format!(
-                    "{} is told to defragment, and first commits its batch",
+                    "{} is asked to defragment, and first commits its batch",
                     name(m)
                 )
             }

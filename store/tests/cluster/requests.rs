@@ -402,7 +402,7 @@ async fn users_do_what_they_may() {
 }
 
 #[test]
-fn wrong_flags_are_told_and_so_is_the_version() {
+fn wrong_flags_are_reported_and_so_is_the_version() {
     let run = |args: &[&str]| {
         let binary = env!("CARGO_BIN_EXE_store-member");
         std::process::Command::new(binary)
@@ -416,15 +416,15 @@ fn wrong_flags_are_told_and_so_is_the_version() {
     let mut lines = text.lines();
     assert_eq!(lines.next(), Some("etcd Version: 3.5.16"));
     assert!(lines.next().unwrap().contains("gauntlet's embedded store"));
-    for (args, said) in [
+    for (args, printed) in [
         (["--no-such-flag"], "--no-such-flag"),
         (["--bug=1"], "no such bug"),
         (["--election-timeout=200"], "at least as 5 times"),
     ] {
         let refused = run(&args);
         assert_eq!(refused.status.code(), Some(64), "{args:?}");
-        let told = String::from_utf8(refused.stderr).unwrap();
-        assert!(told.contains(said), "{told}");
+        let reported = String::from_utf8(refused.stderr).unwrap();
+        assert!(reported.contains(printed), "{reported}");
     }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -436,6 +436,6 @@ fn wrong_flags_are_told_and_so_is_the_version() {
         ),
     ]);
     assert_eq!(refused.status.code(), Some(1));
-    let told = String::from_utf8(refused.stderr).unwrap();
-    assert!(told.contains("\"level\":\"fatal\""), "{told}");
+    let reported = String::from_utf8(refused.stderr).unwrap();
+    assert!(reported.contains("\"level\":\"fatal\""), "{reported}");
 }

@@ -24,11 +24,11 @@ async fn watch(
 
 /// Revisions of events, up to this one.
 async fn hear(client: &mut Client, last: i64) -> Vec<i64> {
-    let mut heard = Vec::new();
-    while heard.last() < Some(&last) {
-        heard.extend(revisions_of(&client.next().await.events));
+    let mut received = Vec::new();
+    while received.last() < Some(&last) {
+        received.extend(revisions_of(&client.next().await.events));
     }
-    heard
+    received
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,16 +47,16 @@ async fn all_members_tell_the_same_history_over_a_change_of_leader() {
     cluster.kill(leader);
     let last = put(&cluster, followers[0]).await;
     for client in &mut watches {
-        let mut heard = hear(client, last).await;
+        let mut received = hear(client, last).await;
         client.progress().await;
         let progress = loop {
             let response = client.next().await;
             if response.watch_id == -1 {
                 break revision(&response);
             }
-            heard.extend(revisions_of(&response.events));
+            received.extend(revisions_of(&response.events));
         };
-        assert_eq!(heard, (2..=progress).collect::<Vec<_>>());
+        assert_eq!(received, (2..=progress).collect::<Vec<_>>());
     }
 }
 
@@ -118,18 +118,18 @@ async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
     // Until its peers take the connection for dead, and what is in flight with it.
     tokio::time::sleep(Duration::from_secs(4)).await;
     signal("-CONT");
-    let mut heard = vec![before];
-    heard.extend(hear(&mut now, before + MANY).await);
+    let mut received = vec![before];
+    received.extend(hear(&mut now, before + MANY).await);
     assert!(cluster.log(follower).contains("\"applied snapshot\""));
     let mut last = 0;
     while last <= start {
         last = put(&cluster, leader).await;
     }
-    while heard.last() < Some(&last) {
-        heard.extend(revisions_of(&now.next().await.events));
+    while received.last() < Some(&last) {
+        received.extend(revisions_of(&now.next().await.events));
     }
     let late = hear(&mut later, last).await;
-    [(heard, before, last), (late, start, last)]
+    [(received, before, last), (late, start, last)]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,11 +139,11 @@ async fn watches_outlive_a_snapshot_unless_15271_or_20221_is_on() {
         over_a_snapshot(&["--bug=15271"]),
         over_a_snapshot(&["--bug=20221"])
     );
-    for (heard, first, last) in sound {
-        assert_eq!(heard, (first..=last).collect::<Vec<_>>());
+    for (received, first, last) in sound {
+        assert_eq!(received, (first..=last).collect::<Vec<_>>());
     }
-    let [(heard, first, _), _] = repeated;
-    assert_eq!(heard.iter().filter(|rev| **rev == first).count(), 2);
+    let [(received, first, _), _] = repeated;
+    assert_eq!(received.iter().filter(|rev| **rev == first).count(), 2);
     let [_, (late, start, _)] = early;
     assert!(late[0] < start, "{late:?} from {start}");
 }

@@ -65,11 +65,11 @@ fn is_for(spec: &WatchSpec, event: &Event) -> bool {
     covered && !filtered && kv.mod_revision >= spec.start_rev
 }
 
-/// A watch, and what it has heard.
+/// A watch, and what it has received.
 struct Watched {
     reader: Reader,
     spec: WatchSpec,
-    heard: Vec<Event>,
+    received: Vec<Event>,
     compacted: Option<i64>,
 }
 
@@ -78,14 +78,14 @@ impl Watched {
         assert_eq!(self.compacted, None, "after the end: {delivery:?}");
         match delivery {
             Delivery::Events { events, rev, .. } => {
-                let last = revisions_of(&self.heard).last().copied();
+                let last = revisions_of(&self.received).last().copied();
                 let first = revisions_of(&events)[0];
                 assert!(
                     last.is_none_or(|last| last < first),
                     "a revision in two pieces"
                 );
-                self.heard.extend(events);
-                assert!(revisions_of(&self.heard).last() <= Some(&rev));
+                self.received.extend(events);
+                assert!(revisions_of(&self.received).last() <= Some(&rev));
             }
             Delivery::Compacted { compact_rev, .. } => self.compacted = Some(compact_rev),
             other => panic!("unexpected: {other:?}"),
@@ -98,15 +98,15 @@ impl Watched {
             .iter()
             .filter(|event| is_for(&self.spec, event))
             .collect();
-        while self.heard.len() < expected.len() && self.compacted.is_none() {
+        while self.received.len() < expected.len() && self.compacted.is_none() {
             let delivery = self.reader.next().await;
             self.take(delivery);
         }
-        let heard: Vec<_> = self.heard.iter().collect();
-        assert_eq!(heard[..], expected[..heard.len().min(expected.len())]);
+        let received: Vec<_> = self.received.iter().collect();
+        assert_eq!(received[..], expected[..received.len().min(expected.len())]);
         if let Some(compacted) = self.compacted {
             assert!(compacted <= compact_rev);
-            let last = revisions_of(&self.heard)
+            let last = revisions_of(&self.received)
                 .last()
                 .copied()
                 .unwrap_or_default();
@@ -177,7 +177,7 @@ async fn run(actions: Vec<Action>) {
                 watches.push_back(Watched {
                     reader,
                     spec,
-                    heard: Vec::new(),
+                    received: Vec::new(),
                     compacted: None,
                 });
             }

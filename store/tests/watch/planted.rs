@@ -15,10 +15,10 @@ async fn around_a_snapshot(follower: Member) -> Vec<i64> {
     follower.put("a", "x");
     leader.put("a", "x");
     leader.put("a", "y");
-    let mut heard = reader.revisions_to(6).await;
+    let mut received = reader.revisions_to(6).await;
     follower.take_snapshot_of(&leader);
-    heard.extend(reader.revisions_to(7).await);
-    heard
+    received.extend(reader.revisions_to(7).await);
+    received
 }
 
 #[tokio::test]
@@ -56,21 +56,21 @@ async fn behind_a_compaction(member: Member) -> (bool, bool) {
         last = member.put("a", "x");
     }
     member.compact(last).await;
-    let mut heard = revisions_of(&reader.events().await);
+    let mut received = revisions_of(&reader.events().await);
     // The batch that had no room takes the place, and the stream is full again.
     tokio::time::sleep(QUIET).await;
     let mut canceled = false;
     while let Ok(Some(delivery)) = timeout(QUIET, reader.from.recv()).await {
         match delivery {
-            Delivery::Events { events, .. } => heard.extend(revisions_of(&events)),
+            Delivery::Events { events, .. } => received.extend(revisions_of(&events)),
             Delivery::Compacted { .. } => canceled = true,
             other => panic!("unexpected: {other:?}"),
         }
-        if heard.len() == STREAM_BUFFER {
+        if received.len() == STREAM_BUFFER {
             member.put("a", "y");
         }
     }
-    let gap = heard.windows(2).any(|pair| pair[1] != pair[0] + 1);
+    let gap = received.windows(2).any(|pair| pair[1] != pair[0] + 1);
     (gap, canceled)
 }
 

@@ -13,7 +13,7 @@ use crate::serving::{Serving, create, create_all, revision};
 use crate::support::{Member, PATIENCE, QUIET, revisions_of};
 
 #[tokio::test]
-async fn a_watch_is_created_told_and_cancelled() {
+async fn a_watch_is_created_reported_and_cancelled() {
     let serving = Serving::new(Member::new()).await;
     serving.member.put("a", "0");
     let mut client = serving.open().await;
@@ -24,10 +24,10 @@ async fn a_watch_is_created_told_and_cancelled() {
     assert!(created.created && !created.canceled);
     let watch_id = created.watch_id;
     serving.member.put("a", "1");
-    let told = client.next().await;
-    assert_eq!((told.watch_id, revision(&told)), (watch_id, 3));
-    assert_eq!(revisions_of(&told.events), [3]);
-    assert_eq!(told.events[0].prev_kv, None);
+    let reported = client.next().await;
+    assert_eq!((reported.watch_id, revision(&reported)), (watch_id, 3));
+    assert_eq!(revisions_of(&reported.events), [3]);
+    assert_eq!(reported.events[0].prev_kv, None);
     client
         .ask(RequestUnion::CancelRequest(WatchCancelRequest {
             watch_id: 77,
@@ -97,9 +97,9 @@ async fn previous_pairs_come_with_events_unless_compacted() {
             .map(|kv| kv.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()))
             .collect()
     };
-    let told = client.next().await;
+    let reported = client.next().await;
     assert_eq!(
-        previous(&told),
+        previous(&reported),
         [None, Some("1".into()), Some("2".into()), None]
     );
     member.put("a", "4");
@@ -214,12 +214,12 @@ async fn progress_overtakes(member: Member) -> bool {
     client.create(create_all(2)).await;
     client.progress().await;
     tokio::time::sleep(QUIET).await;
-    let (mut heard, mut overtaken) = (0, false);
-    while heard < last {
+    let (mut received, mut overtaken) = (0, false);
+    while received < last {
         let response = client.next().await;
         match response.watch_id {
-            -1 => overtaken |= revision(&response) > heard,
-            _ => heard = revisions_of(&response.events).pop().expect("an event"),
+            -1 => overtaken |= revision(&response) > received,
+            _ => received = revisions_of(&response.events).pop().expect("an event"),
         }
     }
     client.progress().await;
@@ -247,19 +247,19 @@ async fn a_client_that_does_not_read_is_not_written_to() {
     serving.member.compact(last).await;
     tokio::time::sleep(QUIET).await;
     // It got what the buffers hold, and is cancelled for the rest.
-    let mut heard = 1;
+    let mut received = 1;
     let end = loop {
         let response = slow.next().await;
         if response.canceled {
             break response;
         }
         for rev in revisions_of(&response.events) {
-            assert_eq!(rev, heard + 1);
-            heard = rev;
+            assert_eq!(rev, received + 1);
+            received = rev;
         }
     };
     assert_eq!(end.compact_revision, last);
-    assert!((100..300).contains(&heard), "{heard}");
+    assert!((100..300).contains(&received), "{received}");
 }
 
 #[tokio::test]

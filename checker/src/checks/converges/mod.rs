@@ -22,7 +22,7 @@ use crate::verdict::Finding;
 
 /// What is added where members stand against as many others.
 const TIE: &str =
-    "No side has more members than the others, so which one is wrong cannot be told from this.";
+    "No side has more members than the others, so which one is wrong cannot be decided from this.";
 
 pub(super) fn judge(run: &Run<'_>) -> Found {
     let roster = run.roster();
@@ -99,7 +99,7 @@ fn own_checks(run: &Run<'_>) -> Finding {
         None => Finding::new(
             "the store had not noticed by itself: no member stated a CORRUPT alarm",
             vec![
-                "etcd looks where it is told to, by --corrupt-check-time and its feature gates."
+                "etcd checks only if configured, by --corrupt-check-time and its feature gates."
                     .to_owned(),
             ],
         ),
@@ -250,7 +250,7 @@ fn odd_revision(applied: u64, camps: &Odd<'_, i64, &Settled<'_>>) -> Finding {
     let at = both().map(|settled| settled.at).max().unwrap_or_default();
     camps
         .accused(found, &names)
-        .because(format!("The last of these answers came at {}.", ms(at)))
+        .because(format!("The last of these answers arrived at {}.", ms(at)))
         .observed(both().map(|settled| settled.observation))
         .of_revisions(&[revision, other])
         .seen(at)

@@ -279,11 +279,11 @@ impl Breach<'_> {
                         format!("was given the value before a put of {keys} in a transaction")
                     }
                     (Way::Watch, _) => format!("saw a change of {keys} by a watch"),
-                    (Way::LeaseKeys, _) => format!("was told of {keys} as a key of a lease"),
+                    (Way::LeaseKeys, _) => format!("read {keys} as a key of a lease"),
                     (Way::Lease, _) => match op.request {
                         Request::LeaseRevoke { .. } => format!("revoked the lease of {keys}"),
                         Request::LeaseKeepAlive { .. } => format!("renewed the lease of {keys}"),
-                        _ => format!("was told of leases, among them that of {keys},"),
+                        _ => format!("listed leases, among them that of {keys},"),
                     },
                 };
                 let title = format!("user {user} {did} through {member} without permission");

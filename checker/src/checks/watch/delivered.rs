@@ -88,7 +88,11 @@ impl<'a> Delivered<'a> {
         if let Some((highest, at)) = self.highest.filter(|(highest, _)| *highest > revision) {
             let title =
                 format!("got progress to revision {revision} after an event of revision {highest}");
-            let why = format!("The event came at {}, the progress at {}.", ms(at), ms(now));
+            let why = format!(
+                "The event arrived at {}, the progress at {}.",
+                ms(at),
+                ms(now)
+            );
             self.add(
                 Property::Bookmarkable,
                 now,
@@ -102,7 +106,7 @@ impl<'a> Delivered<'a> {
                 let title = format!(
                     "got progress to revision {revision} after progress to revision {before}"
                 );
-                let why = format!("They came at {} and {}.", ms(at), ms(now));
+                let why = format!("They arrived at {} and {}.", ms(at), ms(now));
                 self.add(
                     Property::Bookmarkable,
                     now,
@@ -166,7 +170,7 @@ impl<'a> Delivered<'a> {
         let ended_with = self.ended_with.filter(|_| !self.unfinished);
         if let Some((_, before)) = ended_with.filter(|(revision, _)| *revision == first) {
             let title = format!("got events of revision {first} in two messages");
-            let why = format!("They came at {} and {}.", ms(before), ms(at));
+            let why = format!("They arrived at {} and {}.", ms(before), ms(at));
             self.add(Property::Atomic, at, title, vec![why], &[first]);
         }
         self.ended_with = Some((last.kv.mod_revision, at));
@@ -251,7 +255,7 @@ impl<'a> Delivered<'a> {
         if let Some((progress, progress_at)) =
             self.progress.filter(|(progress, _)| revision <= *progress)
         {
-            let title = format!("was told of progress to revision {progress}, then got {words}");
+            let title = format!("received progress to revision {progress}, then got {words}");
             let (progress_at, at_event) = (ms(progress_at), ms(at));
             let found = of_event(event, at, title)
                 .because(format!(

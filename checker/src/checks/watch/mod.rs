@@ -46,7 +46,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     let bookmarks: u64 = delivered.iter().map(|watch| watch.bookmarks).sum();
     let serving = Serving::of(run);
     if events == 0 && bookmarks == 0 && serving.is_empty() {
-        let why = "no watch of this run delivered an event or told of progress";
+        let why = "no watch of this run delivered an event or reported progress";
         return Found::NotRun(why);
     }
     let mut findings = Findings::default();
@@ -85,7 +85,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         findings.undecided(torn);
     }
     let holds = format!(
-        "{} of {} came in order, whole and once, with none missing; {} of progress kept",
+        "{} of {} arrived in order, whole and once, with none missing; {} of progress correct",
         count(events, "event"),
         count(watches.len(), "watch stream"),
         count(usize::try_from(bookmarks).unwrap_or(usize::MAX), "message"),
@@ -128,7 +128,7 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
         }
         let (property, past, at) = if revision > last_event {
             let (progress, at) = delivered.progress.unwrap_or_default();
-            let past = format!("was told of progress to revision {progress}");
+            let past = format!("received progress to revision {progress}");
             (Property::Bookmarkable, past, at)
         } else {
             let (_, at) = complete.unwrap_or_default();

@@ -171,7 +171,7 @@ pub(super) fn prompt<'a>(
                 };
                 let answered = count(seconds as usize, "second");
                 let title = format!(
-                    "heard nothing of revision {revision} {late}, {answered} in which {member} answered others"
+                    "received nothing of revision {revision} {late}, {answered} in which {member} answered others"
                 );
                 let found = Finding::new(title, Vec::new())
                     .because(format!(
@@ -180,7 +180,7 @@ pub(super) fn prompt<'a>(
                         content(fact)
                     ))
                     .because(format!(
-                        "{member} had applied it at {}. No message came to the watch from {} to {}.",
+                        "{member} had applied it at {}. No message reached the watch from {} to {}.",
                         ms(applied),
                         ms(since),
                         ms(at)
@@ -197,12 +197,12 @@ pub(super) fn prompt<'a>(
         let taken_back = served.between(at.max(meanwhile.read_from), arrived);
         let unanswered = [
             (asked, "got no answer to its requests for progress"),
-            (taken_back, "was taken back and not told so"),
+            (taken_back, "was canceled without a confirmation"),
         ];
         if let Some((seconds, what)) = unanswered.iter().find(|(n, _)| *n >= SILENT_MAX) {
             let seconds = count(*seconds as usize, "second");
             let title = format!("{what} in {seconds} in which {member} answered others");
-            let silent = "Nothing came on its stream meanwhile.";
+            let silent = "Nothing arrived on its stream meanwhile.";
             let found = Finding::new(title, vec![silent.into()]).seen(arrived);
             delivered.breaches.add(Property::Prompt, found);
             return;

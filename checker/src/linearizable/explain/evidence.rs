@@ -274,7 +274,7 @@ impl Explainer<'_, '_> {
         let proven = self.op(op).proves_revision().unwrap_or(0);
         let saw = match self.op(op).role {
             Role::SawCompacted(_) => {
-                format!("was told that a revision below {proven} is compacted")
+                format!("was answered that a revision below {proven} is compacted")
             }
             _ => format!("returned revision {proven}"),
         };

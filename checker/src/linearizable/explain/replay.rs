@@ -77,7 +77,7 @@ impl Explainer<'_, '_> {
                 self.finding(title, lines, &[first, second])
             }
             Conflict::NeverCompacted { error, revision } => {
-                let title = format!("wrong error: {} was told of a compaction", self.name(error));
+                let title = format!("wrong error: {} was refused as compacted", self.name(error));
                 let lines = vec![
                     format!(
                         "{} was answered that its revision is compacted.",
@@ -96,7 +96,7 @@ impl Explainer<'_, '_> {
     fn why_first(&self, earlier: Op, later: Op) -> String {
         match (self.op(earlier).role, self.op(later).role) {
             (Role::SawFuture(revision), _) => format!(
-                "It was told that revision {revision} is in the future, though that had been made."
+                "The response was that revision {revision} is in the future, though that had been made."
             ),
             (_, Role::Compaction(_) | Role::BareCompaction(_)) => {
                 "It read a revision that the compaction had made unreadable.".to_owned()

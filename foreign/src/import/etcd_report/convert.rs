@@ -323,7 +323,7 @@ fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, I
         return Ok(error(2, output.error, ErrorOrigin::Client));
     }
     if output.persisted {
-        let message = "not heard, but persisted".to_owned();
+        let message = "not acknowledged, but persisted".to_owned();
         return Ok(error(2, message, ErrorOrigin::Client));
     }
     let header = header(output.revision);

@@ -99,7 +99,7 @@ fn persisted(history: &EtcdHistory, bounds: &linearizable::Options<'_>, report: 
     let missing: Vec<_> = missing.filter_map(|id| history.place(*id)).collect();
     if let Some(first) = missing.first() {
         let why = format!(
-            "{} requests that are said to be persisted are not in the order found, the first at \
+            "{} requests that are marked as persisted are not in the order found, the first at \
              {first}: another order may have them",
             missing.len()
         );

@@ -34,11 +34,11 @@ pub(crate) fn etcd_history(records: &[Record]) -> Vec<Operation<EtcdOp<'_>>> {
         if !is_modelled(request) {
             continue;
         }
-        let (ret, heard) = match returns.get(&invoke.id) {
+        let (ret, received) = match returns.get(&invoke.id) {
             Some((at, outcome)) => (Some(*at), Some(*outcome)),
             None => (None, None),
         };
-        let response = heard.and_then(Outcome::response);
+        let response = received.and_then(Outcome::response);
         if let Some(response) = response {
             push(EtcdOp::answered(request, response), call, ret);
             if let Response::Compact { header } = response
@@ -47,12 +47,12 @@ pub(crate) fn etcd_history(records: &[Record]) -> Vec<Operation<EtcdOp<'_>>> {
                 push(EtcdOp::reached(header.revision), call, ret);
             }
         } else {
-            match refusal(request, heard) {
-                Heard::Unknown => push(EtcdOp::unknown(request), call, None),
-                Heard::Refusal(refusal) => {
+            match refusal(request, received) {
+                Received::Unknown => push(EtcdOp::unknown(request), call, None),
+                Received::Refusal(refusal) => {
                     push(EtcdOp::refused(request, refusal), call, ret);
                 }
-                Heard::Nothing => continue,
+                Received::Nothing => continue,
             }
         }
         if let Request::LeaseGrant { id: asked, ttl } = request {
@@ -73,18 +73,18 @@ pub(crate) fn etcd_history(records: &[Record]) -> Vec<Operation<EtcdOp<'_>>> {
     history
 }
 
-enum Heard {
+enum Received {
     Unknown,
     Refusal(Refusal),
     Nothing,
 }
 
-fn refusal(request: &Request, heard: Option<&Outcome>) -> Heard {
-    let Some(outcome) = heard else {
-        return Heard::Unknown;
+fn refusal(request: &Request, received: Option<&Outcome>) -> Received {
+    let Some(outcome) = received else {
+        return Received::Unknown;
     };
     let (code, message) = match (outcome, class_of(request, outcome)) {
-        (_, Class::Unknown) => return Heard::Unknown,
+        (_, Class::Unknown) => return Received::Unknown,
         (
             Outcome::Error {
                 code,
@@ -93,7 +93,7 @@ fn refusal(request: &Request, heard: Option<&Outcome>) -> Heard {
             },
             _,
         ) => (*code, message),
-        _ => return Heard::Nothing,
+        _ => return Received::Nothing,
     };
     let speaks_of_revisions = match request {
         Request::Range(_) | Request::Compact { .. } => true,
@@ -102,11 +102,11 @@ fn refusal(request: &Request, heard: Option<&Outcome>) -> Heard {
     };
     let is_local = matches!(request, Request::Range(range) if range.serializable);
     if is_compacted(code, message) && speaks_of_revisions {
-        Heard::Refusal(Refusal::Compacted)
+        Received::Refusal(Refusal::Compacted)
     } else if is_future_revision(code, message) && speaks_of_revisions && !is_local {
-        Heard::Refusal(Refusal::FutureRevision)
+        Received::Refusal(Refusal::FutureRevision)
     } else {
-        Heard::Nothing
+        Received::Nothing
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet audit 3.5.12
   gauntlet audit /usr/bin/etcd --prove
-  gauntlet audit --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key
+  gauntlet audit --endpoints https://127.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key
 
 Nothing is installed or run but with --prove, which runs the scenarios of these bugs on that
 release here, for two minutes at most. A cluster is asked for its version (GET /version) and for
@@ -79,7 +79,8 @@ struct Row {
     workaround: Option<&'static str>,
     severity: &'static str,
     /// The first later release without it; none while it is open.
-    mended_in: Option<String>,
+    #[serde(rename = "mended_in")]
+    fixed_in: Option<String>,
     /// The release's branch, if that has no fix.
     open_in: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -155,7 +156,7 @@ impl Row {
             costs: &bug.costs,
             workaround: bug.workaround.as_deref(),
             severity: bug.severity.name(),
-            mended_in: range.to.as_ref().map(ToString::to_string),
+            fixed_in: range.to.as_ref().map(ToString::to_string),
             open_in: (!range.to.as_ref().is_some_and(within))
                 .then(|| format!("{}.{}", release.major, release.minor)),
             proof: None,
@@ -194,7 +195,8 @@ struct Upgrade {
     /// Releases to pass on the way: etcd is upgraded by one minor version at a time.
     by_way_of: Vec<String>,
     /// The number of bugs that it fixes.
-    mends: usize,
+    #[serde(rename = "mends")]
+    fixes: usize,
     /// Those that it has, too.
     leaves: Vec<String>,
     /// Those that it has instead.
@@ -215,13 +217,13 @@ fn upgrades(from: &Version, has: &[(&'static Bug, &'static Range)]) -> Vec<Upgra
         true => one,
         false => best,
     });
-    let best = best.filter(|best| best.mends > 0 && within.as_ref() != Some(best));
-    let within = within.filter(|within| within.mends > 0);
+    let best = best.filter(|best| best.fixes > 0 && within.as_ref() != Some(best));
+    let within = within.filter(|within| within.fixes > 0);
     within.into_iter().chain(best).collect()
 }
 
 fn rank(one: &Upgrade) -> (usize, Reverse<usize>) {
-    (one.mends, Reverse(one.brings.len()))
+    (one.fixes, Reverse(one.brings.len()))
 }
 
 fn upgrade(from: &Version, to: &Version, has: &[(&'static Bug, &'static Range)]) -> Upgrade {
@@ -234,7 +236,7 @@ fn upgrade(from: &Version, to: &Version, has: &[(&'static Bug, &'static Range)])
     Upgrade {
         to: to.to_string(),
         by_way_of: between.map(ToString::to_string).collect(),
-        mends: has.len() - leaves.len(),
+        fixes: has.len() - leaves.len(),
         leaves: leaves.iter().map(|bug| bug.name()).collect(),
         brings: brings.map(|bug| bug.name()).collect(),
     }
@@ -260,12 +262,12 @@ fn text(audit: &Audit) -> String {
             [] => String::new(),
             way => format!(", by way of {}", way.join(" and ")),
         };
-        let (to, mends) = (&upgrade.to, upgrade.mends);
+        let (to, fixes) = (&upgrade.to, upgrade.fixes);
         let advice = match place {
             0 => format!(
-                "Upgrade to {to}{way}: it fixes {mends} of the {count} known bugs of etcd {version}."
+                "Upgrade to {to}{way}: it fixes {fixes} of the {count} known bugs of etcd {version}."
             ),
-            _ => format!("{to} fixes most, {mends}{way}."),
+            _ => format!("{to} fixes most, {fixes}{way}."),
         };
         say(&mut text, 0, &advice);
         describe_upgrade(&mut text, upgrade);
@@ -292,7 +294,7 @@ fn text(audit: &Audit) -> String {
 /// Its name with the release that fixes it, what is wrong, what it costs, and whether it was shown.
 fn describe(text: &mut String, row: &Row) {
     let name = row.bug.name();
-    let fix = match (&row.mended_in, &row.open_in) {
+    let fix = match (&row.fixed_in, &row.open_in) {
         (None, _) if row.bug.source == Source::Report => "reported, cause not known".into(),
         (None, _) => "open".into(),
         (Some(release), None) => format!("fixed in {release}"),
@@ -319,8 +321,12 @@ fn say(text: &mut String, indent: usize, what: &str) {
 /// What is still open after an upgrade, and what is new then.
 fn describe_upgrade(text: &mut String, upgrade: &Upgrade) {
     if !upgrade.leaves.is_empty() {
-        let leaves = upgrade.leaves.join(", ");
-        say(text, 2, &format!("Still open there: {leaves}."));
+        let leaves = upgrade.leaves.len();
+        say(
+            text,
+            2,
+            &format!("Still open there: {leaves} of those below."),
+        );
     }
     let there = upgrade.to.parse();
     let there = there.map_or_else(|_| Vec::new(), |to| bugs::of_release(&to));
@@ -395,11 +401,11 @@ mod tests {
         let found = of("3.5.5");
         let to: Vec<_> = found.iter().map(|one| one.to.as_str()).collect();
         assert_eq!(to, ["3.5.37", "3.7.4"]);
-        assert!(found[0].mends > 20);
+        assert!(found[0].fixes > 20);
         let brings = ["etcd #22376", "flipped-bit-cuts", "corrupt-for-nothing"];
         assert_eq!(found[0].brings, brings);
         assert_eq!(found[1].by_way_of, ["3.5.37", "3.6.17"]);
-        assert!(found[1].mends > found[0].mends);
+        assert!(found[1].fixes > found[0].fixes);
         assert!(found[1].brings.contains(&"etcd #22209".to_owned()));
     }
 

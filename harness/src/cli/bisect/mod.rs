@@ -25,9 +25,9 @@ Examples:
   gauntlet bisect defrag-snapshot --from 3.5.0 --to 3.5.37
   gauntlet bisect auth-txn-read --from 3.6 --to 3.7
 
-Runs the scenario on both ends. Where one of them breaks a promise that the other keeps, it
+Runs the scenario on both ends. Where one of them violates a guarantee that holds on the other, it
 installs releases between them, and names the first that behaves as the newer end. One run that
-breaks the promise is enough; a release that keeps it is run until the chance that it only seems
+violates the guarantee is enough; a release where it holds is run until the chance that it only seems
 so is below 1 %, as far as --runs allows. A release that no source has is passed over, and named
 with the answer.
 

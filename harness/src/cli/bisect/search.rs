@@ -11,7 +11,7 @@ use crate::cli::odds::Count;
 /// Runs that reached no verdict, before a release is given up.
 const UNDECIDED: usize = 3;
 
-pub(super) const NO_VERDICT: &str = "no run came to a verdict";
+pub(super) const NO_VERDICT: &str = "no run reached a verdict";
 
 /// The chance to be wrong about a release that is low enough.
 const LOW: f64 = 0.01;
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_are_told_apart_by_what_only_one_breaks() {
+    fn ends_are_distinguished_by_what_only_one_breaks() {
         let (old, new, sign) = ends(&often(&["lost", "lease"]), &often(&["lease"]));
         let sign = sign.unwrap();
         assert!(sign.fixed);

@@ -34,7 +34,7 @@ Examples:
 Exit code 0: all is as the record of bugs says of these releases (`gauntlet list --bugs`): known
 bugs showed, and nothing else. 1: something is new. 2: a scenario decided nothing. 3: a cluster
 did not recover. 4: nothing ran, or, with --strict, not everything. 70: the harness failed, or did
-not catch the bug that it plants each time to prove that it can. A run that breaks a promise
+not catch the bug that it plants each time to prove that it can. A run that violates a guarantee
 counts, whatever later runs do.
 
 docs/ci.md has this for GitHub, Prow, GitLab and Jenkins.";

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use checker::verdict::Exit;
 use indicatif::{ProgressBar, ProgressStyle};
 use reports::quoted;
-use reports::suite::{self, Control, Outcome as Came, Run, Store, Suite};
+use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
 use scenarios::plan::{ExpectedVerdict, StoreKind};
 use scenarios::{Overrides, Scenario, bugs};
 
@@ -123,7 +123,7 @@ impl<'a> Work<'a> {
             let again = !self.suite.control.caught && number < CONTROL_RUNS;
             let mut runs = Vec::from_iter(again.then(|| control(number)));
             for (place, cell) in self.suite.cells.iter().enumerate() {
-                if let Came::Undecided | Came::Absent = cell.outcome {
+                if let Rating::Undecided | Rating::Absent = cell.outcome {
                     runs.push(usual(cell.runs.len() as u64, place));
                 }
             }
@@ -219,7 +219,7 @@ impl<'a> Work<'a> {
                 cell.bugs.push(bug.clone());
             }
         }
-        let keep = [Came::New, Came::Failed, Came::Undecided].contains(&run.outcome);
+        let keep = [Rating::New, Rating::Failed, Rating::Undecided].contains(&run.outcome);
         if let (true, Some(dir)) = (keep, &outcome.dir) {
             let within = dir.strip_prefix(self.out).unwrap_or(dir);
             run.dir = Some(within.display().to_string());
@@ -238,7 +238,7 @@ impl<'a> Work<'a> {
         if run.outcome.is_surprise() {
             self.board.surprise(&cell.scenario, subject, &run);
         }
-        let skipped = |run: &Run| run.outcome == Came::NotRun;
+        let skipped = |run: &Run| run.outcome == Rating::NotRun;
         if !(skipped(&run) && cell.runs.iter().any(skipped)) {
             cell.runs.push(run);
         }
@@ -254,7 +254,7 @@ impl Planned<'_> {
             scenario: self.cell.scenario.name.clone(),
             title: self.cell.scenario.title.clone(),
             store: self.store,
-            outcome: Came::NotRun,
+            outcome: Rating::NotRun,
             bugs: Vec::new(),
             runs: Vec::new(),
         }
@@ -310,14 +310,14 @@ pub(super) fn store(subject: &Subject) -> Store {
 fn written(outcome: &Outcome, subject: &Subject) -> Run {
     let absent = outcome.expected.as_ref();
     let absent = absent.filter(|row| row.verdict == ExpectedVerdict::Violated);
-    let came_to = match outcome.exit() {
-        Exit::Holds | Exit::Known if absent.is_some() => Came::Absent,
-        Exit::Holds => Came::Kept,
-        Exit::Known => Came::Known,
-        Exit::Violated | Exit::Liveness => Came::New,
-        Exit::Inconclusive => Came::Undecided,
-        Exit::NothingRan => Came::NotRun,
-        _ => Came::Failed,
+    let result = match outcome.exit() {
+        Exit::Holds | Exit::Known if absent.is_some() => Rating::Absent,
+        Exit::Holds => Rating::Passed,
+        Exit::Known => Rating::Known,
+        Exit::Violated | Exit::Liveness => Rating::New,
+        Exit::Inconclusive => Rating::Undecided,
+        Exit::NothingRan => Rating::NotRun,
+        _ => Rating::Failed,
     };
     let command = match &outcome.story {
         Some(story) => story.command.clone(),
@@ -330,7 +330,7 @@ fn written(outcome: &Outcome, subject: &Subject) -> Run {
         }
     };
     let summary = match (absent, &outcome.why) {
-        (Some(bug), _) if came_to == Came::Absent => {
+        (Some(bug), _) if result == Rating::Absent => {
             format!("A known bug did not show: {}.", bug.because)
         }
         (_, Some(why)) => why.clone(),
@@ -338,14 +338,14 @@ fn written(outcome: &Outcome, subject: &Subject) -> Run {
     };
     Run {
         seed: outcome.seed.clone(),
-        outcome: came_to,
+        outcome: result,
         exit: outcome.exit,
         summary,
         broken: outcome.broken.iter().map(ToString::to_string).collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
         dir: None,
-        story: outcome.story.clone().filter(|_| came_to == Came::New),
+        story: outcome.story.clone().filter(|_| result == Rating::New),
     }
 }
 

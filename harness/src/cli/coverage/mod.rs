@@ -27,7 +27,7 @@ The release is built here with Go's own coverage, once, and needs Go. OUT/covera
 OUT/coverage.json have what all members of all runs reached: by package and function, the worst
 first, and by scenario.
 
-Exit code 0: measured. 1: measured, and a promise broke in a way that no known bug explains;
+Exit code 0: measured. 1: measured, and a guarantee was violated in a way that no known bug explains;
 the run is kept. 4: nothing ran.
 
 Functions that no member can run, since nothing in the program calls them, do not count.";
@@ -139,7 +139,7 @@ fn measure(
                     exit = Exit::Violated;
                     let report = dir.join("report.html");
                     errln!(
-                        "gauntlet: {name} broke a promise, and no known bug explains it: {}",
+                        "gauntlet: {name} violated a guarantee, and no known bug explains it: {}",
                         report.display()
                     );
                 }

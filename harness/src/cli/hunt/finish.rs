@@ -173,7 +173,8 @@ fn shrunk(player: &Player, run: &Path, until: Instant) -> anyhow::Result<String>
         .stdout(output.try_clone()?)
         .stderr(Stdio::null())
         .spawn()?;
-    while shrinking.try_wait()?.is_none() && Instant::now() < until && signals::came().is_none() {
+    while shrinking.try_wait()?.is_none() && Instant::now() < until && signals::received().is_none()
+    {
         std::thread::sleep(POLL);
     }
     if shrinking.try_wait()?.is_none() {

@@ -29,7 +29,7 @@ Each bug of the embedded store is switched on in each scenario that the record o
 of 20 runs must break one of the guarantees that it names, or, where that is missed, 54 of 60.
 Then every scenario must hold on the store without any bug, in each of 50 runs.
 
-Exit code 0: all of that is so. 1: a bug was not caught, or a sound run broke a promise. Else what
+Exit code 0: all of that is so. 1: a bug was not caught, or a sound run violated a guarantee. Else what
 kept it from being decided.";
 
 /// Runs of each bug in each scenario, and of each scenario on the sound store.
@@ -117,7 +117,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     made(&args.out)?;
     let out = made(&args.out.join("selftest"))?;
     if !args.json {
-        outln!("bug            scenario                  as said           median  broken");
+        outln!("bug            scenario                  as expected       median  broken");
     }
 
     let mut rows: Vec<_> = tests.iter().map(Row::new).collect();

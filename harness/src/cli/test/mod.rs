@@ -32,7 +32,7 @@ First your command runs on an undisturbed cluster, then on one with the scenario
 It finds the cluster by ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS or {endpoints}. Its requests are recorded and judged; they
 are not changed. Values are recorded as hashes.
 
-Exit codes: 0 it passed and the store kept its promises, 6 it failed and the store kept them, 1 and 5 the store broke
+Exit codes: 0 it passed and every guarantee holds, 6 it failed though they hold, 1 and 5 the store violated
 one, 2 undecided, 4 it asked the store nothing.";
 
 /// Requests and observations that are shown.
@@ -188,7 +188,7 @@ impl Tested {
         let (judgement, story) = judging::judge_and_write(&driven.dir, true)?;
         put_away(&driven.dir, options, judgement.verdict)?;
         Ok(Self {
-            client: driven.came_to,
+            client: driven.result,
             dir: driven.dir,
             judged: Exit::of(judgement.exit),
             story,
