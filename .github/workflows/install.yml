@@ -1,4 +1,4 @@
-# Each way to install, and the manual's commands. Each is a release build of its own: too long for .ci/run.
+# The manual's commands and links, and the ways to install besides the archive: too long for .ci/run.
 name: install
 on:
   push:
@@ -6,13 +6,20 @@ on:
   workflow_dispatch:
 
 jobs:
-  archive:
+  manual:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v5
       - run: .ci/package dist/gauntlet
-      - run: .ci/try-install archive dist/gauntlet-linux-x86_64.tar.gz
-      - run: .ci/try-docs dist/gauntlet/bin/gauntlet
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo -E env "PATH=$PATH" "DIST=$PWD/dist" .ci/try-docs dist/gauntlet/bin/gauntlet
+
+  links:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v5
+      - uses: lycheeverse/lychee-action@v2
+        with: {args: "--exclude-all-private README.md docs"}
 
   cargo:
     runs-on: ubuntu-latest
