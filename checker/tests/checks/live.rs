@@ -69,7 +69,7 @@ fn serving_within_the_limit_holds_and_later_does_not() {
         assert!((20_000..20_200).contains(&slowest), "{slowest}");
         says(
             &expect(&slow("m2", purpose, 33, 40), Live, Violated),
-            &["m2", "first came after 33"],
+            &["m2", "first arrived after 33"],
         );
         let never = expect(&slow("m2", purpose, 99, 31), Live, Violated);
         says(

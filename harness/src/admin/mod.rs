@@ -274,7 +274,7 @@ impl Admin {
         done: fn(i32, &str) -> bool,
     ) -> anyhow::Result<Option<Response>> {
         let start = Instant::now();
-        let mut last = String::from("no member is up");
+        let mut last = String::from("every voter is down, paused or behind a cut: heal one first");
         let mut unknown = false;
         for round in 0.. {
             for member in self.cluster.serving().await {
@@ -300,7 +300,7 @@ impl Admin {
             }
             tokio::time::sleep(POLL).await;
         }
-        bail!("in vain for {} s; last: {last}", limit.as_secs())
+        bail!("failed for {} s; last: {last}", limit.as_secs())
     }
 
     /// Waits until a member serves: a voter answers a linearizable read (or refuses it for auth's

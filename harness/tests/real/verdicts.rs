@@ -161,7 +161,7 @@ fn a_violation_is_reproduced_from_its_directory() {
     let output = gauntlet.call(&["reproduce", dir]);
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(0), "{printed}");
-    assert!(printed.contains("came back in 1 of"), "{printed}");
+    assert!(printed.contains("reproduced in 1 of"), "{printed}");
 
     let other = ["reproduce", dir, "--store", "etcd@3.5.16"];
     let refused = gauntlet.call(&other);
