@@ -37,7 +37,7 @@ fn every_recorded_run_comes_to_what_the_table_says() {
     });
 }
 
-/// What the runs come to, and what a reader is told first.
+/// The verdict and the first sentence of each run.
 #[derive(Default)]
 struct Tables {
     verdicts: String,
@@ -97,7 +97,16 @@ fn damaged(tables: &mut Tables) {
 
 /// What is missing from a run that was cut short never counts against the store.
 #[test]
-fn a_prefix_is_accused_of_nothing_that_the_whole_run_kept() {
+fn a_prefix_violates_nothing_that_holds_in_the_whole_run() {
+    let runs = runs();
+    std::thread::scope(|scope| {
+        for part in runs.chunks(runs.len().div_ceil(4)) {
+            scope.spawn(|| check_prefixes(part));
+        }
+    });
+}
+
+fn check_prefixes(runs: &[PathBuf]) {
     let cuts = ["history.jsonl", "observations.jsonl"].map(|name| [4, 8].map(|part| (name, part)));
     let cuts = cuts.as_flattened();
     let broken = |dir: &Path| -> Vec<_> {
@@ -107,9 +116,9 @@ fn a_prefix_is_accused_of_nothing_that_the_whole_run_kept() {
         broken.map(|check| check.guarantee).collect()
     };
     let mut accused = Vec::new();
-    for run in runs() {
+    for run in runs {
         let dir = tempfile::tempdir().expect("a directory");
-        unpack(&run, dir.path());
+        unpack(run, dir.path());
         let whole = broken(dir.path());
         for (name, tenths) in cuts {
             let path = dir.path().join(name);

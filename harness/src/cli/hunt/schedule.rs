@@ -439,10 +439,9 @@ impl<'a> Hunt<'a> {
         for seen in &shown.seen {
             let mut find = Find::of(seen, &self.players[at].subject.pin, shown.seed);
             let sightings = self.sightings.get(&seen.sign).copied().unwrap_or(0);
-            let before = self
-                .find_of(seen, sightings)
-                .map(|entry| entry.find.clone());
-            let is_shrunk = self.find_of(seen, sightings).is_some_and(Entry::is_shrunk);
+            let before = self.find_of(seen, sightings);
+            let is_shrunk = before.is_some_and(Entry::is_shrunk);
+            let before = before.map(|entry| entry.find.clone());
             let is_own = |before: &&Find| self.progress.finds.contains(&before.name);
             if let Some(before) = before.as_ref().filter(is_own)
                 && (before.pending
