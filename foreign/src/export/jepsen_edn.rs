@@ -9,7 +9,7 @@ use crate::Error;
 use crate::import::{
     Atom, EtcdHistory, History, MicroOp, OTHER_VALUE, Objects, Transaction, TransactionOutcome,
 };
-use crate::models::{CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
+use crate::models::{Access, CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
 use checker::history::Bytes;
 use checker::zones::{self, Kind, Value};
 
@@ -27,6 +27,9 @@ pub fn jepsen_edn(history: &History, mut out: impl Write) -> Result<Exported, Er
         History::VersionedRegisters(all) => {
             objects(all, &mut events, &mut exported, versioned_register);
         }
+        History::MultiRegisters(all) => objects(all, &mut events, &mut exported, |op, atom| {
+            multi_register(op, atom)
+        }),
         History::Sets(all) => objects(all, &mut events, &mut exported, set),
         History::Queues(all) => objects(all, &mut events, &mut exported, queue),
         History::Mutexes(all) => objects(all, &mut events, &mut exported, mutex),
@@ -197,6 +200,18 @@ fn versioned_register(op: &VersionedOp, atom: &dyn Fn(i64) -> Atom) -> Words {
         answered: format!("[{} {}]", nil_or(version, &Atom::Int), words.answered),
         ..words
     }
+}
+
+fn multi_register(op: &[Access], atom: &dyn Fn(i64) -> Atom) -> Words {
+    let [asked, answered] = [false, true].map(|is_answer| {
+        let each = op.iter().map(|access| {
+            let name = if access.is_write { "write" } else { "read" };
+            let value = access.value.filter(|_| is_answer || access.is_write);
+            format!("[:{name} {} {}]", atom(access.key), nil_or(value, atom))
+        });
+        format!("[{}]", Vec::from_iter(each).join(" "))
+    });
+    Words::two("txn", asked, answered, "ok")
 }
 
 fn set(op: &SetOp, atom: &dyn Fn(i64) -> Atom) -> Words {

@@ -6,7 +6,7 @@ use std::fmt;
 use super::edn::Form;
 use super::{EtcdHistory, ImportError, Place};
 use crate::generic::Operation;
-use crate::models::{CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
+use crate::models::{Access, CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
 /// A history, by the kind of object that it is about.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,6 +15,7 @@ pub enum History {
     Registers(Objects<CasRegisterOp>),
     /// Registers that count their writes, as etcd's keys do.
     VersionedRegisters(Objects<VersionedOp>),
+    MultiRegisters(Objects<Vec<Access>>),
     /// A key-value store with append.
     KeyValue(Objects<KeyValueOp>),
     Sets(Objects<SetOp>),
@@ -160,6 +161,7 @@ impl History {
         match self {
             Self::Registers(_) => "cas-register",
             Self::VersionedRegisters(_) => "versioned-register",
+            Self::MultiRegisters(_) => "multi-register",
             Self::KeyValue(_) => "kv-append",
             Self::Sets(_) => "set",
             Self::Queues(_) => "queue",
@@ -174,6 +176,7 @@ impl History {
         match self {
             Self::Registers(all) => all.operations.len(),
             Self::VersionedRegisters(all) => all.operations.len(),
+            Self::MultiRegisters(all) => all.operations.len(),
             Self::KeyValue(all) => all.operations.len(),
             Self::Sets(all) => all.operations.len(),
             Self::Queues(all) => all.operations.len(),
@@ -193,6 +196,7 @@ impl History {
         match self {
             Self::Registers(all) => all.cut.as_ref(),
             Self::VersionedRegisters(all) => all.cut.as_ref(),
+            Self::MultiRegisters(all) => all.cut.as_ref(),
             Self::KeyValue(all) => all.cut.as_ref(),
             Self::Sets(all) => all.cut.as_ref(),
             Self::Queues(all) => all.cut.as_ref(),

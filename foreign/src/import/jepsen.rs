@@ -6,9 +6,9 @@ use super::builder::{Builder, End};
 use super::edn::Form;
 use super::events::{Event, Kind, events};
 use super::transactions::list_append;
-use super::workload::{keyed, tuple, untupled};
+use super::workload::{access, keyed, tuple, untupled};
 use super::{Atom, Format, History, ImportError, Objects, Place, Values, Workload};
-use crate::models::{CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
+use crate::models::{Access, CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
 /// Reads a history of one workload: events such as
 /// `{:process 0, :type :invoke, :f :cas, :value [1 2]}`, one after the other or all in one vector;
@@ -23,6 +23,9 @@ pub fn jepsen(
         Workload::Register => History::Registers(objects(input, format, "register")?),
         Workload::VersionedRegister => {
             History::VersionedRegisters(objects(input, format, "register with versions")?)
+        }
+        Workload::MultiRegister => {
+            History::MultiRegisters(objects(input, format, "multi-register")?)
         }
         Workload::Set => History::Sets(objects(input, format, "set")?),
         Workload::Queue => History::Queues(objects(input, format, "queue")?),
@@ -407,5 +410,61 @@ impl Jepsen for MutexOp {
 
     fn unknown(asked: Self) -> End<Self> {
         End::Unknown(asked)
+    }
+}
+
+fn accesses(value: &Form, values: &mut Values, place: Place) -> Result<Vec<Access>, ImportError> {
+    let wrong = || place.error("expected a vector of [:read key value] and [:write key value]");
+    let Form::Vector(ops) = value else {
+        return Err(wrong());
+    };
+    let one = |op| {
+        let (is_write, key, value) = access(op).ok_or_else(wrong)?;
+        Ok(Access {
+            is_write,
+            key: values.number(key, place)?,
+            value: maybe(value, values, place)?,
+        })
+    };
+    ops.iter().map(one).collect()
+}
+
+impl Jepsen for Vec<Access> {
+    type Asked = Self;
+
+    fn asked<'a>(
+        _: &str,
+        value: &'a Form,
+        values: &mut Values,
+        place: Place,
+    ) -> Result<Option<Keyed<'a, Self>>, ImportError> {
+        Ok(Some((None, accesses(value, values, place)?)))
+    }
+
+    fn end(
+        asked: Self,
+        event: &Event,
+        value: &Form,
+        values: &mut Values,
+    ) -> Result<End<Self>, ImportError> {
+        if event.kind != Kind::Ok {
+            return Ok(End::Nothing);
+        }
+        let answered = accesses(value, values, event.place)?;
+        let request = |one: &Access| (one.key, one.is_write.then_some(one.value));
+        if !asked.iter().map(request).eq(answered.iter().map(request)) {
+            return Err(event
+                .place
+                .error("this transaction differs from its invocation"));
+        }
+        Ok(End::Known(answered))
+    }
+
+    fn unknown(mut asked: Self) -> End<Self> {
+        asked.retain(|access| access.is_write);
+        match asked.is_empty() {
+            true => End::Nothing,
+            false => End::Unknown(asked),
+        }
     }
 }

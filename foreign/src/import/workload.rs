@@ -21,11 +21,14 @@ pub enum Workload {
     Mutex,
     /// `:txn` of `[:append k v]` and `[:r k vs]`.
     ListAppend,
+    /// `:txn` of `[:write k v]` and `[:read k v]`, as Knossos has them. Elle's `[:w k v]` are refused: their stores
+    /// often guarantee less than linearizability.
+    MultiRegister,
 }
 
 const KNOWN: &str = "there are :read, :write and :cas of a register, :add and :read of a set, \
                      :enqueue, :dequeue and :drain of a queue, :acquire and :release of a mutex, \
-                     and :txn of appends to lists";
+                     and :txn of appends to lists, or of :read and :write";
 
 /// What a file is about: the first operation that only one workload has decides.
 /// The error: what cannot be read or judged until then, and where.
@@ -33,6 +36,7 @@ pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportE
     let mut found = None;
     events(input, format, |event| {
         found = match event.f.as_str() {
+            _ if is_of_registers(&event.value) => Some(Workload::MultiRegister),
             _ if is_transaction(&event.value) => Some(Workload::ListAppend),
             "txn" => Some(Workload::ListAppend),
             "read" | "write" | "cas" if is_versioned(&event) => Some(Workload::VersionedRegister),
@@ -64,6 +68,22 @@ pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportE
         Ok(found.is_none())
     })?;
     Ok(found.unwrap_or(Workload::Register))
+}
+
+fn is_of_registers(value: &Form) -> bool {
+    matches!(value, Form::Vector(ops) if ops.first().and_then(access).is_some())
+}
+
+/// Of `[:write k v]` or `[:read k v]`: whether it writes, the key and the value.
+pub(super) fn access(op: &Form) -> Option<(bool, &Form, &Form)> {
+    let Form::Vector(parts) = op else { return None };
+    let [name, key, value] = parts.as_slice() else {
+        return None;
+    };
+    let name = name.word()?;
+    ["read", "write"]
+        .contains(&name)
+        .then_some((name == "write", key, value))
 }
 
 /// Whether a register's operation names a version beside its value, as Jepsen's test of etcd does.

@@ -2,6 +2,7 @@
 
 mod cas_register;
 mod key_value;
+mod multi_register;
 mod mutex;
 mod queue;
 mod register;
@@ -10,6 +11,7 @@ mod versioned_register;
 
 pub use cas_register::{CasRegister, CasRegisterOp};
 pub use key_value::{KeyValue, KeyValueOp};
+pub use multi_register::{Access, MultiRegister};
 pub use mutex::{Mutex, MutexOp};
 pub use queue::{Queue, QueueOp};
 pub use register::{Register, RegisterOp};

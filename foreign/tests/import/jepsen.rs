@@ -219,7 +219,11 @@ fn what_cannot_be_judged_is_named() {
         ("read", "{0 10, 1 90}", "a bank's accounts"),
         ("lock", "nil", "no operation :lock is known"),
         ("txn", "[[:w 1 2]]", "a transaction of registers"),
-        ("txn", "[[:read :x nil]]", "a transaction of registers"),
+        (
+            "txn",
+            "[[:read :x nil] [:append :x 1]]",
+            "expected a vector of",
+        ),
     ] {
         let error = refused(&edn(&[(0, "invoke", f, value)]));
         assert!(error.contains(named), "{error}");
@@ -234,4 +238,54 @@ fn what_cannot_be_judged_is_named() {
         let error = recognise(text.as_bytes()).expect_err("no history");
         assert!(error.contains(named), "{error}");
     }
+}
+
+#[test]
+fn transactions_of_registers_are_atomic() {
+    let history = |outcome, seen| {
+        let write = "[[:write :x 1] [:write :y 1]]";
+        edn(&[
+            (0, "invoke", "txn", write),
+            (0, outcome, "txn", write),
+            (1, "invoke", "txn", "[[:read :x nil] [:read :y nil]]"),
+            (1, "ok", "txn", seen),
+        ])
+    };
+    let read = |text: &[u8]| read_bytes(text, Format::JepsenEdn).unwrap();
+    for (outcome, seen, expected) in [
+        ("ok", "[[:read :x 1] [:read :y 1]]", Verdict::Holds),
+        ("ok", "[[:read :x nil] [:read :y nil]]", Verdict::Violated),
+        ("ok", "[[:read :x 7] [:read :y 1]]", Verdict::Violated),
+        ("info", "[[:read :x 1] [:read :y 1]]", Verdict::Holds),
+        ("info", "[[:read :x nil] [:read :y nil]]", Verdict::Holds),
+        ("info", "[[:read :x 1] [:read :y nil]]", Verdict::Violated),
+    ] {
+        let (history, mut exported) = (read(history(outcome, seen).as_bytes()), Vec::new());
+        foreign::export::jepsen_edn(&history, &mut exported).unwrap();
+        assert_eq!(
+            [verdict(&history), verdict(&read(&exported))],
+            [expected; 2],
+            "{outcome} {seen}"
+        );
+    }
+    assert!(refused(&history("ok", "[[:read :x 1]]")).contains("differs from its invocation"));
+
+    let preset = read(history("fail", "[[:read :x 0] [:read :y 0]]").as_bytes());
+    let from = |initial| {
+        judge(
+            &preset,
+            &Options {
+                initial,
+                ..Options::default()
+            },
+        )
+    };
+    assert!(
+        from(None)
+            .unwrap_err()
+            .to_string()
+            .contains("--initial '0'")
+    );
+    assert_eq!(from(Some("0")).unwrap().verdict(), Verdict::Holds);
+    assert_eq!(from(Some("nil")).unwrap().verdict(), Verdict::Violated);
 }

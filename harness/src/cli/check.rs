@@ -25,7 +25,7 @@ Examples:
 
 Formats of files, detected by content:
   history-jsonl    gauntlet's own history.jsonl
-  jepsen-edn       history.edn: register, set, queue, mutex, list-append; independent keys
+  jepsen-edn       history.edn: registers, set, queue, mutex, list-append; independent keys
   jepsen-log       the same in jepsen.log or history.txt
   jepsen-json      the same in JSON
   porcupine-kv     Porcupine's key-value text

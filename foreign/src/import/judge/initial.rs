@@ -1,7 +1,10 @@
 //! Handles registers that have a value before the first operation.
 
+use std::collections::HashSet;
+
+use crate::Error;
 use crate::import::{Atom, Objects, Values};
-use crate::models::{CasRegisterOp, Value};
+use crate::models::{Access, CasRegisterOp, Value};
 use checker::verdict::{CheckReport, Verdict};
 
 /// A value as it is given: an integer, `nil`, `:keyword`, or else a text, with quotes or without.
@@ -17,6 +20,40 @@ pub(super) fn value(text: &str, values: &mut Values) -> Value {
         Some(keyword) => Atom::Keyword(keyword.to_owned()),
         None => Atom::Text(quoted.unwrap_or(text).to_owned()),
     }))
+}
+
+/// What registers hold before their first transaction. Tests usually set them up outside the history: where the
+/// first result for a register is a value that nobody has written, the user has to give it.
+pub(super) fn of_transactions(
+    all: &mut Objects<Vec<Access>>,
+    given: Option<&str>,
+) -> Result<Value, Error> {
+    if let Some(given) = given {
+        return Ok(value(given, &mut all.values));
+    }
+    let (mut written, mut settled) = (HashSet::new(), HashSet::new());
+    let mut invoked = all.operations.iter().peekable();
+    let mut returned = Vec::from_iter(all.operations.iter().filter(|one| one.ret.is_some()));
+    returned.sort_by_key(|one| one.ret);
+    for operation in returned {
+        while let Some(earlier) = invoked.next_if(|one| Some(one.call) <= operation.ret) {
+            let writes = earlier.op.iter().filter(|access| access.is_write);
+            written.extend(writes.map(|access| (access.key, access.value)));
+        }
+        for access in &operation.op {
+            if settled.insert(access.key)
+                && let Some(seen) = access.value
+                && !written.contains(&(access.key, access.value))
+            {
+                let (key, seen) = (all.values.atom(access.key), all.values.atom(seen));
+                return Err(Error::Unfit(format!(
+                    "{key} was read as {seen} before anybody wrote that: give the registers' first value, \
+                     --initial '{seen}' or --initial nil"
+                )));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Says how a violation may be none: where a register was read before any write was over, and nobody

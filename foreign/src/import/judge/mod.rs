@@ -16,15 +16,17 @@ use super::History;
 use crate::Error;
 use crate::generic::StartingAt;
 use crate::models::{
-    CasRegister, CasRegisterOp, KeyValue, Mutex, Queue, Set, Value, VersionedRegister,
+    CasRegister, CasRegisterOp, KeyValue, MultiRegister, Mutex, Queue, Set, Value,
+    VersionedRegister,
 };
 use checker::verdict::{CheckReport, Exit, Finding, Guarantee, Verdict};
 
 /// What objects a history is judged against, as `--model` has it.
-pub const MODELS: [&str; 9] = [
+pub const MODELS: [&str; 10] = [
     "register",
     "cas-register",
     "versioned-register",
+    "multi-register",
     "kv-append",
     "set",
     "queue",
@@ -120,7 +122,9 @@ impl Judged {
 /// Fails when the model does not fit the history.
 pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> {
     let model = model_of(history, options.model)?;
-    if options.initial.is_some() && !matches!(history, History::Registers(_)) {
+    if options.initial.is_some()
+        && !matches!(history, History::Registers(_) | History::MultiRegisters(_))
+    {
         return Err(Error::Unfit(format!(
             "--initial is the first value of registers, and this is a history of kind {}",
             history.kind()
@@ -143,6 +147,11 @@ pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> 
             objects::judge(&registers(first), model, &all, options)
         }
         History::VersionedRegisters(all) => objects::judge(&VersionedRegister, model, all, options),
+        History::MultiRegisters(all) => {
+            let mut all = all.clone();
+            let initial = initial::of_transactions(&mut all, options.initial)?;
+            objects::judge(&MultiRegister { initial }, model, &all, options)
+        }
         History::KeyValue(all) => objects::judge(&KeyValue::default(), model, all, options),
         History::Sets(all) => objects::judge(&Set::default(), model, all, options),
         History::Queues(all) => objects::judge(&Queue, model, all, options),

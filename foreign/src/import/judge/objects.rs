@@ -163,11 +163,13 @@ fn violated<M: Words>(
         .core
         .iter()
         .partition(|core| core.operation.ret.is_some());
-    explanation.push(format!(
-        "These {} results cannot all be true of one {}:",
-        known.len(),
-        M::OBJECT
-    ));
+    explanation.push(match known.len() {
+        1 => format!("This result cannot be true of a {}:", M::OBJECT),
+        many => format!(
+            "These {many} results cannot all be true of one {}:",
+            M::OBJECT
+        ),
+    });
     let is_whole = witness
         .starts
         .iter()

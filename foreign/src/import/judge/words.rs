@@ -3,8 +3,8 @@
 use crate::generic::{Model, StartingAt};
 use crate::import::Values;
 use crate::models::{
-    CasRegister, CasRegisterOp, KeyValue, KeyValueOp, Mutex, MutexOp, Queue, QueueOp, Set, SetOp,
-    Value, VersionedOp, VersionedRegister,
+    CasRegister, CasRegisterOp, KeyValue, KeyValueOp, MultiRegister, Mutex, MutexOp, Queue,
+    QueueOp, Set, SetOp, Value, VersionedOp, VersionedRegister,
 };
 
 /// Characters of a value shown at most, from its end; and elements.
@@ -89,6 +89,38 @@ impl Words for CasRegister {
 
     fn state(state: &Value, values: &Values) -> String {
         format!("the register holds {}", value(*state, values))
+    }
+}
+
+impl Words for MultiRegister {
+    const OBJECT: &'static str = "set of registers";
+
+    fn say(op: &Self::Op, is_known: bool, values: &Values) -> String {
+        let each = op.iter().map(|access| {
+            let verb = match (access.is_write, is_known) {
+                (false, _) => "read",
+                (true, true) => "wrote",
+                (true, false) => "asked to write",
+            };
+            format!(
+                "{verb} {} = {}",
+                values.atom(access.key),
+                value(access.value, values)
+            )
+        });
+        Vec::from_iter(each).join(", ")
+    }
+
+    fn state(state: &Self::State, values: &Values) -> String {
+        let one = |(key, held): (&i64, &Value)| {
+            format!("{} = {}", values.atom(*key), value(*held, values))
+        };
+        let listed = Vec::from_iter(state.iter().take(ELEMENTS_MAX).map(one)).join(", ");
+        match state.len() {
+            0 => "no register was written".to_owned(),
+            1..=ELEMENTS_MAX => listed,
+            _ => listed + ", …",
+        }
     }
 }
 
