@@ -140,9 +140,13 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
                 Ok(())
             })?;
         // The last is taken first: one after which the operation has its place, and rather by one
-        // of unknown result, as the others are needed anyway.
+        // of unknown result, as the others are needed anyway. Where it still has none, those of
+        // unknown result are saved: a later read may need them.
         self.stack[first..].reverse();
-        self.stack[first..].sort_by_key(|(_, next)| (next.done.has(slot), next.used != used));
+        self.stack[first..].sort_by_key(|(_, next)| {
+            let (is_placed, by_unknown) = (next.done.has(slot), next.used != used);
+            (is_placed, is_placed == by_unknown)
+        });
         Ok(())
     }
 }
