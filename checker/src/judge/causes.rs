@@ -64,7 +64,7 @@ causes! {
         = out_of_space;
     "corrupt-cluster" "a request was refused for the alarm CORRUPT"
         = corrupt_cluster;
-    "first-events" "nothing: the finding is about the first events that a watch was sent"
+    "first-events" "nothing: the finding is about a watch's first events, which have no previous values"
         = first_events;
     "tls" "nothing: members serve clients by TLS"
         = tls;
@@ -217,7 +217,14 @@ fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
     let watch = run.watches.iter().find(cites)?;
     let mut messages = watch.messages.iter();
     let first = messages.find(|message| !message.response.events.is_empty())?;
-    (Some(first.at) == finding.at).then(|| Done {
+    let events = watch
+        .messages
+        .iter()
+        .flat_map(|message| &message.response.events);
+    let bare = events.take_while(|event| event.prev_kv.is_none());
+    // A put that creates its key has no previous value to lack.
+    let lacking = bare.filter(|event| event.kv.version != 1).count();
+    (Some(first.at) == finding.at && finding.more < lacking as u64).then(|| Done {
         at: since,
         text: "a watch had begun whose first events these are".into(),
     })

@@ -55,7 +55,8 @@ impl Mark {
     /// what the bug has left behind.
     pub(super) fn is_due(&self, guarantee: Guarantee) -> bool {
         let by_end = !self.says.is_empty() || !self.site.is_empty();
-        self.is_kind() || by_end && guarantee == Guarantee::ProcessStaysUp
+        let leaves_nothing = self.after.iter().any(|cause| cause == "first-events");
+        self.is_kind() || leaves_nothing || by_end && guarantee == Guarantee::ProcessStaysUp
     }
 
     /// How a finding bears it, if it does. Why a process ended is known by its words, or not at all.

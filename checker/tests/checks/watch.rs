@@ -628,3 +628,53 @@ fn malformed_events_and_headers() {
     script.watch(request, vec![message(&events)]);
     script.broken(&["prev-kv"]);
 }
+
+#[test]
+fn a_bug_of_first_events_explains_no_other_finding() {
+    use checker::judge::{Bug, Mark, Often, Options, judge};
+    let mark = Mark {
+        what: vec!["prev-kv".into()],
+        after: vec!["first-events".into()],
+        ..Mark::default()
+    };
+    let bugs = vec![Bug {
+        name: "first".into(),
+        title: String::new(),
+        state: String::new(),
+        breaks: vec![checker::verdict::Guarantee::Watch],
+        shows: vec![mark],
+        here: Often::Unknown,
+        marks: Vec::new(),
+    }];
+    let options = Options {
+        bugs,
+        ..Options::default()
+    };
+    let known_and_new = |change: fn(&mut [checker::history::Event])| {
+        let mut script = Script::usual();
+        let mut events = script.events_with_previous(4, 8);
+        change(&mut events);
+        script.watch(
+            WatchRequest {
+                prev_kv: true,
+                ..since(4)
+            },
+            vec![message(&events)],
+        );
+        let records = script.records();
+        let judged = judge(
+            &mut checker::run::Run::of(&records, Default::default()),
+            &options,
+        );
+        (judged.known.len(), judged.new)
+    };
+    assert_eq!(known_and_new(|events| events[0].prev_kv = None), (1, 0));
+    assert_eq!(known_and_new(|events| events[1].prev_kv = None), (0, 1));
+    let wrong = known_and_new(|events| events[0].prev_kv.as_mut().unwrap().value = "z".into());
+    assert_eq!(wrong, (0, 1));
+    let besides = known_and_new(|events| {
+        events[0].prev_kv = None;
+        events[0].kv.value = "z".into();
+    });
+    assert_eq!(besides, (1, 1));
+}
