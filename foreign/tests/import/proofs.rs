@@ -79,9 +79,12 @@ fn each_result_that_is_reported_is_needed() {
         };
         violated += 1;
         let reported = &judged.report.findings[0];
+        let heading = match reported.operations.len() {
+            1 => "This result ".to_owned(),
+            many => format!("These {many} results"),
+        };
         assert!(
-            reported.explanation[0]
-                .starts_with(&format!("These {} results", reported.operations.len())),
+            reported.explanation[0].starts_with(&heading),
             "{reported:?}"
         );
         let proof = with_results(all, &reported.operations);
