@@ -81,9 +81,10 @@ impl Machine for List {
 
     fn apply(&mut self, committed: Committed) -> Applied {
         if let Committed::Snapshot { db, .. } = &committed {
-            self.load(db);
-            std::fs::copy(db, &self.file).unwrap();
+            // Values come last: a test that sees them goes on at once.
             self.shared.lock().unwrap().snapshots += 1;
+            std::fs::copy(db, &self.file).unwrap();
+            self.load(db);
             return Applied::Done;
         }
         let mut shared = self.shared.lock().unwrap();
