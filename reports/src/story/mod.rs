@@ -5,7 +5,7 @@
 //! errors of a store, so each place escapes it as it does all data. Show it in this order:
 //!
 //! 1. [`sentence`](Story::sentence), large: which member, what is wrong.
-//! 2. [`mend`](Story::mend): whether it is known, and which release fixes it.
+//! 2. [`fix`](Story::fix): whether it is known, and which release fixes it.
 //! 3. [`about`](Story::about): since when, and what clients notice; may be empty.
 //! 4. [`proof`](Story::proof): two to five requests, by member and time.
 //! 5. [`command`](Story::command), to be copied whole.
@@ -55,7 +55,7 @@ pub struct Story {
     /// Since when they do, in nanoseconds since the run's start.
     #[serde(default)]
     pub since: Option<u64>,
-    /// The known bugs that `mend` names.
+    /// The known bugs that `fix` names.
     #[serde(default)]
     pub bugs: Vec<Bug>,
     #[serde(default)]
