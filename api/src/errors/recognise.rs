@@ -92,3 +92,10 @@ recognisers! {
     /// The member has raised the corruption alarm.
     is_corrupt: DATA_LOSS "etcdserver: corrupt cluster";
 }
+
+/// Whether a transaction can have been refused for one of its reads: for its revision, or for a permission.
+pub fn is_refused_read(code: i32, message: &str) -> bool {
+    is_compacted(code, message)
+        || is_future_revision(code, message)
+        || is_permission_denied(code, message)
+}

@@ -178,7 +178,7 @@ fn read_txn_given_up(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Don
         op.call >= since
             && op.class == Class::Unknown
             && op.request.reads_in_txn()
-            && matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is_for_a_read(*code, message))
+            && matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if errors::is_refused_read(*code, message))
             && !op.request.writes()
             && concerned(finding).iter().any(|member| member == op.member)
     };
@@ -293,13 +293,6 @@ fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Don
 
 fn may_have_acted(op: &Op<'_>) -> bool {
     matches!(op.class, Class::Ok | Class::Unknown)
-}
-
-/// Whether a refusal can be of a read: for its revision, or for a permission.
-fn is_for_a_read(code: i32, message: &str) -> bool {
-    errors::is_compacted(code, message)
-        || errors::is_future_revision(code, message)
-        || errors::is_permission_denied(code, message)
 }
 
 /// A member that refuses it leaves it out, and is then the one that differs.

@@ -113,12 +113,6 @@ pub(super) struct Client {
     pub(super) watches: Vec<(u32, mpsc::Sender<Vec<u8>>)>,
 }
 
-/// Whether it was refused for the revision that it reads at, or for a right that it lacks.
-fn is_refused_read(status: &Status) -> bool {
-    status.code() == Code::OutOfRange
-        || api::errors::is_permission_denied(status.code() as i32, status.message())
-}
-
 /// Whether the connection broke before there was an answer.
 fn is_broken<T>(answer: &Result<T, Status>) -> bool {
     let Err(status) = answer else { return false };
@@ -340,7 +334,9 @@ impl Client {
         if answer.is_ok() && call.name.starts_with("Cluster/") {
             self.changed(call, &filled).await?;
         }
-        if call.name == "KV/Txn" && answer.as_ref().is_err_and(is_refused_read) {
+        if let ("KV/Txn", Err(status)) = (call.name.as_str(), &answer)
+            && api::errors::is_refused_read(status.code() as i32, status.message())
+        {
             self.shared.refused_read.store(true, Ordering::Relaxed);
         }
         match &answer {
