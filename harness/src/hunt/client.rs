@@ -406,8 +406,14 @@ impl Client {
                 let spare = spare(call, messages).unwrap_or(1);
                 self.shared.over.fetch_or(spare < 0, Ordering::Relaxed);
                 self.shared.strained.store(spare == 0, Ordering::Relaxed);
-                let updated = name == "Cluster/MemberUpdate";
-                self.shared.misled.fetch_or(updated, Ordering::Relaxed);
+                let id = |of: &Value| of["ID"].as_str()?.parse::<i128>().ok();
+                let runs = id(request) != names.0.get("added").copied();
+                let moved = name == "Cluster/MemberUpdate" && runs;
+                self.shared.misled.fetch_or(moved, Ordering::Relaxed);
+                let answer = messages.first().map(|message| call.decode(message));
+                if let Some(added) = answer.and_then(|answer| id(&answer["member"])) {
+                    names.0.insert("added".into(), added);
+                }
             }
             "Auth/AuthEnable" => self.shared.auth_is_on.store(true, Ordering::Relaxed),
             "Auth/AuthDisable" => self.shared.auth_is_on.store(false, Ordering::Relaxed),

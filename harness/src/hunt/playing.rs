@@ -76,6 +76,7 @@ impl<'a> Playing<'a> {
         }
         names.0.insert("revision".into(), 1);
         names.0.insert("compacted".into(), 0);
+        names.0.insert("added".into(), 0);
         let shared = Arc::new(Shared {
             recorder: admin.recorder().clone(),
             clients: sequence.setup.clients,

@@ -60,6 +60,7 @@ pub(super) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
     }
     script.set("", "revision", "1");
     script.set("", "compacted", "0");
+    script.set("", "added", "0");
     for line in &sequence.lines {
         match line.fault() {
             Some(fault) => script.fault(fault, line.member),
@@ -148,6 +149,9 @@ impl Script {
         if line.call == "KV/Compact" {
             let revision = line.request["revision"].as_str().unwrap_or("0");
             self.set(ACCEPTED, "compacted", &with_variables(revision));
+        }
+        if line.call == "Cluster/MemberAdd" {
+            self.set(ACCEPTED, "added", "$(field ID)");
         }
         if line.call.starts_with("KV/") {
             self.set(ACCEPTED, "revision", "$(field revision)");

@@ -1,8 +1,9 @@
 //! Sequences of requests as text: a line of JSON for each, whose `request` curl can send as it is.
 //!
 //! The first line has the cluster. Values that only a running cluster has are given by name: `$revision` is the
-//! newest that was seen, `$compacted` the last that was compacted at, `$member1` the id of the first member, `$port1` a
-//! port that nobody listens on; the first two with a difference, as `$revision-3`. A line may also be a [`Fault`].
+//! newest that was seen, `$compacted` the last that was compacted at, `$member1` the id of the first member, `$added` that
+//! of the last one that a request added, `$port1` a port that nobody listens on; the first two with a difference, as
+//! `$revision-3`. A line may also be a [`Fault`].
 
 use std::collections::BTreeMap;
 
@@ -288,7 +289,9 @@ impl Names {
     pub(super) fn any() -> Self {
         let members = (1..=9).map(|number| format!("member{number}"));
         let ports = (1..=3).map(|number| format!("port{number}"));
-        let names = ["revision", "compacted"].map(str::to_owned).into_iter();
+        let names = ["revision", "compacted", "added"]
+            .map(str::to_owned)
+            .into_iter();
         let names = names.chain(members).chain(ports);
         Self(names.map(|name| (name, 20)).collect())
     }

@@ -44,6 +44,7 @@ impl Drawer {
                 let after = self.stream.below(longest) as usize;
                 return vec![(after, to_same("Maintenance/Alarm", back))];
             }
+            "Cluster/MemberAdd" if !line.unsettles() => return self.about_added(),
             "Watch/Watch" if line.request.get("createRequest").is_none() => {}
             "Watch/Watch" if self.per_cent(40) => {
                 follow.push(to_same("Watch/Watch", json!({"progressRequest": {}})));
@@ -75,6 +76,45 @@ impl Drawer {
         follow.into_iter().map(|line| (0, line)).collect()
     }
 
+    /// Requests about a learner that nobody starts. The last mostly removes it: etcd has room for one.
+    fn about_added(&mut self) -> Vec<(usize, Line)> {
+        let calls = [
+            "Cluster/MemberUpdate",
+            "Cluster/MemberPromote",
+            "Maintenance/MoveLeader",
+        ];
+        let mut calls = Vec::from_iter(calls.into_iter().filter(|_| self.per_cent(40)));
+        calls.extend(self.per_cent(70).then_some("Cluster/MemberRemove"));
+        let mut after = 0;
+        let about = |call: &str| {
+            let mut line = self.line_of(call);
+            let id = if call.starts_with("Cluster/") {
+                "ID"
+            } else {
+                "targetID"
+            };
+            line.request[id] = "$added".into();
+            after += 1 + self.stream.below(10) as usize;
+            (after, line)
+        };
+        calls.into_iter().map(about).collect()
+    }
+
+    /// Requests that only an election with a leader accepts, after the campaign for it.
+    pub(super) fn about_elected(&mut self, campaign: &Line) -> Vec<Line> {
+        let election = json!({"name": campaign.request["name"]});
+        let calls = ["Election/Leader", "Election/Observe"];
+        let asked = calls.map(|call| Line {
+            request: election.clone(),
+            ..self.line_of(call)
+        });
+        asked.into()
+    }
+
+    fn line_of(&mut self, call: &str) -> Line {
+        self.line(calls::find(call).unwrap_or_else(|| unreachable!("etcd has {call}")))
+    }
+
     /// A request of somebody who may do some of it, about the keys that rights are about.
     fn of_user(&mut self) -> Line {
         let calls = [
@@ -84,9 +124,9 @@ impl Drawer {
             "KV/Txn",
             "Watch/Watch",
         ];
-        let call = calls::find(self.pick(&calls)).unwrap_or_else(|| unreachable!("etcd has them"));
+        let call = self.pick(&calls);
         self.near = true;
-        let line = self.line(call);
+        let line = self.line_of(call);
         self.near = false;
         Line {
             user: Some(self.pick(&["alice", "bob"]).to_owned()),

@@ -208,7 +208,9 @@ pub(crate) fn sequence(
             continue;
         }
         if !is_recorded(&line, &names) {
+            let elected = (line.call == "Election/Campaign").then(|| drawer.about_elected(&line));
             last.push(line);
+            last.extend(elected.into_iter().flatten().filter(|line| !unwanted(line)));
             continue;
         }
         let mut follow = drawer.follow(&line);
