@@ -35,6 +35,8 @@ const VAIN_PLAIN: u64 = 5;
 const VAIN_MAX: u64 = 30;
 /// How often one sign is taken up anew.
 const SIGHTINGS_MAX: u64 = 3;
+/// Failed searches for places, after which the hunt goes on without a sweep.
+const SEARCHES_MAX: u32 = 3;
 /// The file with the places of the sweep.
 const PLACES: &str = "places.json";
 
@@ -141,6 +143,7 @@ pub(super) struct Hunt<'a> {
     pub(super) progress: Progress,
     ways: BTreeMap<By, Way>,
     sweep: Sweep,
+    searches_failed: u32,
     replays: Vec<Work>,
     avoid: Vec<Avoided>,
     /// The finds that are being shrunk, and those that time or the harness gave out on.
@@ -188,6 +191,7 @@ impl<'a> Hunt<'a> {
             progress,
             ways: args.by.iter().map(way).collect(),
             sweep: Sweep::Unknown,
+            searches_failed: 0,
             replays: Vec::new(),
             avoid: Vec::new(),
             finishing: BTreeSet::new(),
@@ -389,8 +393,15 @@ impl<'a> Hunt<'a> {
                 run.map_or(Ok(()), std::fs::remove_dir_all)?;
             }
             (Done::Finished(_), _) => unreachable!("only a find is finished"),
-            (Done::Failed(why), _) => {
+            (Done::Failed(why), work) => {
                 errln!("gauntlet: a session failed: {why}");
+                if matches!(work, Work::Reach) {
+                    self.searches_failed += 1;
+                    self.sweep = match self.searches_failed {
+                        ..SEARCHES_MAX => Sweep::Unknown,
+                        _ => Sweep::Left(Vec::new()),
+                    };
+                }
                 self.was_vain();
                 anyhow::ensure!(
                     self.vain < VAIN_MAX,
