@@ -179,7 +179,12 @@ impl KnownBugs {
 }
 
 /// A scenario by its name or path. What of its file has no effect is reported.
-fn scenario(name: &str) -> Result<Scenario, scenarios::Error> {
+fn scenario(name: &str) -> anyhow::Result<Scenario> {
+    if hunt::replay::is_sequence(name) {
+        return Err(usage(format!(
+            "{name} is no scenario file: give the requests of a find to gauntlet hunt --replay"
+        )));
+    }
     let found = scenarios::find(name)?;
     for one in &found.passed_over {
         errln!("gauntlet: {name}:{one}");
@@ -188,7 +193,7 @@ fn scenario(name: &str) -> Result<Scenario, scenarios::Error> {
 }
 
 /// Those that were named, in their order.
-fn scenarios(names: &[String]) -> Result<Vec<Scenario>, scenarios::Error> {
+fn scenarios(names: &[String]) -> anyhow::Result<Vec<Scenario>> {
     names.iter().map(|name| scenario(name)).collect()
 }
 

@@ -80,6 +80,16 @@ impl Played {
 }
 
 impl Player {
+    pub(crate) fn new(subject: Subject, out: PathBuf) -> std::io::Result<Self> {
+        Ok(Self {
+            subject,
+            others: BTreeMap::new(),
+            out,
+            launcher: std::env::current_exe()?,
+            planted: None,
+        })
+    }
+
     /// The same on another store, as it is.
     pub(crate) fn on(&self, subject: Subject) -> Self {
         Self {

@@ -155,3 +155,29 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
     let has_lease = Vec::from_iter(with_key.map(|line| line.contains("\"lease\"")));
     assert_eq!(has_lease, [false, true], "{script}\n{printed}");
 }
+
+#[test]
+fn bisect_takes_the_requests_of_a_find() {
+    let gauntlet = Gauntlet::new();
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "Lease/LeaseGrant", "request": {"ID": "7", "TTL": "600"}}),
+        json!({"call": "KV/Put", "request": {"key": "YQ==", "lease": "7"}}),
+        json!({"call": "KV/Range", "request": {"key": "YQ==", "keysOnly": true}}),
+    ];
+    write(&gauntlet, "r.jsonl", &lines);
+    let words = "bisect r.jsonl --from 3.5.0 --to 3.5.1 --runs 1 --json";
+    let output = gauntlet.call(&Vec::from_iter(words.split(' ')));
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
+    let answer: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for end in 0..2 {
+        let run = &answer["releases"][end]["runs"][0];
+        assert_eq!(run["verdict"], "holds", "{run}");
+        let played = PathBuf::from(run["dir"].as_str().unwrap()).join("requests.jsonl");
+        assert_eq!(text(&played).lines().count(), lines.len());
+    }
+
+    let (code, printed) = call(&gauntlet, "run r.jsonl");
+    assert_eq!(code, 64, "{printed}");
+    assert!(printed.contains("hunt --replay"), "{printed}");
+}

@@ -4,7 +4,7 @@ mod search;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use checker::verdict::{Exit, Verdict};
 use scenarios::Scenario;
@@ -13,9 +13,11 @@ use semver::Version;
 use serde::Serialize;
 
 use super::campaign::{Cell, Outcome, made};
+use super::hunt::replay;
 use super::odds::Count;
 use super::usage;
 use crate::console::{errln, outln};
+use crate::hunt::sequence::Sequence;
 use crate::install::{self, InstallError, Options, Wanted};
 use crate::subject::{self, Subject, SubjectError};
 use search::{Found, Likely, Look, NO_VERDICT, Search, Sign, count, next_end};
@@ -24,21 +26,20 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet bisect defrag-snapshot --from 3.5.0 --to 3.5.37
   gauntlet bisect auth-txn-read --from 3.6 --to 3.7
+  gauntlet bisect hunt/finds/NAME/requests.jsonl --from 3.6.0 --to 3.6
 
-Runs the scenario on both ends. Where one of them violates a guarantee that holds on the other, it
-installs releases between them, and names the first that behaves as the newer end. One run that
-violates the guarantee is enough; a release where it holds is run until the chance that it only seems
-so is below 1 %, as far as --runs allows. A release that no source has is passed over, and named
-with the answer.
+Runs the scenario on both ends. If one of them violates a guarantee that holds on the other, it
+installs releases between them and names the first that behaves like the newer end. One violation
+is enough; a release that passes is run until the chance of a miss is below 1 %, as far as --runs
+allows. A release that cannot be installed is skipped, and named in the result.
 
-Releases are taken in the order of their numbers. Branches are fixed apart: look into each for
-itself.
+Releases are ordered by version. Branches get their fixes separately, so bisect each of them.
 
 Exit code 0: a release is named. 4: both ends behave alike, or the scenario cannot be run.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The scenario by name (see `gauntlet list`), or the path of a scenario file.
+    /// The scenario by name (see `gauntlet list`), the path of a scenario file, or the requests.jsonl of a hunt's find.
     scenario: String,
     /// The older end, for example 3.5.0, or 3.5 for the newest of a branch.
     #[arg(long, value_name = "VERSION")]
@@ -60,8 +61,36 @@ pub(super) struct Args {
     json: bool,
 }
 
+/// What each release is tested with.
+enum Test {
+    Scenario(Scenario),
+    Requests(Sequence),
+}
+
+impl Test {
+    fn named(name: &str) -> anyhow::Result<Self> {
+        if !replay::is_sequence(name) {
+            return Ok(Self::Scenario(super::scenario(name)?));
+        }
+        let sequence = replay::read(Path::new(name))?;
+        match sequence.setup.other_store() {
+            Some(_) => Err(usage(format!(
+                "{name}:1: it needs two stores, and bisect tests one release at a time; use gauntlet hunt --replay"
+            ))),
+            None => Ok(Self::Requests(sequence)),
+        }
+    }
+
+    fn run(&self, subject: &Subject, seed: u64, out: &Path) -> anyhow::Result<Outcome> {
+        match self {
+            Self::Scenario(scenario) => Cell::new(scenario, subject, seed, out).run(),
+            Self::Requests(sequence) => replay::outcome(sequence, subject, seed, out),
+        }
+    }
+}
+
 pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
-    let scenario = super::scenario(&args.scenario)?;
+    let test = Test::named(&args.scenario)?;
     let options = Options::from_env()?;
     let older = args.from.release(&options)?;
     let newer = args.to.release(&options)?;
@@ -70,7 +99,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
             "--from {older} --to {newer}: --from names the older release"
         )));
     }
-    let answer = bisect(args, &scenario, &options, [&older, &newer])?;
+    let answer = bisect(args, &test, &options, [&older, &newer])?;
     match args.json {
         true => outln!("{}", serde_json::to_string(&answer)?),
         false => outln!("{}", answer.text()),
@@ -80,14 +109,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
 
 fn bisect(
     args: &Args,
-    scenario: &Scenario,
+    test: &Test,
     options: &Options,
     ends: [&Version; 2],
 ) -> anyhow::Result<Answer> {
     let out = made(&args.out)?;
     let run = |look: &mut Look, subject: &Subject| {
         let seed = args.seed.wrapping_add(look.runs.len() as u64);
-        let outcome = Cell::new(scenario, subject, seed, &out).run()?;
+        let outcome = test.run(subject, seed, &out)?;
         errln!("etcd {}: {}", look.version, in_a_line(&outcome));
         look.add(outcome);
         anyhow::Ok(())
@@ -108,7 +137,10 @@ fn bisect(
     }
     let is_known = looks.iter().all(|end| end.passed_over.is_none());
     let mut answer = Answer {
-        scenario: scenario.name.clone(),
+        scenario: match test {
+            Test::Scenario(scenario) => scenario.name.clone(),
+            Test::Requests(_) => args.scenario.clone(),
+        },
         found: None,
         releases: looks.into(),
         exit: Exit::NothingRan.code(),
@@ -199,8 +231,7 @@ struct Answer {
 /// Where releases begin to behave otherwise.
 #[derive(Serialize)]
 struct Boundary {
-    /// `mended` or `broken`.
-    change: &'static str,
+    change: Direction,
     /// The first that behaves as the newer end, after those that may do so, too.
     first: Vec<Version>,
     /// The last release that behaves as the older end.
@@ -223,13 +254,21 @@ struct Boundary {
     dir: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, Serialize)]
+enum Direction {
+    #[serde(rename = "mended")]
+    Fixed,
+    #[serde(rename = "broken")]
+    Introduced,
+}
+
 /// Columns that text keeps to.
 const WIDTH: usize = 80;
 
 /// The row of a release.
 fn row(look: &Look, sign: Option<&Sign>) -> String {
     let text = match &look.passed_over {
-        Some(why) => format!("passed over: {why}"),
+        Some(why) => format!("skipped: {why}"),
         None => behaviour(look, sign),
     };
     let lines = reports::wrap(&text, WIDTH - 11).join(&format!("\n{:11}", ""));
@@ -243,9 +282,11 @@ fn behaviour(look: &Look, sign: Option<&Sign>) -> String {
     };
     let shown = sign.map_or(0, |sign| look.shown(sign));
     let (what, count) = match (sign, of(Verdict::Violated)) {
-        (Some(sign), _) if shown > 0 => (format!("breaks {}", sign.broken(look).join(", ")), shown),
+        (Some(sign), _) if shown > 0 => {
+            (format!("violates {}", sign.broken(look).join(", ")), shown)
+        }
         (_, 0) => ("holds".to_owned(), of(Verdict::Holds)),
-        (_, violated) => ("breaks only what both ends break".to_owned(), violated),
+        (_, violated) => ("violates only what both ends violate".to_owned(), violated),
     };
     format!("{what} in {count} of {}", runs(look.runs.len() as u64))
 }
@@ -266,7 +307,11 @@ impl Boundary {
         let fits = |&(release, fixed, _): &Change| fixed == sign.fixed && first.contains(&release);
         let known = changes(scenario).filter(fits);
         Self {
-            change: if sign.fixed { "mended" } else { "broken" },
+            change: if sign.fixed {
+                Direction::Fixed
+            } else {
+                Direction::Introduced
+            },
             last_before: last.clone(),
             shown_by: shown_by.clone(),
             not_shown_by: not_shown_by.clone(),
@@ -280,9 +325,13 @@ impl Boundary {
     }
 }
 
-/// `mended in 3.5.22 or 3.5.23 (the first could not be looked at)`.
-fn named(change: &str, first: &[Version]) -> String {
-    let missing = "could not be looked at";
+/// `fixed in 3.5.22 or 3.5.23 (the first could not be tested)`.
+fn named(change: Direction, first: &[Version]) -> String {
+    let change = match change {
+        Direction::Fixed => "fixed",
+        Direction::Introduced => "introduced",
+    };
+    let missing = "could not be tested";
     match first {
         [only] => format!("{change} in {only}"),
         [one, last] => format!("{change} in {one} or {last} (the first {missing})"),
@@ -316,7 +365,7 @@ impl Answer {
         let Some(found) = &self.found else {
             let mut ends = self.releases.iter();
             return match ends.find(|end| end.passed_over.is_some()) {
-                Some(end) => format!("nothing to compare: {} says nothing", end.version),
+                Some(end) => format!("nothing to compare: {} reached no verdict", end.version),
                 None => "both ends behave alike; what is rare may need more --runs".to_owned(),
             };
         };
@@ -338,8 +387,8 @@ impl Answer {
         };
         if branch(0) != branch(1) {
             more.push(
-                "Releases were taken in the order of their numbers. Branches are fixed apart: look \
-                 into each for itself."
+                "Releases were ordered by version. Branches get their fixes separately, so bisect \
+                 each of them."
                     .to_owned(),
             );
         }
@@ -372,20 +421,20 @@ mod tests {
     fn a_change_names_every_release_that_it_may_have_come_with() {
         let named = |patches: &[u64]| {
             let first = patches.iter().map(|patch| Version::new(3, 5, *patch));
-            named("broken", &first.collect::<Vec<_>>())
+            named(Direction::Introduced, &first.collect::<Vec<_>>())
         };
-        assert_eq!(named(&[21]), "broken in 3.5.21");
+        assert_eq!(named(&[21]), "introduced in 3.5.21");
         assert_eq!(
             named(&[21, 22]),
-            "broken in 3.5.21 or 3.5.22 (the first could not be looked at)"
+            "introduced in 3.5.21 or 3.5.22 (the first could not be tested)"
         );
         assert_eq!(
             named(&[21, 22, 23]),
-            "broken in 3.5.21, 3.5.22 or 3.5.23 (the first two could not be looked at)"
+            "introduced in 3.5.21, 3.5.22 or 3.5.23 (the first two could not be tested)"
         );
         assert_eq!(
             named(&[21, 22, 23, 24]),
-            "broken in one of 3.5.21 to 3.5.24 (all but the last could not be looked at)"
+            "introduced in one of 3.5.21 to 3.5.24 (all but the last could not be tested)"
         );
     }
 }

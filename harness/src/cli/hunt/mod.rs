@@ -2,6 +2,7 @@
 
 mod finish;
 mod print;
+pub(super) mod replay;
 mod schedule;
 mod worker;
 
@@ -20,15 +21,13 @@ use self::schedule::{Done, Hunt, Work};
 use super::campaign::{Jobs, made, run};
 use super::shard::Shard;
 use super::{planting, resolve, usage};
-use crate::console::{causes, errln, out_painted, outln};
-use crate::hunt::by_design;
+use crate::console::{causes, errln, outln};
 use crate::hunt::find::Find;
 use crate::hunt::finds::{Finds, by_cause};
 use crate::hunt::sequence::{Sequence, Setup};
 use crate::hunt::session::Player;
-use crate::hunt::sign::Seen;
 use crate::run::Interrupted;
-use crate::{judging, run_dir, signals};
+use crate::{run_dir, signals};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -131,7 +130,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     signals::heed();
     bugs::change(args.known.known.as_deref(), &args.forget)?;
     match &args.replay {
-        Some(file) => replay(args, file),
+        Some(file) => replay::main(args, file),
         None if args.list => list(&args.out),
         None => Ok(hunt(args)?.exit),
     }
@@ -220,13 +219,8 @@ fn players(args: &Args, out: &Path) -> anyhow::Result<Vec<Player>> {
             .map(|one| (one.pin.spec.clone(), one.clone())),
     );
     let player = |subject| {
-        let mut player = Player {
-            subject,
-            others: others.clone(),
-            out: made(out)?,
-            launcher: std::env::current_exe()?,
-            planted: None,
-        };
+        let mut player = Player::new(subject, made(out)?)?;
+        player.others = others.clone();
         if let Some(bug) = &args.bug {
             let mut plan = player.plan(
                 &Sequence {
@@ -250,48 +244,4 @@ fn list(out: &Path) -> anyhow::Result<Exit> {
     outln!("Finds in {}, by cause: {}", out.display(), finds.len());
     print::finds(&finds, out, usize::MAX);
     Ok(exit_of(&finds).unwrap_or(Exit::Holds))
-}
-
-fn replay(args: &Args, file: &Path) -> anyhow::Result<Exit> {
-    let name = file.display().to_string();
-    let text = checker::history::read_text(file)
-        .map_err(|error| usage(format!("--replay {name}: {error}")))?;
-    let sequence = Sequence::parse(&name, &text).map_err(|error| usage(format!("{error:#}")))?;
-    let player = &players(args, &args.out.join("replays"))?[0];
-    if let Some(other) = sequence
-        .setup
-        .other_store()
-        .filter(|other| !player.others.contains_key(*other))
-    {
-        return Err(usage(format!(
-            "{name}:1: it needs a second store; add --store {}",
-            reports::quoted(other)
-        )));
-    }
-    let played = player.play(&sequence, 1)?;
-    let (_, story) = judging::judge_and_write(&played.dir, false)?;
-    let by_design = |seen: &Seen| by_design::reason(&seen.sign);
-    let reasons: Vec<_> = played.seen.iter().map_while(by_design).collect();
-    if let Some(reason) = reasons
-        .first()
-        .filter(|_| reasons.len() == played.seen.len())
-    {
-        outln!("Nothing but what is by design: {reason}.");
-        return Ok(Exit::Holds);
-    }
-    let report = played.dir.join("report.html").display().to_string();
-    if played.seen.is_empty() {
-        let (text, exit) = match played.compared {
-            true => ("These requests show no bug.", Exit::Holds),
-            false => (
-                "What members hold could not be compared: the cluster ended, or took too long to answer.",
-                Exit::Inconclusive,
-            ),
-        };
-        outln!("{text}\n\n  Report     {report}");
-        return Ok(exit);
-    }
-    out_painted(&reports::terminal_text(&story, &report, ""));
-    let new = played.seen.iter().any(|seen| seen.known.is_none());
-    Ok(if new { Exit::Violated } else { Exit::Known })
 }

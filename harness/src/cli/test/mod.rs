@@ -130,7 +130,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
 impl Args {
     /// The scenario's plan without its own clients.
     fn ready(&self, seed: u64) -> anyhow::Result<Ready> {
-        let scenario = super::scenarios(std::slice::from_ref(&self.scenario))?.remove(0);
+        let scenario = super::scenario(&self.scenario)?;
         let subject = resolve(&self.store, &[])?;
         let out = made(&self.out)?;
         let mut cell = Cell::new(&scenario, &subject, seed, &out);

@@ -1,0 +1,108 @@
+//! Plays the requests of a find once, for `gauntlet hunt --replay` and `gauntlet bisect`.
+
+use std::path::Path;
+use std::time::Instant;
+
+use checker::verdict::{Exit, Verdict};
+
+use super::{Args, players};
+use crate::cli::campaign::Outcome;
+use crate::cli::{exit_of, usage};
+use crate::console::{causes, out_painted, outln};
+use crate::hunt::by_design;
+use crate::hunt::sequence::Sequence;
+use crate::hunt::session::{Played, Player};
+use crate::judging;
+use crate::subject::Subject;
+
+/// Whether an argument names a file of requests, where a scenario could stand.
+pub(in crate::cli) fn is_sequence(name: &str) -> bool {
+    name.ends_with(".jsonl")
+}
+
+pub(in crate::cli) fn read(file: &Path) -> anyhow::Result<Sequence> {
+    let name = file.display().to_string();
+    let text = checker::history::read_text(file)
+        .map_err(|error| usage(format!("cannot read {name}: {error}")))?;
+    Sequence::parse(&name, &text).map_err(|error| usage(format!("{error:#}")))
+}
+
+/// What is by design violates nothing.
+fn verdict(played: &Played) -> (Verdict, Exit) {
+    let seen = played.seen.iter();
+    let bugs = Vec::from_iter(seen.filter(|seen| by_design::reason(&seen.sign).is_none()));
+    if bugs.iter().any(|bug| bug.known.is_none()) {
+        (Verdict::Violated, Exit::Violated)
+    } else if !bugs.is_empty() {
+        (Verdict::Violated, Exit::Known)
+    } else if played.compared || !played.seen.is_empty() {
+        (Verdict::Holds, Exit::Holds)
+    } else {
+        (Verdict::Inconclusive, Exit::Inconclusive)
+    }
+}
+
+pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Exit> {
+    let sequence = read(file)?;
+    let player = &players(args, &args.out.join("replays"))?[0];
+    let other = sequence.setup.other_store();
+    if let Some(other) = other.filter(|other| !player.others.contains_key(*other)) {
+        return Err(usage(format!(
+            "{}:1: it needs a second store; add --store {}",
+            file.display(),
+            reports::quoted(other)
+        )));
+    }
+    let played = player.play(&sequence, 1)?;
+    let (_, story) = judging::judge_and_write(&played.dir, false)?;
+    let report = played.dir.join("report.html").display().to_string();
+    let (verdict, exit) = verdict(&played);
+    let reason = played
+        .seen
+        .first()
+        .and_then(|seen| by_design::reason(&seen.sign));
+    match (verdict, reason) {
+        (Verdict::Violated, _) => out_painted(&reports::terminal_text(&story, &report, "")),
+        (Verdict::Holds, Some(reason)) => outln!("Nothing but what is by design: {reason}."),
+        (Verdict::Holds, None) => outln!("These requests show no bug.\n\n  Report     {report}"),
+        _ => outln!(
+            "The members' data could not be compared: the cluster stopped, or took too long to respond.\n\n  Report     {report}"
+        ),
+    }
+    Ok(exit)
+}
+
+/// As [`Cell::run`](crate::cli::campaign::Cell::run), for requests.
+pub(in crate::cli) fn outcome(
+    sequence: &Sequence,
+    subject: &Subject,
+    seed: u64,
+    out: &Path,
+) -> anyhow::Result<Outcome> {
+    let began = Instant::now();
+    let player = Player::new(subject.clone(), out.to_owned())?;
+    let plan = player.plan(sequence, seed)?;
+    let played = match player.play(sequence, seed) {
+        Ok(played) => played,
+        Err(error) if exit_of(&error) == Exit::Inconclusive => return Err(error),
+        // An old release may lack a flag.
+        Err(error) => return Ok(Outcome::without(&plan, exit_of(&error), causes(&error))),
+    };
+    let (judgement, story) = judging::judge_and_write(&played.dir, false)?;
+    let (verdict, exit) = verdict(&played);
+    let found = match verdict {
+        Verdict::Violated => Outcome {
+            sentence: story.sentence,
+            ..Outcome::of_judgement(&plan, &judgement)
+        },
+        _ => Outcome::of(&plan),
+    };
+    Ok(Outcome {
+        verdict: Some(verdict),
+        exit: exit.code(),
+        ops: played.sent.lines.len() as u64,
+        time_to_verdict_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+        dir: Some(played.dir),
+        ..found
+    })
+}
