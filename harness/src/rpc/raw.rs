@@ -23,7 +23,7 @@ pub(crate) enum Until {
     End,
     /// One has come, on a stream that stays open until then.
     First,
-    /// None has come for so long, on a stream that stays open until then.
+    /// None has come for so long.
     Quiet(Duration),
 }
 
@@ -68,7 +68,8 @@ impl Session {
         until: Until,
     ) -> Result<Vec<Vec<u8>>, Status> {
         let (messages, open) = held_open(vec![message]);
-        let _open = Some(open).filter(|_| !matches!(until, Until::End));
+        // A call that takes one message begins only when the client's side of the stream is closed.
+        let _open = Some(open).filter(|_| matches!(until, Until::First));
         let mut stream = self.stream(path, messages).await?;
         let mut answers = Vec::new();
         loop {

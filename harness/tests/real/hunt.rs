@@ -55,6 +55,12 @@ fn write(gauntlet: &Gauntlet, file: &str, lines: &[Value]) {
     .unwrap();
 }
 
+/// The `find.json` by which the next hunt in a directory replays the requests beside it.
+fn earlier_find() -> Value {
+    let sign = json!({"by": "", "call": "", "what": "", "says": "", "site": ""});
+    json!({"name": "old", "sign": sign, "title": "", "explanation": [], "ends_again": false, "times": 1, "tried": []})
+}
+
 #[test]
 fn a_planted_bug_is_found_shrunk_and_shown_again() {
     let gauntlet = Gauntlet::new();
@@ -127,9 +133,7 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
         json!({"call": "KV/Range", "request": {"key": "YQ==", "revision": "$revision"}}),
     ];
     write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
-    let sign = json!({"by": "", "call": "", "what": "", "says": "", "site": ""});
-    let old = json!({"name": "old", "sign": sign, "title": "", "explanation": [], "ends_again": false, "times": 1, "tried": []});
-    write(&gauntlet, "hunt/finds/old/find.json", &[old]);
+    write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
     assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
     let hunt = "hunt --store etcd@3.7.4 --for 30s --jobs 1";
     let find = hunt_until(&gauntlet, hunt, |find| find["known"] == "etcd #22209");
@@ -180,4 +184,31 @@ fn bisect_takes_the_requests_of_a_find() {
     let (code, printed) = call(&gauntlet, "run r.jsonl");
     assert_eq!(code, 64, "{printed}");
     assert!(printed.contains("hunt --replay"), "{printed}");
+}
+
+#[test]
+fn calls_that_need_an_earlier_one_are_accepted() {
+    let gauntlet = Gauntlet::new();
+    let learner = json!({"peerURLs": ["http://127.0.0.1:$port1"], "isLearner": true});
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "Cluster/MemberAdd", "request": learner}),
+        json!({"call": "Cluster/MemberRemove", "request": {"ID": "$added"}}),
+        json!({"call": "Election/Campaign", "request": {"name": "YQ=="}}),
+        json!({"call": "Election/Observe", "request": {"name": "YQ=="}}),
+    ];
+    write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
+    write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
+    // Three tries: Observe has 100 ms, which a busy machine can miss.
+    let are_accepted = |_| {
+        call(
+            &gauntlet,
+            "hunt --store etcd@3.7.4 --for 500ms --jobs 1 --by requests",
+        );
+        let progress = text(&gauntlet.out.path().join("hunt/hunt.json"));
+        let progress: Value = serde_json::from_str(&progress).unwrap();
+        let accepted = |call: &str| progress["calls"][call][0].as_u64() > Some(0);
+        accepted("Cluster/MemberRemove") && accepted("Election/Observe")
+    };
+    assert!((0..3).any(are_accepted));
 }
