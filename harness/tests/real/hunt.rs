@@ -212,3 +212,20 @@ fn calls_that_need_an_earlier_one_are_accepted() {
     };
     assert!((0..3).any(are_accepted));
 }
+
+#[test]
+fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
+    let gauntlet = Gauntlet::new();
+    let other = std::fs::File::open(gauntlet.out.path()).unwrap();
+    other.lock().unwrap();
+    let hunt = "hunt --store embedded --for 0s --out .";
+    let (code, printed) = call(&gauntlet, hunt);
+    assert_eq!(code, 64, "{printed}");
+    assert!(printed.contains("another hunt is using it"), "{printed}");
+    std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_secs(1));
+        other.unlock().unwrap();
+    });
+    let (code, printed) = call(&gauntlet, hunt);
+    assert_eq!(code, 4, "{printed}");
+}

@@ -8,6 +8,8 @@ mod worker;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -39,6 +41,10 @@ Each cause that is found has a directory of its own under hunt/finds, with a pag
 on with a hunt that was stopped.
 
 Exit codes: 0 nothing was found, 5 known bugs alone, 1 something new, 4 nothing was tested.";
+
+/// How long another hunt may take to leave the directory.
+const CLAIM_LIMIT: Duration = Duration::from_secs(3);
+const CLAIM_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
@@ -138,13 +144,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
 
 pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
     let out = made(&args.out)?;
-    let taken = |_| {
-        usage(format!(
-            "--out {}: another hunt is using it; name another directory",
-            args.out.display()
-        ))
-    };
-    let _claim = run_dir::claim(&out).map_err(taken)?;
+    let _claim = claim(&args.out)?;
     let sessions = out.join("hunt-sessions");
     // A hunt that was killed has left its last ones.
     let _ = std::fs::remove_dir_all(&sessions);
@@ -202,6 +202,24 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
         exit,
         new: new.map(|find| find.title).collect(),
     })
+}
+
+/// Locks a hunt's directory. One that was just killed holds the lock until its process is gone.
+fn claim(out: &Path) -> anyhow::Result<File> {
+    let began = Instant::now();
+    loop {
+        let why = match run_dir::claim(out) {
+            Ok(claim) => return Ok(claim),
+            Err(error) if error.kind() != ErrorKind::WouldBlock => error.to_string(),
+            Err(_) if began.elapsed() > CLAIM_LIMIT => "another hunt is using it".into(),
+            Err(_) => {
+                std::thread::sleep(CLAIM_POLL);
+                continue;
+            }
+        };
+        let out = out.display();
+        return Err(usage(format!("--out {out}: {why}; name another directory")));
+    }
 }
 
 fn exit_of(finds: &[Find]) -> Option<Exit> {
