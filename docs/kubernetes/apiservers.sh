@@ -25,11 +25,16 @@ for n in 0 1; do
     --service-account-key-file=sa.pub --service-account-signing-key-file=sa.key \
     --service-account-issuer=https://kubernetes.default.svc --endpoint-reconciler-type=none \
     --disable-admission-plugins=ServiceAccount 2> "server$n.log" &
+  servers[n]=$!
 done
 maps() { echo "https://127.0.0.1:$((port + $1))/api/v1/namespaces/default/configmaps"; }
 for n in 0 1; do
-  until [ "$(ask "https://127.0.0.1:$((port + n))/readyz")" = ok ]; do
-    kill -0 %$((n + 1)) 2> /dev/null || { tail -5 "server$n.log" >&2; exit 1; }
+  until [ "$(ask --max-time 5 "https://127.0.0.1:$((port + n))/readyz")" = ok ]; do
+    if ! kill -0 "${servers[n]}" 2> /dev/null || [ $SECONDS -gt 180 ]; then
+      echo "API server $n did not become ready:" >&2
+      tail -5 "server$n.log" >&2
+      exit 1
+    fi
     sleep 0.2
   done
 done
