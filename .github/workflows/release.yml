@@ -1,4 +1,4 @@
-# A tag publishes the archive, and the image where the repository's variable IMAGE names one.
+# A tag publishes the archives, and the image where the repository's variable IMAGE names one.
 name: release
 on:
   push:
@@ -9,12 +9,26 @@ permissions:
 
 jobs:
   archive:
-    runs-on: ubuntu-latest
+    strategy:
+      matrix:
+        runner: [ubuntu-latest, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v5
       - run: .ci/package "$PWD/dist/gauntlet"
-      - run: .ci/try-install archive dist/gauntlet-linux-x86_64.tar.gz
-      - run: gh release create "$GITHUB_REF_NAME" --generate-notes dist/gauntlet-linux-*
+      - run: .ci/try-install archive dist/gauntlet-linux-*.tar.gz
+      - uses: actions/upload-artifact@v6
+        with:
+          name: ${{ matrix.runner }}
+          path: dist/gauntlet-linux-*
+
+  publish:
+    needs: archive
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/download-artifact@v7
+        with: {path: dist, merge-multiple: true}
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --generate-notes dist/*
         env:
           GH_TOKEN: ${{ github.token }}
 
