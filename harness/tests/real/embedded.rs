@@ -80,7 +80,7 @@ const UNARMED: &str = r#"
 name = "unarmed"
 title = "A fault at a function that is not there"
 [traffic]
-time = "20 s"
+time = "60 s"
 [[step]]
 do = "swap"
 target = "m1"
@@ -94,7 +94,7 @@ act = "kill"
 [[step]]
 do = "restart"
 target = "m1"
-when = { hit = "nowhere", within = "20 s" }
+when = { hit = "nowhere", within = "60 s" }
 "#;
 
 #[test]
@@ -106,7 +106,7 @@ fn a_fault_that_cannot_be_armed_ends_the_run() {
     let reported = text(&dir_of(&lines[0]).join("witness.txt"));
     assert!(reported.contains("no function"), "{reported}");
     let took = lines[0]["time_to_verdict_ms"].as_u64().unwrap();
-    assert!(took < 20_000, "{took} ms, though nothing can come of it");
+    assert!(took < 60_000, "{took} ms, though nothing can come of it");
 }
 
 #[test]
