@@ -16,6 +16,19 @@ async fn add(cluster: &Cluster, new: usize, learner: bool) -> Result<u64, tonic:
     Ok(added.member.unwrap().id)
 }
 
+/// Why a change is refused. One that reaches the leader before it has applied the last one is dropped, as in etcd, and
+/// is sent once more.
+async fn refusal<T: std::fmt::Debug>(
+    mut change: impl AsyncFnMut() -> Result<T, tonic::Status>,
+) -> tonic::Status {
+    match change().await.unwrap_err() {
+        dropped if dropped.message() == "etcdserver: request timed out" => {
+            change().await.unwrap_err()
+        }
+        refused => refused,
+    }
+}
+
 /// A member that has not been connected for five seconds is not healthy enough for a change.
 async fn settle() {
     tokio::time::sleep(Duration::from_millis(5500)).await;
@@ -46,7 +59,7 @@ async fn come_and_go(flags: &[&str], writes: usize) {
     }
     let new = cluster.enlist();
     let id = add(&cluster, new, true).await.unwrap();
-    let error = add(&cluster, new, true).await.unwrap_err();
+    let error = refusal(async || add(&cluster, new, true).await).await;
     // In the second of the first one, the new id is the same, too.
     let refusals = [
         "etcdserver: Peer URLs already exists",
@@ -119,8 +132,8 @@ async fn come_and_go(flags: &[&str], writes: usize) {
         .member_remove(pb::MemberRemoveRequest { id })
         .await
         .unwrap();
-    let again = client.member_remove(pb::MemberRemoveRequest { id }).await;
-    assert_eq!(again.unwrap_err().message(), "etcdserver: member not found");
+    let again = refusal(async || client.member_remove(pb::MemberRemoveRequest { id }).await).await;
+    assert_eq!(again.message(), "etcdserver: member not found");
     let ended = cluster.members[new].end().await;
     assert_eq!(ended.code(), Some(0));
     assert!(
