@@ -5,12 +5,14 @@
 //! the file system; every byte reads as before.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::unistd::{Whence, lseek};
 
 /// Zeros are looked for in blocks of this size, in bytes.
 const BLOCK: usize = 64 << 10;
@@ -36,7 +38,19 @@ fn punch(path: &Path) -> anyhow::Result<()> {
     let zeros = vec![0; BLOCK];
     let mut block = vec![0; BLOCK];
     let (mut at, mut run) = (0_i64, None);
+    let length = file.metadata()?.len().cast_signed();
     loop {
+        // What was allocated and never written is not read: that is nearly all of a WAL file.
+        let data = match lseek(&file, at, Whence::SeekData) {
+            Ok(data) => data,
+            Err(Errno::ENXIO) => length,
+            Err(_) => at,
+        };
+        let data = data - data % BLOCK as i64;
+        if data > at {
+            (at, run) = (data, run.or(Some(at)));
+        }
+        file.seek(SeekFrom::Start(at.cast_unsigned()))?;
         let mut filled = 0;
         while filled < BLOCK {
             match file.read(&mut block[filled..])? {
@@ -53,7 +67,7 @@ fn punch(path: &Path) -> anyhow::Result<()> {
                     FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
                 match fallocate(&file, hole, start, at - start) {
                     Ok(()) => {}
-                    Err(nix::errno::Errno::EOPNOTSUPP) => return Ok(()),
+                    Err(Errno::EOPNOTSUPP) => return Ok(()),
                     Err(errno) => return Err(errno.into()),
                 }
             }
@@ -88,5 +102,24 @@ mod tests {
             "{} of {before} blocks are left",
             after.blocks()
         );
+    }
+
+    #[test]
+    fn space_that_was_allocated_and_never_written_is_given_back() {
+        use std::os::unix::fs::FileExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("wal");
+        let file = File::create(&path).unwrap();
+        let mut content = vec![0; (8 << 20) + 100];
+        fallocate(&file, FallocateFlags::empty(), 0, content.len() as i64).unwrap();
+        for at in [5, (6 << 20) + 5_000] {
+            content[at] = 1;
+            file.write_all_at(&[1], at as u64).unwrap();
+        }
+        file.sync_all().unwrap();
+        make_sparse(dir.path()).unwrap();
+        let bytes = std::fs::metadata(&path).unwrap().blocks() * 512;
+        assert!(bytes < 1 << 20, "{bytes} bytes are left");
+        assert!(std::fs::read(&path).unwrap() == content);
     }
 }
