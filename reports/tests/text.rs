@@ -28,6 +28,25 @@ fn partial() {
     insta::assert_snapshot!(text(&synthetic::partial()));
 }
 
+#[test]
+fn a_new_violation_is_not_put_down_to_a_known_bug_beside_it() {
+    let mut made = synthetic::defrag_crash();
+    made.judgement.known.push(checker::verdict::Known {
+        issue: "etcd #15220".into(),
+        ..Default::default()
+    });
+    let (known, new) = ("A known bug, fixed in", "Not all of this is known.");
+    let text = made.text();
+    assert!(text.contains(new) && text.contains("#15220"), "{text}");
+    assert!(
+        !text.contains(known) && !text.contains("The bug:"),
+        "{text}"
+    );
+    made.judgement.new = 0;
+    let text = made.text();
+    assert!(text.contains(known) && !text.contains(new), "{text}");
+}
+
 /// What happened is in a finding's `kind` and `facts`. Its words are shown, and never searched.
 #[test]
 fn no_finding_is_read_by_its_words() {

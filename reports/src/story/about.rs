@@ -207,7 +207,7 @@ fn lost(recorded: &Recorded<'_>) -> Option<String> {
 /// What a known bug is, what it costs, and by what it is recognised, unless that is the scenario.
 fn costs(recorded: &Recorded<'_>) -> Option<String> {
     let judgement = recorded.report.judgement;
-    let [known] = judgement.known.as_slice() else {
+    let ([known], 0) = (judgement.known.as_slice(), judgement.new) else {
         return None;
     };
     let bug = bugs::record()
@@ -253,6 +253,11 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     }
     match known.as_slice() {
         [] => {}
+        // The first sentence may be about the violation that is new.
+        some if judgement.new > 0 => {
+            let some = list(some, "; ");
+            text.push(format!("Not all of this is known. Known here: {some}."));
+        }
         [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
         several if judgement.known.iter().all(|known| known.ambiguous) => {
             text.push(format!("A known bug: {}.", list(several, " or ")));
@@ -263,7 +268,6 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         }
     }
     match possible.as_slice() {
-        _ if explained && judgement.new > 0 => text.push("That is not all.".into()),
         _ if explained || planted.is_some() => {}
         [] => text.push("Not a known bug.".into()),
         some => {
