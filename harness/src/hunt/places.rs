@@ -23,6 +23,8 @@ use crate::run::phases;
 
 /// Functions that are held in one run.
 const AT_ONCE: usize = 4;
+/// Steps between the last hold under traffic and the first one without it.
+const BETWEEN: usize = 5;
 /// Addresses of one arm.
 const ARMED_AT_ONCE: usize = 1_000;
 const READY_LIMIT: Duration = Duration::from_secs(20);
@@ -63,7 +65,7 @@ pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
     };
     let mut names: BTreeSet<&str> = symbols.names().filter(own).collect();
     for load in [Load::Keys, Load::Users, Load::Peers] {
-        let scenario = Scenario::parse("places", &under(load, "places", ""))?;
+        let scenario = Scenario::parse("places", &under(load, "places", &[]))?;
         let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
         plan.store = player.subject.pin.clone();
         player.subject.without.fit(&mut plan);
@@ -143,12 +145,14 @@ async fn look(
     Ok(reached)
 }
 
-/// A scenario with these steps under a load. It kills the member in the end, to see what it had saved by then.
-fn under(load: Load, name: &str, steps: &str) -> String {
+/// A scenario that holds these places twice. Under full traffic, other requests overtake the held thread. With clients
+/// paused, maintenance does: a write would wait for that thread with the database locked. The member is killed in the
+/// end, to see what it had saved by then.
+fn under(load: Load, name: &str, places: &[Place]) -> String {
     let (members, traffic, own) = match load {
         Load::Keys => (
             1,
-            "[[traffic.watchers]]\n",
+            "[[traffic.watchers]]\neach = 4\nlives = \"50..250 ms\"\nprogress = \"20..100 ms\"\n",
             "do = \"lease_churn\"\ncount = 5\nprefix = \"l/\"",
         ),
         Load::Users => (
@@ -158,18 +162,40 @@ fn under(load: Load, name: &str, steps: &str) -> String {
         ),
         Load::Peers => (3, "", "do = \"move_leader\"\ntarget = \"follower\""),
     };
+    let to_all = |action: &str| format!("do = \"{action}\"");
+    let to_m1 = |action: &str, after: &str| {
+        format!("do = \"{action}\"\ntarget = \"m1\"\nafter = \"{after} ms\"")
+    };
+    let holds = |name: &str, after: &str, millis: u32| {
+        let hold = |(number, Place { function, edge, .. }): (usize, &Place)| {
+            let [function, edge] = [function, edge].map(|text| Value::from(text.as_str()));
+            format!(
+                "{}\nfault = \"{name} {number}\"\nsymbol = {function}\nedge = {edge}\nact = \"hold\"\n\
+                 for = \"{millis} ms\"\noptional = true",
+                to_m1("arm", after)
+            )
+        };
+        Vec::from_iter(places.iter().enumerate().map(hold))
+    };
+    let mut steps = holds("busy", "20", 80);
+    steps.push(own.into());
+    steps.extend(["defragment", "snapshot", "inspect"].map(|work| to_m1(work, "30..100")));
+    steps.push(to_all("clients_pause"));
+    assert_eq!(steps.len(), places.len() + BETWEEN);
+    steps.extend(holds("quiet", "0", 200));
+    // etcd's own loops run every 100 ms, and the hold of one function delays that of the next.
+    steps.extend([(); 3].map(|()| to_m1("defragment", "100")));
+    steps.extend([to_all("compact"), to_all("clients_resume")]);
+    steps.extend([to_m1("kill", "0..200"), to_m1("restart", "0")]);
     let mut text = format!(
         "name = \"{name}\"\ntitle = \"Functions are held for a moment, one after the other\"\n\n[cluster]\n\
          members = {members}\nheartbeat = \"50 ms\"\nelection = \"500 ms\"\nsnapshot_count = 200\n\
-         env = [\"GOMAXPROCS=8\", \"GOGC=off\"]\n\n[traffic]\ntime = \"1200 ms\"\nclients = 4\n{traffic}{steps}\n[[step]]\n{own}\n"
+         env = [\"GOMAXPROCS=8\", \"GOGC=off\"]\n\n[traffic]\ntime = \"1200 ms\"\nclients = 4\n{traffic}"
     );
-    for work in ["defragment", "snapshot", "inspect", "kill"] {
-        let _ = write!(
-            text,
-            "\n[[step]]\ndo = \"{work}\"\ntarget = \"m1\"\nafter = \"50..200 ms\"\n"
-        );
+    for step in steps {
+        let _ = write!(text, "\n[[step]]\n{step}\n");
     }
-    text + "\n[[step]]\ndo = \"restart\"\ntarget = \"m1\"\n"
+    text
 }
 
 /// The places of each run of a sweep.
@@ -180,23 +206,16 @@ pub(crate) fn parts(places: &[Place]) -> impl Iterator<Item = &[Place]> {
 
 /// The scenario that holds the places of one part.
 pub(crate) fn scenario(part: &[Place], number: usize) -> String {
-    let mut steps = String::new();
-    for (number, Place { function, edge, .. }) in part.iter().enumerate() {
-        let [function, edge] = [function, edge].map(|text| Value::from(text.as_str()));
-        let _ = write!(
-            steps,
-            "\n[[step]]\ndo = \"arm\"\ntarget = \"m1\"\nafter = \"20 ms\"\nfault = \"held {number}\"\n\
-             symbol = {function}\nedge = {edge}\nact = \"hold\"\nfor = \"80 ms\"\noptional = true\n",
-        );
-    }
-    under(part[0].load, &format!("places-{number}"), &steps)
+    under(part[0].load, &format!("places-{number}"), part)
 }
 
-/// How many places were held in the run of a part: traffic does not reach each every time.
-pub(crate) fn held_in(run: &Path) -> anyhow::Result<usize> {
+/// How many places of a part were held in its run: traffic does not reach each every time.
+pub(crate) fn held_in(run: &Path, part: &[Place]) -> anyhow::Result<usize> {
     let faults = Recorded::read(run)?.faults.list;
     let hit = faults.iter().filter_map(|record| match record {
-        FaultRecord::Fault { step, action, .. } if action == "hit" => Some(step),
+        FaultRecord::Fault { step, action, .. } if action == "hit" => {
+            Some(step % (part.len() + BETWEEN))
+        }
         _ => None,
     });
     Ok(hit.collect::<BTreeSet<_>>().len())

@@ -229,3 +229,20 @@ fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
     let (code, printed) = call(&gauntlet, hunt);
     assert_eq!(code, 4, "{printed}");
 }
+
+/// etcd PR 13541 needs a defragmentation while one function runs, and no write meanwhile. About every second run shows it.
+#[test]
+fn maintenance_overtakes_a_function_that_the_sweep_holds() {
+    let gauntlet = Gauntlet::new();
+    let part = ["kvsToEvents", "(*watchableStore).notify"].map(|function| {
+        let function = format!("go.etcd.io/etcd/server/v3/mvcc.{function}");
+        ["entry", "return"].map(|edge| json!({"function": function, "edge": edge, "load": "keys"}))
+    });
+    let places = Vec::from_iter(part.as_flattened().iter().cycle().take(160));
+    let stopped = json!({"stores": ["etcd@3.5.1"], "places_all": places.len()});
+    write(&gauntlet, "hunt/places.json", &[json!(places)]);
+    write(&gauntlet, "hunt/hunt.json", &[stopped]);
+    assert_eq!(call(&gauntlet, "etcd install 3.5.1").0, 0);
+    let hunt = "hunt --store etcd@3.5.1 --by places --for 3m --jobs 1";
+    hunt_until(&gauntlet, hunt, |find| find["known"] == "etcd PR 13541");
+}

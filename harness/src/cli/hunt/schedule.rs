@@ -418,7 +418,7 @@ impl<'a> Hunt<'a> {
             self.progress.swept.insert(*number);
             self.progress.places += part.len();
             self.progress.places_held += if shown.judged {
-                places::held_in(dir)?
+                places::held_in(dir, part)?
             } else {
                 0
             };
