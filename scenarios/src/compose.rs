@@ -41,6 +41,15 @@ const LEFT_OUT: &[&str] = &[
     "heal",
 ];
 
+/// Flags of which the seed of a plan picks some: each for one run in four.
+const FLAGS: &[&str] = &[
+    "--auto-compaction-retention=1s",
+    "--backend-batch-interval=10s",
+    "--compaction-batch-limit=100",
+    "--pre-vote=false",
+    "--snapshot-catchup-entries=5",
+];
+
 /// How often another action is drawn where one may not come.
 const TRIES: usize = 20;
 
@@ -74,6 +83,11 @@ fn head(seed: u64, stream: &mut Stream) -> String {
     // A busy machine is a fault, too.
     let env = pick(&["", "", "", "env = [\"GOMAXPROCS=1\"]\n"]);
     let auth = pick(&["", "", "", "\n[auth.users]\nalice = [\"k/\"]\n"]);
+    let tls = pick(&["false", "false", "false", "false", "false", "true"]);
+    let flags = FLAGS
+        .iter()
+        .map(|flag| format!("  [\"\", \"\", \"\", \"{flag}\"],\n"));
+    let flags = String::from_iter(flags);
     let profile = if auth.is_empty() {
         profile.as_str()
     } else {
@@ -81,8 +95,8 @@ fn head(seed: u64, stream: &mut Stream) -> String {
     };
     format!(
         "name = \"composed-{seed}\"\ntitle = \"Faults composed at random\"\n\n[cluster]\nmembers = {members}\n\
-         peer_proxies = {0}\nsnapshot_count = [50, 1000, 10000]\n{env}{auth}\n[traffic]\nprofile = \"{profile}\"\n\
-         time = \"2 s\"\nclients = \"2..4\"\n",
+         peer_proxies = {0}\ntls = {tls}\nsnapshot_count = [50, 1000, 10000]\nflags = [\n{flags}]\n{env}{auth}\n\
+         [traffic]\nprofile = \"{profile}\"\ntime = \"2 s\"\nclients = \"2..4\"\n",
         members != "1"
     )
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Drawer;
+use super::{COMMIT_LATE, COMPACT_SLOWLY, Drawer};
 use crate::hunt::calls;
 use crate::hunt::sequence::{Fault, Line, all_keys};
 
@@ -57,7 +57,7 @@ impl Drawer {
                 follow.push(to_same("KV/Compact", json!({"revision": "$revision"})));
             }
             _ if deletes(line) && self.per_cent(15) => {
-                let compact = json!({"revision": "$revision", "physical": true});
+                let compact = json!({"revision": "$revision", "physical": self.per_cent(30)});
                 follow.push(to_same("KV/Compact", compact));
                 follow.push(to_same("Watch/Watch", from_compacted()));
                 follow.push(to_same("KV/Range", all_keys()));
@@ -69,7 +69,12 @@ impl Drawer {
         }
         // They go on when they are answered: a crash has to meet them.
         let rewrites = ["Maintenance/Defragment", "KV/Compact"].contains(&line.call.as_str());
-        if rewrites && self.per_cent(15) {
+        let has = |flag: &str| self.setup.flags.iter().any(|one| one == flag);
+        let (is_slow, is_late) = (has(COMPACT_SLOWLY), has(COMMIT_LATE));
+        if rewrites && self.per_cent(if is_slow || is_late { 30 } else { 8 }) {
+            if is_slow && line.call == "KV/Compact" && self.per_cent(50) {
+                follow.push(Line::of_fault(Fault::Wait, 1));
+            }
             follow.push(self.crash(line.member));
             follow.push(to_same("Watch/Watch", from_compacted()));
         }

@@ -26,15 +26,29 @@ const FLAGS: &[(&str, u64)] = &[
     ("--feature-gates=InitialCorruptCheck=true", 6),
     ("--feature-gates=CompactHashCheck=true", 6),
     ("--feature-gates=LeaseCheckpoint=true", 6),
-    // A compaction takes its time then, and a crash comes in the middle of it.
-    ("--compaction-batch-limit=1", 20),
+    ("--feature-gates=TxnModeWriteWithSharedBuffer=false", 6),
+    ("--feature-gates=FastLeaseKeepAlive=false", 6),
+    ("--feature-gates=PriorityRequest=true", 6),
+    ("--backend-bbolt-freelist-type=array", 4),
+    ("--bootstrap-defrag-threshold-megabytes=1", 6),
+    ("--watch-progress-notify-interval=100ms", 10),
+    // Each request then goes through the code that describes slow ones.
+    ("--warning-apply-duration=1ns", 4),
+    (COMPACT_SLOWLY, 20),
     ("--quota-backend-bytes=4194304", 8),
     ("--max-txn-ops=4", 6),
     ("--pre-vote=false", 6),
     ("--auth-token-ttl=1", 6),
     ("--max-request-bytes=4000", 4),
     (COMMIT_AT_ONCE, 30),
+    (COMMIT_LATE, 30),
 ];
+
+/// A compaction takes its time then, and a crash comes in the middle of it.
+const COMPACT_SLOWLY: &str = "--compaction-batch-limit=1";
+
+/// A crash then finds the database as the last forced commit left it, and not as the timer did.
+const COMMIT_LATE: &str = "--backend-batch-interval=10s";
 
 /// After a restart a member then has what it saved, and not what it makes of its log once more.
 const COMMIT_AT_ONCE: &str = "--backend-batch-limit=1";
