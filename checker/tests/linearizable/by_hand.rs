@@ -364,6 +364,22 @@ fn a_missing_lease_hides_nothing_else() {
     let (found, left) = rest(&history);
     assert_eq!(found, [" inversion ", "range content lease"]);
     assert!(left.order.is_ok(), "{left:?}");
+
+    // Nor is it taken for a phantom revision where it alone shows which unknown write took effect.
+    for leased_first in [true, false] {
+        let mut history = Builder::default();
+        history.op((0, 10), 1, grant(7, 60), granted(1, 7, 60));
+        history.op((11, 20), 1, put("b", "1"), put_at(2));
+        let mut unknown = [put_lease("a", "1", 7), delete("b")];
+        unknown.rotate_left(usize::from(leased_first));
+        for (call, request) in (21..).zip(unknown) {
+            history.op((call, 0), 1, request, Unknown);
+        }
+        history.op((31, 40), 2, keys_only("a"), got(3, &[kv("a", "", 3, 3, 1)]));
+        let (found, left) = rest(&history);
+        assert_eq!(found, ["range content lease"]);
+        assert!(left.order.is_ok(), "{left:?}");
+    }
 }
 
 #[test]

@@ -100,7 +100,7 @@ impl<'a> Search<'a, '_> {
         let domain = self.domain(revision);
         let constant = domain.candidates.len() <= 1 && domain.leases == 0;
         let place = (!constant).then_some(self.frames.len());
-        let mut only = None;
+        let mut closest: Option<Mismatch<'a>> = None;
         while let Some(candidate) = frame.candidates.get(frame.next).copied() {
             frame.next += 1;
             match self.try_candidate(revision, candidate, place, &domain) {
@@ -117,7 +117,7 @@ impl<'a> Search<'a, '_> {
                     if let Step::Op(op) = candidate.step {
                         frame.conflict.merge(&self.behind(op, revision));
                     }
-                    only = Some(mismatch);
+                    closest = closest.filter(is_of_lease_alone).or(Some(mismatch));
                 }
             }
         }
@@ -125,9 +125,9 @@ impl<'a> Search<'a, '_> {
             self.failed.insert((revision, frame.state));
         }
         let tried = frame.candidates.len();
-        let mismatch = match only {
-            // A single candidate's own contradiction explains more than "nothing fits".
-            Some(mismatch) if tried == 1 => mismatch,
+        let mismatch = match closest {
+            // The contradiction of a single candidate, or of one that nearly fits, explains more than "nothing fits".
+            Some(mismatch) if tried == 1 || is_of_lease_alone(&mismatch) => mismatch,
             _ => Mismatch {
                 revision,
                 op: None,
@@ -347,6 +347,11 @@ impl<'a> Search<'a, '_> {
         }
         Ok(())
     }
+}
+
+/// Whether an answer shows a key as the replay has it, but for its lease.
+fn is_of_lease_alone(mismatch: &Mismatch<'_>) -> bool {
+    matches!(&mismatch.why, Why::Answer(difference) if difference.field() == "lease")
 }
 
 /// Whether a write's answer differs only in what it shows: its effect is not in doubt.
