@@ -44,6 +44,8 @@ causes! {
         = refused_read_in_txn;
     "negative-lease" "a lease with a negative id was granted"
         = negative_lease;
+    "negative-watch" "a watch from revision -1 was opened"
+        = negative_watch;
     "killed" "a member in the wrong was killed, by whatever action"
         = killed;
     "killed-in-compaction" "the same within a second after a compaction was asked for"
@@ -435,6 +437,15 @@ fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
             "the only member was killed, within a second after it had acknowledged {}",
             write.id
         ),
+    })
+}
+
+fn negative_watch(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {
+    let mut watches = run.watches.iter();
+    let watch = watches.find(|one| one.op.call >= since && one.request.start_revision == -1)?;
+    Some(Done {
+        at: watch.op.call,
+        text: format!("a watch from revision -1 ({})", watch.op.id),
     })
 }
 
