@@ -139,7 +139,9 @@ impl Player {
             .as_ref()
             .unwrap_or(self)
             .play_once(&lines, seed, Look::Answers)?;
-        if other.is_none() && second.is_find() {
+        // A known bug that only the twin triggers is the difference.
+        let is_own = |seen: &Seen| first.seen.iter().all(|one| one.known != seen.known);
+        if other.is_none() && (second.is_find() || second.seen.iter().any(is_own)) {
             std::fs::remove_dir_all(&first.dir)?;
             return Ok(second);
         }
@@ -252,6 +254,8 @@ impl Player {
                 .flags
                 .retain(|flag| subject::embedded_takes(flag));
         }
+        // Their heaps are small, and collecting them less often saves a seventh of a session's processor time.
+        plan.cluster.env = vec!["GOGC=400".into()];
         // Members hash passwords quickly then.
         plan.auth = Some(AuthPlan { users: Vec::new() });
         plan.planted.clone_from(&self.planted);
