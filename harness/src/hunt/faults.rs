@@ -112,7 +112,10 @@ impl Playing<'_> {
         let url = cluster.prepare(&member, true).await?;
         let request = json!({"peerURLs": [url], "isLearner": true});
         let add = Line::new("Cluster/MemberAdd", request);
+        // `$added` never names a member that runs: a wrong address or a removal would then look like a bug.
+        let added = lock(&self.shared.names).0["added"];
         let answer = self.clients[0].ask(&add).await?;
+        lock(&self.shared.names).0.insert("added".into(), added);
         let listed = answer.and_then(|answer| recorded::response(&add.call, &answer));
         let Some(Response::Cluster { members, .. }) = listed else {
             cluster.forget(&member).await;

@@ -187,6 +187,19 @@ fn bisect_takes_the_requests_of_a_find() {
 }
 
 #[test]
+fn a_request_about_the_added_member_spares_one_that_has_joined() {
+    let gauntlet = Gauntlet::new();
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "join", "member": 2}),
+        json!({"call": "Cluster/MemberRemove", "request": {"ID": "$added"}}),
+    ];
+    write(&gauntlet, "r.jsonl", &lines);
+    let (code, printed) = call(&gauntlet, "hunt --replay r.jsonl --store embedded");
+    assert_eq!(code, 0, "{printed}");
+}
+
+#[test]
 fn calls_that_need_an_earlier_one_are_accepted() {
     let gauntlet = Gauntlet::new();
     let learner = json!({"peerURLs": ["http://127.0.0.1:$port1"], "isLearner": true});
