@@ -35,6 +35,17 @@ const DULL: &[&str] = &[
     "cobra",
 ];
 
+/// Packages whose functions several goroutines run at once. They are swept first: a hold anywhere in raft's loop, or in
+/// one transaction of bbolt's, is much like any other there.
+const SHARED: [&str; 6] = [
+    "/mvcc.",
+    "/v3rpc.",
+    "/lease.",
+    "/backend.",
+    "/auth.",
+    "/etcdserver.",
+];
+
 /// The traffic that a function is held under: the cheapest that reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -87,6 +98,10 @@ pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
             }));
         }
     }
+    places.sort_by_cached_key(|place| {
+        let package = SHARED.iter().position(|one| place.function.contains(one));
+        package.unwrap_or(SHARED.len())
+    });
     Ok(places)
 }
 
