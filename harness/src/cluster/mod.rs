@@ -295,6 +295,12 @@ impl Cluster {
         self.of(name, |member| member.id).await.unwrap_or(0)
     }
 
+    /// The port that its peers dial; 0 for no member.
+    pub(crate) async fn peer_port(&self, name: &str) -> u16 {
+        let port = self.of(name, |member| member.advertised_peer_port()).await;
+        port.unwrap_or(0)
+    }
+
     /// The name of the member with this id, unless it has been removed.
     pub async fn name_of(&self, id: u64) -> Option<String> {
         let named = self

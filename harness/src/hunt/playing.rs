@@ -130,6 +130,10 @@ impl<'a> Playing<'a> {
             let name = format!("member{}", number + 1);
             lock(&self.shared.names).0.insert(name, id.into());
         }
+        let port = self.admin.cluster().peer_port("m1").await;
+        lock(&self.shared.names)
+            .0
+            .insert("peer1".into(), port.into());
         // A sequence may have been made for more members.
         let first = self.admin.cluster().id("m1").await;
         for number in members.len() + 1..=5 {

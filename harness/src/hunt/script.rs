@@ -61,6 +61,7 @@ pub(super) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
     script.set("", "revision", "1");
     script.set("", "compacted", "0");
     script.set("", "added", "0");
+    script.set("", "peer1", "$((base + 1))");
     for line in &sequence.lines {
         match line.fault() {
             Some(fault) => script.fault(fault, line.member),

@@ -2,8 +2,8 @@
 //!
 //! The first line has the cluster. Values that only a running cluster has are given by name: `$revision` is the
 //! newest that was seen, `$compacted` the last that was compacted at, `$member1` the id of the first member, `$added` that
-//! of the last one that a request added, `$port1` a port that nobody listens on; the first two with a difference, as
-//! `$revision-3`. A line may also be a [`Fault`].
+//! of the last one that a request added, `$peer1` the first member's peer port, `$port1` a port that nobody listens on;
+//! the first two with a difference, as `$revision-3`. A line may also be a [`Fault`].
 
 use std::collections::BTreeMap;
 
@@ -289,7 +289,7 @@ impl Names {
     pub(super) fn any() -> Self {
         let members = (1..=9).map(|number| format!("member{number}"));
         let ports = (1..=3).map(|number| format!("port{number}"));
-        let names = ["revision", "compacted", "added"]
+        let names = ["revision", "compacted", "added", "peer1"]
             .map(str::to_owned)
             .into_iter();
         let names = names.chain(members).chain(ports);

@@ -3,7 +3,7 @@
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value};
 
-use super::{Drawer, LEASES, ROLES, USERS, base64};
+use super::{Drawer, LEASES, ROLES, TAKEN_URL, USERS, base64};
 use crate::rpc::Credentials;
 
 /// How deep messages of the same kind are within each other.
@@ -221,6 +221,7 @@ impl Drawer {
                     "http://127.0.0.1:$port1",
                     "http://127.0.0.1:$port2",
                     "http://localhost:$port3",
+                    TAKEN_URL,
                     "127.0.0.1:$port1",
                     "http://127.0.0.1:$port1/",
                 ])

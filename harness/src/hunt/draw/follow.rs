@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{COMMIT_LATE, COMPACT_SLOWLY, Drawer};
+use super::{COMMIT_LATE, COMPACT_SLOWLY, Drawer, FEW_KEYS, TAKEN_URL, base64};
 use crate::hunt::calls;
 use crate::hunt::sequence::{Fault, Line, all_keys};
 
@@ -67,6 +67,11 @@ impl Drawer {
             }
             _ => {}
         }
+        // Deletions leave few keys, and what a store does in batches or pages needs many.
+        if self.keys.len() > FEW_KEYS && deletes(line) && self.per_cent(30) {
+            follow.push(to_same("KV/Txn", self.put_of_all()));
+            follow.extend(["KV/Range", "KV/RangeStream"].map(|call| self.of_all(call)));
+        }
         // They go on when they are answered: a crash has to meet them.
         let rewrites = ["Maintenance/Defragment", "KV/Compact"].contains(&line.call.as_str());
         let has = |flag: &str| self.setup.flags.iter().any(|one| one == flag);
@@ -79,6 +84,22 @@ impl Drawer {
             follow.push(to_same("Watch/Watch", from_compacted()));
         }
         follow.into_iter().map(|line| (0, line)).collect()
+    }
+
+    fn put_of_all(&mut self) -> Value {
+        let keys = Vec::from_iter(self.keys.iter().map(base64));
+        let put = |key: Value| json!({"requestPut": {"key": key, "value": self.value()}});
+        let puts = Vec::from_iter(keys.into_iter().map(put));
+        json!({"success": puts})
+    }
+
+    /// A read of all keys, with whatever options.
+    fn of_all(&mut self, call: &str) -> Line {
+        let mut line = self.line_of(call);
+        for field in ["key", "rangeEnd"] {
+            line.request[field] = all_keys()[field].clone();
+        }
+        line
     }
 
     /// Requests about a learner that nobody starts. The last mostly removes it: etcd has room for one.
@@ -99,6 +120,9 @@ impl Drawer {
                 "targetID"
             };
             line.request[id] = "$added".into();
+            if call == "Cluster/MemberUpdate" && self.per_cent(50) {
+                line.request["peerURLs"] = json!([TAKEN_URL]);
+            }
             after += 1 + self.stream.below(10) as usize;
             (after, line)
         };

@@ -19,6 +19,12 @@ use crate::rpc::{Credentials, recorded};
 const USERS: [&str; 3] = ["root", "alice", "bob"];
 const ROLES: [&str; 3] = ["root", "reader", "writer"];
 
+/// The keys of two sequences in three; the others have thirty.
+const FEW_KEYS: usize = 8;
+
+/// The first member's address: no other may have it.
+const TAKEN_URL: &str = "http://127.0.0.1:$peer1";
+
 const LEASES: [i64; 3] = [101, 102, 103];
 
 /// Flags that some clusters have, and how many of a hundred.
@@ -163,7 +169,11 @@ pub(crate) fn sequence(
     unwanted: impl Fn(&Line) -> bool,
 ) -> Sequence {
     let mut stream = Stream::new(seed, "hunt/requests");
-    let keys = if stream.below(3) == 0 { 30 } else { 8 };
+    let keys = if stream.below(3) == 0 {
+        30
+    } else {
+        FEW_KEYS as u64
+    };
     let focus = FOCUS[stream.below(FOCUS.len() as u64) as usize];
     let mut one_of = |values: [u64; 4]| values[stream.below(4) as usize];
     let (odd_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
