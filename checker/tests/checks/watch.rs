@@ -403,6 +403,32 @@ fn prompt_while_the_member_answers_others() {
     // Nothing that it asks for.
     watched(9, 0, "other").holds();
 
+    // A large message takes its time, and the confirmation of a cancellation waits behind it.
+    let large = |bytes: usize, taken_back: u64| {
+        let mut script = Script::usual();
+        let id = script.invoke(Request::Watch(since(0)));
+        script.deliver(id, vec![created(8)]);
+        script.put("k/1", &"x".repeat(bytes));
+        for _ in 0..9 {
+            script.put("other", "v");
+            script.now += 1_000 * MS;
+        }
+        let meanwhile = Meanwhile {
+            taken_back,
+            ..Meanwhile::default()
+        };
+        let response = Response::WatchEnd {
+            messages: 1,
+            meanwhile,
+        };
+        script.end(id, Outcome::Ok { response });
+        script
+    };
+    for taken_back in [0, 2_000 * MS] {
+        large(400_000, taken_back).broken(&["prompt"]);
+        large(3_000_000, taken_back).holds();
+    }
+
     let mut unopened = Script::usual();
     let id = unopened.invoke(Request::Watch(since(0)));
     for _ in 0..8 {

@@ -15,7 +15,7 @@ use super::delivered::Delivered;
 use super::truth::{Reached, Truth};
 use crate::checks::served::Served;
 use crate::history::words::{count, ms};
-use crate::history::{EventKind, Meanwhile, Response};
+use crate::history::{Bytes, EventKind, Meanwhile, Response};
 use crate::run::{Run, Watch};
 use crate::verdict::Finding;
 
@@ -23,6 +23,26 @@ const SECOND: u64 = 1_000_000_000;
 
 /// So many seconds a watch may be silent.
 const SILENT_MAX: u64 = 5;
+
+/// Revisions that etcd puts into one message at most (`watchBatchMaxRevs`).
+const BATCH_MAX: i64 = 1_000;
+
+/// Bytes that a busy machine is given a second for.
+const BYTES_PER_SECOND: usize = 500_000;
+
+/// Whether a watch that has all events up to `reported` has been silent for too long. Its next message may be large,
+/// and nothing is seen of it until all has arrived. Other watches of its stream may have one, too.
+fn is_too_long(seconds: u64, truth: &Truth<'_>, reported: i64) -> bool {
+    let on_its_way = || {
+        let all = Bytes::from([0]);
+        let next = (reported + 1, reported.saturating_add(BATCH_MAX));
+        let values = truth
+            .within(&all, &all, next)
+            .filter_map(|(.., fact)| fact.value);
+        values.map(|value| value.as_slice().len()).sum::<usize>()
+    };
+    seconds >= SILENT_MAX && seconds >= SILENT_MAX + (on_its_way() / BYTES_PER_SECOND) as u64
+}
 
 /// When each member answered clients, and what arrived on each stream.
 pub(super) struct Serving<'a> {
@@ -162,7 +182,8 @@ pub(super) fn prompt<'a>(
             let applied = first.and_then(|(revision, key, fact)| {
                 let applied = reached.since(member, revision, since, at)?;
                 let seconds = served.between(applied, at);
-                (seconds >= SILENT_MAX).then_some((revision, key, fact, applied, seconds))
+                let is_late = is_too_long(seconds, truth, revision - 1);
+                is_late.then_some((revision, key, fact, applied, seconds))
             });
             if let Some((revision, key, fact, applied, seconds)) = applied {
                 let late = match message {
@@ -199,7 +220,8 @@ pub(super) fn prompt<'a>(
             (asked, "got no answer to its requests for progress"),
             (taken_back, "was canceled without a confirmation"),
         ];
-        if let Some((seconds, what)) = unanswered.iter().find(|(n, _)| *n >= SILENT_MAX) {
+        let is_late = |(seconds, _): &&(u64, &str)| is_too_long(*seconds, truth, reported);
+        if let Some((seconds, what)) = unanswered.iter().find(is_late) {
             let seconds = count(*seconds as usize, "second");
             let title = format!("{what} in {seconds} in which {member} answered others");
             let silent = "Nothing arrived on its stream meanwhile.";
