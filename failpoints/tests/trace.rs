@@ -76,6 +76,23 @@ async fn hits_are_counted_and_acted_on_from_the_nth_on() {
 }
 
 #[tokio::test]
+async fn a_function_costs_nothing_after_its_last_hold() {
+    let mut subject = Subject::start();
+    let tracer = subject.tracer().await;
+    let mut events = tracer.events();
+    let mut arm = subject.arm("value", Act::Hold { for_ms: 1 });
+    arm.times = 1;
+    tracer.arm(arm).await.unwrap();
+    assert_eq!([(); 3].map(|()| subject.number("value")), [7; 3]);
+    assert_eq!(next_hit(&mut events).await, (1, true));
+    assert!(matches!(next(&mut events).await, Event::Released { .. }));
+    // The next hit is that of another arm.
+    tracer.arm(subject.arm("value", Act::Report)).await.unwrap();
+    assert_eq!(subject.number("value"), 7);
+    assert_eq!(next_hit(&mut events).await, (1, true));
+}
+
+#[tokio::test]
 async fn each_address_is_reported_once_and_costs_nothing_then() {
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;

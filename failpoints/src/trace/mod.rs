@@ -92,7 +92,8 @@ pub struct Arm {
     pub point: Point,
     /// The first hit that is acted on, from 1.
     pub hit: u64,
-    /// How many hits are acted on; 0 means all from then on. Others are reported only.
+    /// How many hits are acted on; 0 means all from then on. Others are reported only, but for those after the last hold
+    /// at a code point: its breakpoints are taken out, since each hit stops all threads.
     pub times: u64,
     /// Code points only: hits count only if one of the 32 nearest return
     /// addresses on the stack is in one of these. Any caller if empty. Needs

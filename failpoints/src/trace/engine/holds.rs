@@ -200,6 +200,9 @@ impl Tracee {
                 Act::Hold { for_ms } => {
                     let limit = Duration::from_millis(for_ms);
                     decision.holds.push((id, armed.arm.name.clone(), limit));
+                    if armed.acted == armed.arm.times {
+                        self.points.remove(id, &self.memory);
+                    }
                 }
                 Act::Skip { returns } => skip = Some((returns, armed.arm.go)),
                 Act::Report | Act::Fail { .. } | Act::Short { .. } => {}
