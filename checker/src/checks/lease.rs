@@ -29,7 +29,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     if with_grants.count() == 0 {
         return Found::NotRun("nobody asked for a lease in this run");
     }
-    let served = Served::of(run.ops.iter().filter(|op| op.request.writes()));
+    let served = Served::of(run, None, run.ops.iter().filter(|op| op.request.writes()));
     let spread = spread(leases.len());
     let mut asked = 0;
     let mut alive = Vec::new();

@@ -1,6 +1,9 @@
 //! Counts the seconds in which the store answered. Time limits run only then.
 
-use crate::run::{Class, Op};
+use std::collections::BTreeMap;
+
+use crate::history::FaultRecord;
+use crate::run::{Class, Op, Run};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -10,7 +13,13 @@ const SECOND: u64 = 1_000_000_000;
 pub(super) struct Served(Vec<u64>);
 
 impl Served {
-    pub(super) fn of<'a>(ops: impl Iterator<Item = &'a Op<'a>>) -> Self {
+    /// By these operations. Seconds in which an armed fault acted on the member, or on any where none is named, do not
+    /// count: the thread that it held may be the one that the time limit waits for.
+    pub(super) fn of<'a>(
+        run: &Run<'_>,
+        member: Option<&str>,
+        ops: impl Iterator<Item = &'a Op<'a>>,
+    ) -> Self {
         let mut served = Vec::new();
         for op in ops.filter(|op| op.class == Class::Ok) {
             let second = (op.latest() / SECOND) as usize;
@@ -18,6 +27,12 @@ impl Served {
                 served.resize(second + 1, 0);
             }
             served[second] = 1;
+        }
+        for (first, last) in hits(run, member) {
+            let seconds = served.iter_mut().take((last / SECOND) as usize + 1);
+            seconds
+                .skip((first / SECOND) as usize)
+                .for_each(|one| *one = 0);
         }
         let mut so_far = 0;
         for second in &mut served {
@@ -35,4 +50,24 @@ impl Served {
         };
         before(until / SECOND).saturating_sub(before(from.div_ceil(SECOND)))
     }
+}
+
+/// For each step's armed fault, the times of its first hit and of its last hit or release.
+fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)> + use<> {
+    let mut spans = BTreeMap::new();
+    for record in &run.recorded.faults.list {
+        if let FaultRecord::Fault {
+            step,
+            at,
+            action,
+            targets,
+            ..
+        } = record
+            && action == "hit"
+            && member.is_none_or(|member| targets.iter().any(|one| one == member))
+        {
+            spans.entry(*step).or_insert((*at, *at)).1 = *at;
+        }
+    }
+    spans.into_values()
 }

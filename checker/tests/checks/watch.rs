@@ -4,11 +4,12 @@ mod rewrites;
 mod script;
 
 use checker::history::{
-    ErrorOrigin, Event, EventKind, Meanwhile, Outcome, Record, Request, Response, WatchRequest,
-    WatchResponse,
+    ErrorOrigin, Event, EventKind, FaultPhase, FaultRecord, Meanwhile, Outcome, Record, Request,
+    Response, WatchRequest, WatchResponse,
 };
+use checker::run::Records;
 use checker::verdict::Guarantee::Watch;
-use checker::verdict::Verdict::{Inconclusive, NotRun};
+use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
 use crate::expect;
 use script::{MS, Script, created, header, message, progress, since};
@@ -402,6 +403,21 @@ fn prompt_while_the_member_answers_others() {
     watched(5, 1, "k/1").holds();
     // Nothing that it asks for.
     watched(9, 0, "other").holds();
+
+    // The harness may have held the thread that sends events.
+    for (member, verdict) in [("m1", Holds), ("m2", Violated)] {
+        let hit = |second: u64| FaultRecord::Fault {
+            step: 0,
+            at: second * 1_000 * MS,
+            action: "hit".into(),
+            targets: vec![member.into()],
+            phase: FaultPhase::End,
+            detail: String::new(),
+        };
+        let mut records = watched(9, 1, "k/1").records();
+        records.faults = Records::whole(vec![hit(1), hit(7)]);
+        expect(&records, Watch, verdict);
+    }
 
     // A large message takes its time, and the confirmation of a cancellation waits behind it.
     let large = |bytes: usize, taken_back: u64| {

@@ -79,7 +79,7 @@ impl<'a> Serving<'a> {
         members.dedup();
         let served = members.into_iter().map(|member| {
             let answers = run.traffic().iter().filter(|op| op.member == member);
-            (member, Served::of(answers))
+            (member, Served::of(run, Some(member), answers))
         });
         let members = served.collect();
         let mut streams: HashMap<u64, Stream> = HashMap::new();
