@@ -40,6 +40,8 @@ pub(crate) struct Progress {
     pub(crate) places_all: usize,
     /// The finds that this hunt has seen. Its directory may have others, of earlier hunts.
     pub(crate) finds: BTreeSet<String>,
+    /// How many of them each way to find bugs saw first.
+    pub(crate) finds_by: BTreeMap<String, u64>,
     #[serde(skip)]
     path: PathBuf,
     #[serde(skip)]

@@ -4,6 +4,7 @@ mod finish;
 mod print;
 pub(super) mod replay;
 mod schedule;
+mod shares;
 mod worker;
 
 use std::cell::RefCell;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use checker::verdict::Exit;
 
 use super::finish::finish;
+use super::shares::Shares;
 use super::worker::{self, Avoided, Shown, show};
 use super::{Args, By};
 use crate::cli::campaign::drawn_seed;
@@ -108,24 +109,6 @@ impl Work {
     }
 }
 
-/// What a way to find bugs took, and gave.
-#[derive(Clone, Copy, Debug)]
-struct Way {
-    seconds: f64,
-    finds: u64,
-}
-
-impl By {
-    /// What a session is expected to take, in seconds.
-    fn seconds(self) -> f64 {
-        match self {
-            Self::Requests => 1.0,
-            Self::Places => 4.0,
-            Self::Plans => 8.0,
-        }
-    }
-}
-
 enum Sweep {
     Unknown,
     Reaching,
@@ -141,7 +124,7 @@ pub(super) struct Hunt<'a> {
     end: Instant,
     finds: Finds,
     pub(super) progress: Progress,
-    ways: BTreeMap<By, Way>,
+    shares: Shares,
     sweep: Sweep,
     searches_failed: u32,
     replays: Vec<Work>,
@@ -170,16 +153,6 @@ impl<'a> Hunt<'a> {
         );
         let progress =
             Progress::open(out, &args.store, builds, args.time, args.seed, drawn_seed())?;
-        // Short hunts begin with what shows most for its time.
-        let way = |by: &By| {
-            (
-                *by,
-                Way {
-                    seconds: 6.0 * by.seconds(),
-                    finds: 0,
-                },
-            )
-        };
         let mut hunt = Self {
             args,
             players,
@@ -189,7 +162,7 @@ impl<'a> Hunt<'a> {
             plain: PLAIN.saturating_sub(progress.sessions()),
             finds,
             progress,
-            ways: args.by.iter().map(way).collect(),
+            shares: Shares::of(&args.by),
             sweep: Sweep::Unknown,
             searches_failed: 0,
             replays: Vec::new(),
@@ -292,23 +265,14 @@ impl<'a> Hunt<'a> {
         Some(Work::Finish(Box::new(entry), by))
     }
 
-    /// Half of the time is shared evenly among the ways, and half by what they have found.
     fn next_session(&mut self) -> Option<Work> {
         let sweeps = match &self.sweep {
             Sweep::Unknown => true,
             Sweep::Reaching => false,
             Sweep::Left(parts) => !parts.is_empty(),
         };
-        let finds: u64 = self.ways.values().map(|way| way.finds).sum();
-        let even = 1.0 / self.ways.len() as f64;
-        let used = |way: &Way| way.seconds / (even + way.finds as f64 / finds.max(1) as f64);
-        let ways = self
-            .ways
-            .iter_mut()
-            .filter(|(by, _)| sweeps || **by != By::Places);
-        let (by, way) = ways.min_by(|(_, one), (_, other)| used(one).total_cmp(&used(other)))?;
-        // It counts from now on, so that sessions side by side are of all ways.
-        way.seconds += by.seconds();
+        let is_open = |by| sweeps || by != By::Places;
+        let by = self.shares.next(is_open, &self.progress.finds_by)?;
         // Shards that are given one seed draw different sessions.
         let part = self.args.shard.map_or(0, |shard| shard.part as u64 - 1);
         let seed = self.progress.next().wrapping_add(part << 22);
@@ -367,10 +331,10 @@ impl<'a> Hunt<'a> {
 
     pub(super) fn note(&mut self, work: Work, took: Duration, done: Done) -> anyhow::Result<()> {
         let by = work.by();
-        let name = by.map_or("finds".into(), |by| format!("{by:?}").to_lowercase());
+        let name = by.map_or("finds", By::name).to_owned();
         *self.progress.seconds.entry(name).or_default() += took.as_secs_f64();
-        if let Some((by, way)) = by.and_then(|by| Some((by, self.ways.get_mut(&by)?))) {
-            way.seconds += took.as_secs_f64() - by.seconds();
+        if let Some(by) = by {
+            self.shares.took(by, took, &self.progress.finds_by);
         }
         if let Work::Finish(entry, _) = &work {
             self.finishing.remove(&entry.find.name);
@@ -475,9 +439,9 @@ impl<'a> Hunt<'a> {
                 None => find.name = self.finds.name_for(&seen.sign),
             }
             if self.progress.finds.insert(find.name.clone())
-                && let Some(way) = by.and_then(|by| self.ways.get_mut(&by))
+                && let Some(by) = by
             {
-                way.finds += 1;
+                *self.progress.finds_by.entry(by.name().into()).or_default() += 1;
             }
             self.progress.save()?;
             self.finds.put(
