@@ -1,18 +1,18 @@
 //! The guarantees of a watch, each with a history where it holds and one that violates it.
 
+mod prompt;
 mod rewrites;
 mod script;
 
 use checker::history::{
-    ErrorOrigin, Event, EventKind, FaultPhase, FaultRecord, Meanwhile, Outcome, Record, Request,
-    Response, WatchRequest, WatchResponse,
+    ErrorOrigin, Event, EventKind, Meanwhile, Outcome, Record, Request, Response, WatchRequest,
+    WatchResponse,
 };
-use checker::run::Records;
 use checker::verdict::Guarantee::Watch;
-use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
+use checker::verdict::Verdict::{Inconclusive, NotRun};
 
 use crate::expect;
-use script::{MS, Script, created, header, message, progress, since};
+use script::{Script, created, header, message, progress, since};
 
 #[test]
 fn without_watches_or_messages_there_is_nothing_to_judge() {
@@ -368,154 +368,6 @@ fn reliable_by_versions_alone() {
         report.findings[0].explanation[0].contains("1 puts"),
         "{report:#?}"
     );
-}
-
-#[test]
-fn prompt_while_the_member_answers_others() {
-    // Puts a second apart, and a watch that is told so many of them.
-    let watched = |seconds: i64, reported: i64, key: &str| {
-        let mut script = Script::usual();
-        let id = script.invoke(Request::Watch(since(0)));
-        script.deliver(id, vec![created(8)]);
-        for second in 0..seconds {
-            script.put(key, "v");
-            if second < reported {
-                let events = script.events(script.revision, script.revision);
-                script.deliver(id, vec![message(&events)]);
-            }
-            script.now += 1_000 * MS;
-        }
-        let response = Response::WatchEnd {
-            messages: 1 + reported as u64,
-            meanwhile: Meanwhile::default(),
-        };
-        script.end(id, Outcome::Ok { response });
-        script
-    };
-    let report = watched(9, 1, "k/1").broken(&["prompt"]);
-    assert!(
-        report.findings[0]
-            .title
-            .contains("revision 10 until it ended"),
-        "{report:#?}"
-    );
-    watched(9, 9, "k/1").holds();
-    watched(5, 1, "k/1").holds();
-    // Nothing that it asks for.
-    watched(9, 0, "other").holds();
-
-    // The harness may have held the thread that sends events.
-    for (member, verdict) in [("m1", Holds), ("m2", Violated)] {
-        let hit = |second: u64| FaultRecord::Fault {
-            step: 0,
-            at: second * 1_000 * MS,
-            action: "hit".into(),
-            targets: vec![member.into()],
-            phase: FaultPhase::End,
-            detail: String::new(),
-        };
-        let mut records = watched(9, 1, "k/1").records();
-        records.faults = Records::whole(vec![hit(1), hit(7)]);
-        expect(&records, Watch, verdict);
-    }
-
-    // A large message takes its time, and the confirmation of a cancellation waits behind it.
-    let large = |bytes: usize, taken_back: u64| {
-        let mut script = Script::usual();
-        let id = script.invoke(Request::Watch(since(0)));
-        script.deliver(id, vec![created(8)]);
-        script.put("k/1", &"x".repeat(bytes));
-        for _ in 0..9 {
-            script.put("other", "v");
-            script.now += 1_000 * MS;
-        }
-        let meanwhile = Meanwhile {
-            taken_back,
-            ..Meanwhile::default()
-        };
-        let response = Response::WatchEnd {
-            messages: 1,
-            meanwhile,
-        };
-        script.end(id, Outcome::Ok { response });
-        script
-    };
-    for taken_back in [0, 2_000 * MS] {
-        large(400_000, taken_back).broken(&["prompt"]);
-        large(3_000_000, taken_back).holds();
-    }
-
-    let mut unopened = Script::usual();
-    let id = unopened.invoke(Request::Watch(since(0)));
-    for _ in 0..8 {
-        unopened.put("other", "v");
-        unopened.now += 1_000 * MS;
-    }
-    let response = Response::WatchEnd {
-        messages: 0,
-        meanwhile: Meanwhile::default(),
-    };
-    unopened.end(id, Outcome::Ok { response });
-    unopened.broken(&["prompt"]);
-}
-
-#[test]
-fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
-    // The member answers others for nine seconds. A second watch may be on the same stream.
-    let watched =
-        |request: WatchRequest, other: Option<WatchRequest>, reported: bool, meanwhile| {
-            let mut script = Script::usual();
-            let id = script.invoke(Request::Watch(request));
-            script.deliver(id, vec![created(8)]);
-            let other = other.map(|other| {
-                let stream = Some(id);
-                let other = script.invoke(Request::Watch(WatchRequest { stream, ..other }));
-                script.deliver(other, vec![created(8)]);
-                other
-            });
-            for second in 0..9 {
-                script.put("other", "v");
-                script.now += 1_000 * MS;
-                if let (4, true, Some(other)) = (second, reported, other) {
-                    script.deliver(other, vec![progress(8)]);
-                }
-            }
-            let response = Response::WatchEnd {
-                messages: 1,
-                meanwhile,
-            };
-            script.end(id, Outcome::Ok { response });
-            script
-        };
-    let second = 1_000 * MS;
-    let asked = |first: u64, last: u64| Meanwhile {
-        asked_first: first * second,
-        asked_last: last * second,
-        ..Meanwhile::default()
-    };
-    let alone = |meanwhile| watched(since(0), None, false, meanwhile);
-    let report = alone(asked(1, 8)).broken(&["prompt"]);
-    let title = &report.findings[0].title;
-    assert!(
-        title.contains("requests for progress in 7 seconds"),
-        "{title}"
-    );
-    alone(asked(1, 5)).holds();
-    // etcd drops what comes before all watches of the stream have caught up, and where one is of the future.
-    alone(asked(1, 1)).holds();
-    watched(since(100), None, false, asked(1, 8)).holds();
-    watched(since(0), Some(since(100)), false, asked(1, 8)).holds();
-    watched(since(0), Some(since(0)), false, asked(1, 8)).broken(&["prompt"]);
-    watched(since(0), Some(since(0)), true, asked(1, 8)).holds();
-
-    let taken_back = |at: u64, read_from: u64| Meanwhile {
-        taken_back: at * second,
-        read_from: read_from * second,
-        ..Meanwhile::default()
-    };
-    alone(taken_back(2, 0)).broken(&["prompt"]);
-    alone(taken_back(6, 0)).holds();
-    alone(taken_back(2, 6)).holds();
 }
 
 #[test]
