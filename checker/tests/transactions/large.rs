@@ -102,6 +102,22 @@ fn change(
                 return None;
             }
             list(transactions, read).pop();
+            // If it also appends to the key, its append now precedes that write. The cycle may then
+            // need no anti-dependency, and is reported under the stronger name.
+            let appends =
+                |op: &Operation| matches!(op, Operation::Append { key: k, .. } if *k == key);
+            if transactions[at].operations.iter().any(appends) {
+                return Some(&[
+                    "G0",
+                    "G0-realtime",
+                    "G0-process",
+                    "G-single-realtime",
+                    "G-single-process",
+                    "G-single",
+                    "G1b",
+                    "internal",
+                ]);
+            }
             Some(&[
                 "G-single-realtime",
                 "G-single-process",
@@ -198,25 +214,34 @@ fn change(
     }
 }
 
+fn holds_until_it_is_changed(seed: u64) {
+    let mut rng = Rng(seed);
+    let legal = simulate(shape(&mut rng), seed);
+    assert_eq!(found(&legal), [""; 0]);
+    for kind in 0..8 {
+        let mut changed = legal.clone();
+        if let Some(expected) = change(&mut changed, kind, &mut rng) {
+            let found = found(&changed);
+            assert!(
+                found.iter().any(|name| expected.contains(name)),
+                "change {kind}: {found:?}"
+            );
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(100) })]
 
     #[test]
     fn legal_histories_hold_and_one_change_is_found(seed in any::<u64>()) {
-        let mut rng = Rng(seed);
-        let legal = simulate(shape(&mut rng), seed);
-        prop_assert_eq!(found(&legal), [""; 0]);
-        for kind in 0..8 {
-            let mut changed = legal.clone();
-            if let Some(expected) = change(&mut changed, kind, &mut rng) {
-                let found = found(&changed);
-                prop_assert!(
-                    found.iter().any(|name| expected.contains(name)),
-                    "change {}: {:?}", kind, found
-                );
-            }
-        }
+        holds_until_it_is_changed(seed);
     }
+}
+
+#[test]
+fn a_stale_read_before_an_append_to_its_key_is_a_write_cycle() {
+    holds_until_it_is_changed(6183946271896415514);
 }
 
 #[test]
