@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use crate::check;
+use crate::check::all_members;
 use crate::error::At;
 use crate::plan::{Action, Plan};
-use crate::steps::all_members;
 
 impl Plan {
     /// The plan without some of its steps, counted from 0, and without those that only go with them: the

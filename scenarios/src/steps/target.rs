@@ -38,7 +38,7 @@ impl fmt::Display for Target {
 
 impl Target {
     /// Whether it may mean more than one member.
-    pub(super) fn is_several(&self) -> bool {
+    pub(crate) fn is_several(&self) -> bool {
         matches!(self, Self::All | Self::AllBut(_) | Self::AllButBound(_))
     }
 }

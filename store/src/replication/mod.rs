@@ -29,6 +29,9 @@ use crate::bugs::Bugs;
 pub use node::Node;
 pub use transport::ask;
 
+/// What one append may hold, as in etcd (maxSizePerMsg, server/etcdserver/raft.go).
+const MESSAGE_BYTES: u64 = 1024 * 1024;
+
 /// A member as its peers reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {

@@ -13,7 +13,7 @@ use raft::{Config, RawNode, ReadOnlyOption};
 use tokio::sync::watch;
 
 use super::apply::Applier;
-use super::driver::{Driver, MESSAGE_BYTES, State};
+use super::driver::{Driver, State};
 use super::memory::Memory;
 use super::node::{Limits, Node, Parts};
 use super::reads::Reads;
@@ -22,7 +22,8 @@ use super::transport::{Links, Service, listen};
 use super::wal::{self, Batch, Mark, Wal};
 use super::wire::Change;
 use super::{
-    Answer, Committed, ConfChange, Identity, Machine, Options, Shared, Status, lines, wal_dir,
+    Answer, Committed, ConfChange, Identity, MESSAGE_BYTES, Machine, Options, Shared, Status,
+    lines, wal_dir,
 };
 use crate::bugs::Bug;
 

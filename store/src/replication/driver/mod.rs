@@ -25,8 +25,6 @@ use crate::bugs::Bugs;
 
 /// What is handed to raft in one go.
 const BURST: usize = 4096;
-/// What one append may hold, as in etcd (maxSizePerMsg, server/etcdserver/raft.go).
-pub(super) const MESSAGE_BYTES: u64 = 1024 * 1024;
 /// A member with more than this to apply takes no more entries.
 const BACKLOG_BYTES: u64 = 64 * 1024 * 1024;
 /// Proposals that wait for a leader.

@@ -7,10 +7,10 @@ use fail::fail_point;
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
 
-use super::super::planted;
 use super::super::wal::Mark;
 use super::super::wire::Kind;
-use super::{BACKLOG_BYTES, Driver, EARLY_READS, HELD, MESSAGE_BYTES, RELEASE_AFTER_SNAPSHOT};
+use super::super::{MESSAGE_BYTES, planted};
+use super::{BACKLOG_BYTES, Driver, EARLY_READS, HELD, RELEASE_AFTER_SNAPSHOT};
 use crate::Error;
 use crate::bugs::Bug;
 use crate::replication::command::Changed;

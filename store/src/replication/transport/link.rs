@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::super::driver::MESSAGE_BYTES;
+use super::super::MESSAGE_BYTES;
 use super::super::wire::Frame;
 use super::{BACK_OFF, Links, Peer, client, dial};
 use crate::replication::command::Command;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
 
-use super::{Action, Step, Target};
 use crate::error::At;
 use crate::plan::Plan;
+use crate::steps::{Action, Step, Target};
 
 /// The flag that says how many learners there may be, by its names in all releases.
 const MAX_LEARNERS: [&str; 2] = ["--max-learners=", "--experimental-max-learners="];

@@ -1,14 +1,18 @@
 //! Checks the rules of a plan that its types do not state.
 
+mod ineffective;
+mod steps;
+
 use std::collections::BTreeSet;
 
 use crate::cluster::UserPlan;
 use crate::error::{At, Error, Flaw};
+use crate::expect;
 use crate::names::suggest;
 use crate::plan::Plan;
-use crate::steps::{all_members, unknown_user};
 use crate::stores::flags;
-use crate::{expect, steps};
+pub(crate) use steps::all_members;
+use steps::unknown_user;
 
 impl Plan {
     /// Checks that the plan can be run: that targets exist, that a restart follows a kill, that a
@@ -46,7 +50,7 @@ pub(crate) fn refuse(plan: &Plan, flaws: &[Flaw]) -> Error {
 pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
     let mut flaws = unsound(plan);
     if flaws.is_empty() {
-        steps::ineffective::check(plan, &mut |at, message| flaws.push(Flaw { at, message }));
+        ineffective::check(plan, &mut |at, message| flaws.push(Flaw { at, message }));
     }
     flaws
 }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use failpoints::disk::Effect;
 use failpoints::network::How;
 
-use super::{Action, Clients, Cut, Event, Network, Shape, Step, StepPhase, Target};
 use crate::error::At;
 use crate::names::{is_member_name, suggest};
 use crate::plan::Plan;
+use crate::steps::{Action, Clients, Cut, Event, Network, Shape, Step, StepPhase, Target};
 
 const INITIAL: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
 
