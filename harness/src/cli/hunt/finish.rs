@@ -22,6 +22,8 @@ use crate::{install, signals, subject};
 /// How long one is shrunk at most; a known bug only has to be avoided.
 const SHRINK_LIMIT: Duration = Duration::from_secs(150);
 const SHRINK_KNOWN_LIMIT: Duration = Duration::from_secs(60);
+/// After this, no further try for the rate begins: a slow scenario would take up a job for many minutes.
+const TRY_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 /// Tries of what is left: of something new on the store that showed it, and otherwise.
 const TRIES: u64 = 5;
@@ -113,6 +115,7 @@ fn smallest(
 
 /// Runs it some times, counts, and keeps a run that shows it.
 fn try_out(player: &Player, entry: &mut Entry, by: Instant) -> anyhow::Result<Option<PathBuf>> {
+    let by = by.min(Instant::now() + TRY_LIMIT);
     let Entry { find, shown_by } = entry;
     let mut tried = Tried {
         store: find.store.clone(),
