@@ -120,6 +120,13 @@ impl Cluster {
     /// error of its disk is for.
     pub async fn arm_disk(&self, name: &str, fault: &DiskFault) -> anyhow::Result<RuleId> {
         let disk = self.disks()?.of(name).await?;
+        let mut members = self.inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        let doings = member.running.as_ref().map(|running| &running.doings);
+        let _injecting = match doings {
+            Some(doings) => Some(doings.injecting().await),
+            None => None,
+        };
         let rule = disk.arm(fault.rule.clone()).await?;
         let how = match fault.rule.kind {
             Effect::SlowFsync { .. } => return Ok(rule),
@@ -133,10 +140,8 @@ impl Cluster {
             rule,
             over: OnceLock::new(),
         });
-        let mut members = self.inner.members.lock().await;
-        let member = find_mut(&mut members, name)?;
-        if let Some(running) = &member.running {
-            running.doings.disk(failing.clone());
+        if let Some(doings) = doings {
+            doings.disk(failing.clone());
         }
         member.failing.push(failing);
         Ok(rule)

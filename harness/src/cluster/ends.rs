@@ -9,7 +9,7 @@ use failpoints::disk::{Disk, RuleId};
 use failpoints::process::{ExitStatus, Handle};
 use failpoints::trace::{ArmId, Tracer, Tracers};
 use scenarios::plan::Act;
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use super::logs;
 use crate::recorder::Recorder;
@@ -36,6 +36,7 @@ pub(super) struct Doings {
     pub(super) started: Instant,
     recorder: Recorder,
     list: Mutex<Vec<Doing>>,
+    injecting: AsyncMutex<()>,
     /// The process's end, once it is written down.
     end: watch::Sender<Option<ProcessEvent>>,
 }
@@ -59,6 +60,7 @@ impl Doings {
             started,
             recorder,
             list: Mutex::default(),
+            injecting: AsyncMutex::default(),
             end: watch::Sender::new(None),
         }
     }
@@ -72,6 +74,12 @@ impl Doings {
         let at = self.recorder.clock().now();
         let by = by.to_owned();
         self.list().push(Doing::Done(Cause { at, how, by }));
+    }
+
+    /// To be held from before a fault is armed until it is listed here. It may end the process before the helper
+    /// that arms it has answered, and that end must not be taken for a crash.
+    pub(super) async fn injecting(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.injecting.lock().await
     }
 
     pub(super) fn armed(&self, how: How, by: &str, id: ArmId, tracer: &Arc<Tracer>) {
@@ -90,6 +98,7 @@ impl Doings {
 
     /// What has acted on it so far, in the order of time.
     async fn causes(&self) -> Vec<Cause> {
+        drop(self.injecting().await);
         let clock = self.recorder.clock();
         let mut causes = Vec::new();
         let mut disks = Vec::new();
@@ -232,5 +241,29 @@ impl Failing {
             None => true,
             Some(acted) => self.how == How::Damaged && acted.is_some(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::RunClock;
+
+    #[tokio::test]
+    async fn an_end_is_explained_by_a_fault_that_was_still_being_armed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (recorder, _writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
+        let doings = Doings::new(1, Instant::now(), recorder);
+        let injecting = doings.injecting().await;
+        let arm = async {
+            tokio::task::yield_now().await;
+            doings.done(How::Killed, "torn record");
+            drop(injecting);
+        };
+        let (causes, ()) = tokio::join!(biased; doings.causes(), arm);
+        assert_eq!(
+            Vec::from_iter(causes.iter().map(|cause| cause.by.as_str())),
+            ["torn record"]
+        );
     }
 }

@@ -354,6 +354,7 @@ impl Cluster {
         };
         match arm.binding(&self.inner.options.store) {
             Ok(Binding::Place(place)) => {
+                let _injecting = doings.injecting().await;
                 let armed = self
                     .arm_process(name, arm, place, &process, &binary)
                     .await?;
