@@ -533,7 +533,7 @@ fn operation<'a>(calls: &Calls<'a>, id: OperationId) -> Operation<'a> {
 fn changes(store: &mut Store, request: &Request) -> Vec<(Bytes, bool)> {
     let before = store.checkpoint();
     let mut changes = Vec::new();
-    if store.apply(request).is_ok() {
+    if store.apply_unanswered(request).is_ok() {
         let changed = store.changed_since(before);
         changes.extend(changed.map(|key| (key.clone(), store.get(key).is_some())));
     }

@@ -454,3 +454,30 @@ fn equal_sort_values_may_come_in_any_order() {
     assert_eq!(kind(vec![kv("d", 5)]), DifferenceKind::Presence);
     assert_eq!(kind(vec![kv("d", 5), kv("x", 4)]), DifferenceKind::Presence);
 }
+
+#[test]
+fn an_unanswered_transaction_has_the_effect_of_an_answered_one() {
+    let txn = |success| TxnRequest {
+        success,
+        ..Default::default()
+    };
+    let delete = DeleteRequest {
+        key: "a".into(),
+        ..Default::default()
+    };
+    for (revision, refusal, after) in [(0, None, 7), (9, Some(Refusal::FutureRevision), 6)] {
+        let request = Request::Txn(txn(vec![
+            TxnOp::Put(put_request("f", "f")),
+            TxnOp::Range(RangeRequest {
+                revision,
+                ..range("a", "z")
+            }),
+            TxnOp::Txn(txn(vec![TxnOp::Delete(delete.clone())])),
+        ]));
+        let (mut answered, mut unanswered) = (five(), five());
+        assert_eq!(answered.apply(&request).err(), refusal);
+        assert_eq!(unanswered.apply_unanswered(&request).err(), refusal);
+        assert_eq!(unanswered.revision(), after);
+        assert!(unanswered.key_values().eq(answered.key_values()));
+    }
+}

@@ -2,7 +2,7 @@
 //! then the branch is checked, then it is run.
 
 use super::{Answer, Refusal, Store};
-use crate::history::{Compare, CompareTarget, KeyValue, RangeRequest, TxnOp, TxnRequest};
+use crate::history::{Compare, CompareTarget, KeyValue, RangeRequest, Request, TxnOp, TxnRequest};
 
 /// A transaction with its branches chosen.
 struct Chosen<'a> {
@@ -30,12 +30,29 @@ pub fn is_serializable(txn: &TxnRequest) -> bool {
 
 impl Store {
     pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Answer, Refusal> {
-        let chosen = self.choose(txn);
-        self.check_puts(&chosen)?;
-        self.check_ranges(&chosen)?;
+        let chosen = self.accept(txn)?;
         let answer = self.run(&chosen);
         self.settle();
         Ok(answer)
+    }
+
+    /// Applies a request whose answer nobody has. A transaction's ranges are not read: a search tries an unknown
+    /// write many times, and they may cost far more than its writes.
+    pub(crate) fn apply_unanswered(&mut self, request: &Request) -> Result<(), Refusal> {
+        let Request::Txn(txn) = request else {
+            return self.apply(request).map(drop);
+        };
+        let chosen = self.accept(txn)?;
+        self.write(&chosen);
+        self.settle();
+        Ok(())
+    }
+
+    fn accept<'a>(&self, txn: &'a TxnRequest) -> Result<Chosen<'a>, Refusal> {
+        let chosen = self.choose(txn);
+        self.check_puts(&chosen)?;
+        self.check_ranges(&chosen)?;
+        Ok(chosen)
     }
 
     fn choose<'a>(&self, txn: &'a TxnRequest) -> Chosen<'a> {
@@ -96,6 +113,18 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    fn write(&mut self, chosen: &Chosen) {
+        let mut nested = chosen.nested.iter();
+        for op in chosen.branch {
+            match op {
+                TxnOp::Range(_) => {}
+                TxnOp::Put(put) => drop(self.put(put)),
+                TxnOp::Delete(delete) => drop(self.delete(delete)),
+                TxnOp::Txn(_) => self.write(nested.next().expect("one for each")),
+            }
+        }
     }
 
     fn run(&mut self, chosen: &Chosen) -> Answer {

@@ -298,13 +298,17 @@ impl<'a> Search<'a, '_> {
             })
         };
         let before = self.store.checkpoint();
-        let answer = match self.store.apply(op.request) {
-            Ok(answer) => answer,
+        let applied = match op.response() {
+            Some(response) => {
+                let answer = self.store.apply(op.request);
+                answer.map(|answer| answer.agrees_with(response).err())
+            }
+            None => self.store.apply_unanswered(op.request).map(|()| None),
+        };
+        let differs = match applied {
+            Ok(differs) => differs,
             Err(refusal) => return fail(Why::Refused(refusal)),
         };
-        let differs = op
-            .response()
-            .and_then(|response| answer.agrees_with(response).err());
         if self.store.revision() != revision {
             return fail(differs.map_or(Why::NoEffect, Why::Answer));
         }
