@@ -217,16 +217,15 @@ fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
         cited.any(|id| watch.op.id == OperationId::History(*id))
     };
     let watch = run.watches.iter().find(cites)?;
-    let mut messages = watch.messages.iter();
-    let first = messages.find(|message| !message.response.events.is_empty())?;
-    let events = watch
-        .messages
-        .iter()
-        .flat_map(|message| &message.response.events);
-    let bare = events.take_while(|event| event.prev_kv.is_none());
+    let events = watch.messages.iter().flat_map(|message| {
+        let events = message.response.events.iter();
+        events.map(|event| (message.at, event))
+    });
+    let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
     // A put that creates its key has no previous value to lack.
-    let lacking = bare.filter(|event| event.kv.version != 1).count();
-    (Some(first.at) == finding.at && finding.more < lacking as u64).then(|| Done {
+    let mut lacking = bare.filter(|(_, event)| event.kv.version != 1);
+    let (at, _) = lacking.next()?;
+    (Some(at) == finding.at && finding.more <= lacking.count() as u64).then(|| Done {
         at: since,
         text: "a watch had begun whose first events these are".into(),
     })

@@ -546,14 +546,16 @@ fn a_bug_of_first_events_explains_no_other_finding() {
     };
     let known_and_new = |change: fn(&mut [checker::history::Event])| {
         let mut script = Script::usual();
+        // It has no previous value to lack, and comes in a message of its own.
+        let creation = script.events_with_previous(3, 3);
         let mut events = script.events_with_previous(4, 8);
         change(&mut events);
         script.watch(
             WatchRequest {
                 prev_kv: true,
-                ..since(4)
+                ..since(3)
             },
-            vec![message(&events)],
+            vec![message(&creation), message(&events)],
         );
         let records = script.records();
         let judged = judge(
