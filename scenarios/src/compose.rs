@@ -50,6 +50,9 @@ const FLAGS: &[&str] = &[
     "--snapshot-catchup-entries=5",
 ];
 
+/// One more where there are users, and the keys that come with TLS.
+const SIGNED_TOKENS: &str = "--auth-token=jwt,sign-method=ES256,pub-key=public-key,priv-key=key";
+
 /// How often another action is drawn where one may not come.
 const TRIES: usize = 20;
 
@@ -83,9 +86,14 @@ fn head(seed: u64, stream: &mut Stream) -> String {
     // A busy machine is a fault, too.
     let env = pick(&["", "", "", "env = [\"GOMAXPROCS=1\"]\n"]);
     let auth = pick(&["", "", "", "\n[auth.users]\nalice = [\"k/\"]\n"]);
-    let tls = pick(&["false", "false", "false", "false", "false", "true"]);
+    let tls = match auth.is_empty() {
+        true => pick(&["false", "false", "false", "false", "false", "true"]),
+        false => pick(&["false", "true"]),
+    };
+    let may_sign = !auth.is_empty() && tls == "true";
     let flags = FLAGS
         .iter()
+        .chain(may_sign.then_some(&SIGNED_TOKENS))
         .map(|flag| format!("  [\"\", \"\", \"\", \"{flag}\"],\n"));
     let flags = String::from_iter(flags);
     let profile = if auth.is_empty() {

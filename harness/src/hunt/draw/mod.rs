@@ -27,19 +27,36 @@ const TAKEN_URL: &str = "http://127.0.0.1:$peer1";
 
 const LEASES: [i64; 3] = [101, 102, 103];
 
-/// Flags that some clusters have, and how many of a hundred.
+/// Flags that some clusters have, and how many of a hundred. Those of one row come together.
 const FLAGS: &[(&str, u64)] = &[
     ("--feature-gates=InitialCorruptCheck=true", 6),
-    ("--feature-gates=CompactHashCheck=true", 6),
-    ("--feature-gates=LeaseCheckpoint=true", 6),
+    (
+        "--feature-gates=CompactHashCheck=true --compact-hash-check-time=100ms",
+        6,
+    ),
+    ("--corrupt-check-time=300ms", 4),
+    ("--downgrade-check-time=100ms", 6),
+    ("--feature-gates=LeaseCheckpoint=true", 3),
+    (
+        "--feature-gates=LeaseCheckpoint=true --feature-gates=LeaseCheckpointPersist=true",
+        3,
+    ),
+    ("--feature-gates=StopGRPCServiceOnDefrag=true", 4),
     ("--feature-gates=TxnModeWriteWithSharedBuffer=false", 6),
     ("--feature-gates=FastLeaseKeepAlive=false", 6),
     ("--feature-gates=PriorityRequest=true", 6),
     ("--backend-bbolt-freelist-type=array", 4),
     ("--bootstrap-defrag-threshold-megabytes=1", 6),
     ("--watch-progress-notify-interval=100ms", 10),
-    // Each request then goes through the code that describes slow ones.
-    ("--warning-apply-duration=1ns", 4),
+    // Each request then goes through the code that describes, logs or counts it.
+    (
+        "--warning-apply-duration=1ns --warning-unary-request-duration=1ns",
+        4,
+    ),
+    ("--log-level=debug --metrics=extensive", 3),
+    ("--max-learners=2", 6),
+    ("--initial-election-tick-advance=false", 4),
+    ("--compaction-sleep-interval=1ms", 6),
     (COMPACT_SLOWLY, 20),
     ("--quota-backend-bytes=4194304", 8),
     ("--max-txn-ops=4", 6),
@@ -49,6 +66,9 @@ const FLAGS: &[(&str, u64)] = &[
     (COMMIT_AT_ONCE, 30),
     (COMMIT_LATE, 30),
 ];
+
+/// Without it, no member joins others in their first five seconds. A lone member would let itself be removed.
+const JOIN_AT_ONCE: &str = "--strict-reconfig-check=false";
 
 /// A compaction takes its time then, and a crash comes in the middle of it.
 const COMPACT_SLOWLY: &str = "--compaction-batch-limit=1";
@@ -131,10 +151,13 @@ pub(crate) fn setup(seed: u64, mixed: Option<&str>) -> Setup {
         mixed: mixed.map(str::to_owned),
         ..Setup::of(if several { 3 } else { 1 }, clients)
     };
-    for (flag, chance) in FLAGS {
+    for (flags, chance) in FLAGS {
         if per_cent(*chance) {
-            setup.flags.push((*flag).to_owned());
+            setup.flags.extend(flags.split(' ').map(str::to_owned));
         }
+    }
+    if several && per_cent(40) {
+        setup.flags.push(JOIN_AT_ONCE.to_owned());
     }
     if per_cent(if several { 65 } else { 25 }) {
         setup.snapshot_count = Some(SNAPSHOT_COUNT);
@@ -423,6 +446,8 @@ impl Drawer {
 mod tests {
     use std::collections::BTreeSet;
 
+    use prost_reflect::MessageDescriptor;
+
     use super::*;
 
     #[test]
@@ -439,24 +464,34 @@ mod tests {
                 if let Err(error) = call.encode(&request) {
                     panic!("{error}: {request}");
                 }
-                each_field(&line.call, &line.request, &mut drawn);
+                each_field(&call.input, &line.request, &mut drawn);
             }
         }
-        let mut lacking = Vec::new();
-        for call in calls::all() {
-            for field in call.input.fields() {
-                let name = format!("{} {}", call.name, field.json_name());
-                if !drawn.contains(&name) {
-                    lacking.push(name);
+        let mut all = BTreeSet::new();
+        let mut left = Vec::from_iter(calls::all().map(|call| call.input.clone()));
+        while let Some(message) = left.pop() {
+            for field in message.fields() {
+                if all.insert(field.full_name().to_owned()) {
+                    left.extend(field.kind().as_message().cloned());
                 }
             }
         }
+        let lacking = Vec::from_iter(all.difference(&drawn));
         assert!(lacking.is_empty(), "never drawn: {lacking:?}");
     }
 
-    fn each_field(call: &str, request: &Value, drawn: &mut BTreeSet<String>) {
-        let fields = request.as_object().into_iter().flatten();
-        drawn.extend(fields.map(|(field, _)| format!("{call} {field}")));
+    /// Notes the fields that are given, at any depth.
+    fn each_field(message: &MessageDescriptor, value: &Value, drawn: &mut BTreeSet<String>) {
+        for item in value.as_array().into_iter().flatten() {
+            each_field(message, item, drawn);
+        }
+        for (name, value) in value.as_object().into_iter().flatten() {
+            let field = message.get_field_by_json_name(name).unwrap();
+            drawn.insert(field.full_name().to_owned());
+            if let Some(inner) = field.kind().as_message() {
+                each_field(inner, value, drawn);
+            }
+        }
     }
 
     #[test]
