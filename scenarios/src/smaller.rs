@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use toml::Value;
 
 use crate::check;
-use crate::check::all_members;
 use crate::error::At;
 use crate::plan::{Action, Plan};
 
@@ -51,7 +50,10 @@ impl Plan {
         plan.rounds = self.rounds.iter().map(place).collect();
         plan.rounds.dedup();
         plan.rounds.retain(|start| (1..kept.len()).contains(start));
-        let members: BTreeSet<_> = all_members(&plan).into_iter().map(str::to_owned).collect();
+        let members: BTreeSet<_> = check::all_members(&plan)
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
         plan.traffic
             .clients
             .retain(|client| members.contains(&client.member));

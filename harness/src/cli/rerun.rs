@@ -12,6 +12,7 @@ use reports::quoted;
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
 use super::campaign::{Outcome, Ready, made, pin_swaps};
+use super::hunt::replay::is_sequence;
 use super::{resolve, run_directory, usage};
 use crate::archive::Archive;
 use crate::console::errln;
@@ -167,6 +168,11 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
         return Ok((plan, outcome));
     }
     let name = path.display().to_string();
+    if is_sequence(&name) {
+        return Err(usage(format!(
+            "{name} is no plan: give the requests of a find to gauntlet hunt --replay"
+        )));
+    }
     let archive = Archive::read(path, &["plan.toml", "verdict.json"])
         .map_err(|error| usage(format!("{name}: {error:#}")))?;
     if let Some(Archive { files, .. }) = archive {

@@ -181,9 +181,11 @@ fn bisect_takes_the_requests_of_a_find() {
         assert_eq!(text(&played).lines().count(), lines.len());
     }
 
-    let (code, printed) = call(&gauntlet, "run r.jsonl");
-    assert_eq!(code, 64, "{printed}");
-    assert!(printed.contains("hunt --replay"), "{printed}");
+    for verb in ["run", "reproduce", "shrink"] {
+        let (code, printed) = call(&gauntlet, &format!("{verb} r.jsonl"));
+        assert_eq!(code, 64, "{printed}");
+        assert!(printed.contains("hunt --replay"), "{printed}");
+    }
 }
 
 #[test]
