@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use failpoints::process::{ExitStatus, Process, SignalError, SpawnError, SpawnSpec, Spawner};
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
 use tokio::time::{sleep, timeout};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
@@ -64,6 +66,27 @@ async fn a_member_dies_with_the_process_that_started_it() {
         assert!(killed.elapsed() < SECOND, "{sleeper} outlived its parent");
         sleep(Duration::from_millis(5)).await;
     }
+}
+
+#[tokio::test]
+async fn processes_that_share_a_processor_wait_for_it_and_one_that_sleeps_does_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = sched_getaffinity(Pid::this()).unwrap();
+    let first = (0..CpuSet::count()).find(|cpu| own.is_set(*cpu).unwrap());
+    let mut one = CpuSet::new();
+    one.set(first.unwrap()).unwrap();
+    let mut all = vec![start(dir.path(), "/bin/sleep", &["1000"]).await];
+    for _ in 0..2 {
+        let busy = start(dir.path(), "/bin/sh", &["-c", "while :; do :; done"]).await;
+        sched_setaffinity(Pid::from_raw(busy.pid()), &one).unwrap();
+        all.push(busy);
+    }
+    sleep(SECOND / 2).await;
+    let before = [0, 1].map(|at| all[at].waited_for_processor());
+    sleep(SECOND).await;
+    let [sleeping, busy] = [0, 1].map(|at| all[at].waited_for_processor().abs_diff(before[at]));
+    assert!(busy > SECOND / 4, "{busy:?}");
+    assert!(sleeping < SECOND / 4, "{sleeping:?}");
 }
 
 #[tokio::test]

@@ -9,8 +9,8 @@ use api::errors::{
 };
 use checker::history::{
     AccountsRequest, AuthRequest, Bytes, ClusterRequest, Compare, CompareResult, CompareTarget,
-    MaintenanceRequest, Outcome, Phase, Purpose, PutRequest, RangeRequest, Request, Response,
-    Service, StatusResponse, TxnOp, TxnRequest,
+    MaintenanceRequest, ObservationRecord, Outcome, Phase, Purpose, PutRequest, RangeRequest,
+    Request, Response, Service, StatusResponse, TxnOp, TxnRequest,
 };
 use futures_util::future::try_join_all;
 use scenarios::plan::{Action, Plan, Step, StoreKind, UserPlan};
@@ -76,6 +76,7 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
 /// until answered or [`LIVENESS_LIMIT`] is over.
 pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let start = Instant::now();
+    let waits = admin.cluster().waits().await;
     let mut voters = admin.cluster().voters().await;
     let mut room: Option<Instant> = None;
     for round in 0.. {
@@ -130,6 +131,14 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         admin
             .wait_caught_up(Purpose::LivenessCatchUp, &member, left)
             .await?;
+    }
+    // Over a moment every member waits now and then.
+    if start.elapsed() > LIVENESS_LIMIT / 2 {
+        let (at, members) = (admin.recorder().clock().now(), waits.starved());
+        if !members.is_empty() {
+            let starved = ObservationRecord::Starved { at, members };
+            admin.recorder().observe(starved).await?;
+        }
     }
     Ok(())
 }
@@ -480,7 +489,7 @@ async fn wait_at_rest(
 /// Records the beginning of a phase.
 pub async fn enter(admin: &Admin, phase: Phase) -> anyhow::Result<()> {
     let at = admin.recorder().clock().now();
-    let record = checker::history::ObservationRecord::Phase { at, phase };
+    let record = ObservationRecord::Phase { at, phase };
     admin.recorder().observe(record).await?;
     Ok(())
 }

@@ -10,7 +10,7 @@
 //! log-in, which a member can only give once it has applied its log up to there.
 //!
 //! A member that refuses by order of the plan ([`refusal`]) is not judged, nor is one that was never started
-//! again.
+//! again. While any member is starved of processor time, being late proves nothing.
 
 use api::errors::{is_corrupt, is_no_space};
 
@@ -18,7 +18,8 @@ use super::at_rest::{CatchUp, catch_up};
 use super::findings::{Findings, Found};
 use crate::history::words::{and, count, ms};
 use crate::history::{
-    Asked, MaintenanceRequest, Outcome, Phase, ProcessEventKind, Purpose, Request, Response,
+    Asked, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind, Purpose,
+    Request, Response,
 };
 use crate::run::{Class, Run, class_of, error_text};
 use crate::verdict::Finding;
@@ -174,8 +175,32 @@ fn serves(
         format!("{healed} by {}.", ms(began)),
         format!("{voter} {asked}"),
     ];
-    findings.broken("unserved", found(title, explanation));
+    let unserved = found(title, explanation);
+    let is_alarm = matches!(&last.outcome, Outcome::Error { code, message, .. }
+        if is_no_space(*code, message) || is_corrupt(*code, message));
+    match gone.is_some() || lost || is_alarm {
+        true => findings.broken("unserved", unserved),
+        false => too_slow(run, "unserved", unserved, findings),
+    }
     served.map(|late| late.until)
+}
+
+/// Adds a finding that the time ran out. Every member needs the others, so one that was starved excuses all.
+fn too_slow(run: &Run<'_>, what: &str, mut finding: Finding, findings: &mut Findings) {
+    let mut observations = run.recorded.observations.list.iter();
+    let starved = observations.find_map(|record| match record {
+        ObservationRecord::Starved { members, .. } => Some(members),
+        _ => None,
+    });
+    let Some(starved) = starved else {
+        return findings.broken(what, finding);
+    };
+    finding.title = format!(
+        "the machine gave {} too little processor time to judge liveness: {}",
+        and(starved),
+        finding.title
+    );
+    findings.undecided(finding);
 }
 
 /// The time until which the harness kept trying: its last try, or the next phase, which begins when
@@ -221,7 +246,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             if behind.is_some_and(|behind| behind + SLACK_NS >= deadline) {
                 let title =
                     format!("{member} caught up only {after} after healing, later than {limit} s");
-                findings.broken("late", late(title));
+                too_slow(run, "late", late(title), findings);
             } else {
                 findings.undecided(late(format!(
                     "{member} was seen to have caught up only {after} after healing, and not watched before"
@@ -247,7 +272,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             let behind = behind.observed([observation]).seen(at);
             match unwatched {
                 true => findings.undecided(behind),
-                false => findings.broken("behind", behind),
+                false => too_slow(run, "behind", behind, findings),
             }
         }
         CatchUp::Unseen => {

@@ -46,7 +46,7 @@ use serde::{Deserialize, Serialize};
 /// unknown fields are ignored.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const SCHEMA_MINOR: u32 = 6;
+pub const SCHEMA_MINOR: u32 = 7;
 
 /// Whether a field can be left out of a record.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

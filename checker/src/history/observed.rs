@@ -59,6 +59,11 @@ pub enum ObservationRecord {
     },
     /// A line in a member's log that says fatal or panic.
     FatalLog(LogLine),
+    /// These members waited for a processor most of the time in which they had to serve again.
+    Starved {
+        at: u64,
+        members: Vec<String>,
+    },
     /// Something the harness has to say, for example why a judgement could not be made.
     Note {
         at: u64,

@@ -1,5 +1,6 @@
 use checker::history::{
-    MaintenanceRequest, Phase, ProcessEventKind, Purpose, Request, Response, ResponseHeader,
+    MaintenanceRequest, ObservationRecord, Phase, ProcessEventKind, Purpose, Request, Response,
+    ResponseHeader,
 };
 use checker::run::{About, Recorded, Run};
 use checker::verdict::CheckReport;
@@ -79,6 +80,25 @@ fn serving_within_the_limit_holds_and_later_does_not() {
     }
 }
 
+fn starved(mut recorded: Recorded) -> Recorded {
+    let members = vec!["m1".into()];
+    let starved = ObservationRecord::Starved { at: 1, members };
+    recorded.observations.list.push(starved);
+    recorded
+}
+
+#[test]
+fn being_late_beside_a_starved_member_decides_nothing() {
+    let run = |after_s| starved(slow("m2", Purpose::LivenessWrite, after_s, 40));
+    expect(&run(20), Live, Holds);
+    for after_s in [33, 99] {
+        says(
+            &expect(&run(after_s), Live, Inconclusive),
+            &["gave m1 too little processor time", "m2 served no write"],
+        );
+    }
+}
+
 #[test]
 fn nobody_waits_for_a_member_that_ended_by_itself() {
     let ended = |gone: &[&str], planned| {
@@ -100,6 +120,7 @@ fn nobody_waits_for_a_member_that_ended_by_itself() {
     };
     let gone = expect(&ended(&["m2"], false), Live, Violated);
     says(&gone, &["m2 served no write", "ended by itself"]);
+    expect(&starved(ended(&["m2"], false)), Live, Violated);
     expect(&ended(&["m2"], true), Live, Inconclusive);
     let most = expect(&ended(&["m2", "m3"], false), Live, Violated);
     says(&most, &["m1 served no write", "most voters had ended"]);
@@ -175,6 +196,7 @@ fn a_member_that_does_not_catch_up_is_named() {
         &["m3 had not caught up", "up to 3", "the leader up to 12"],
     );
     expect(&lag(5), Live, Inconclusive);
+    expect(&starved(lag(30)), Live, Inconclusive);
 }
 
 const FULL: (i32, &str) = (8, "etcdserver: mvcc: database space exceeded");

@@ -153,6 +153,17 @@ impl Handle {
         self.exited().is_none()
     }
 
+    /// How long its threads were ready to run and had no processor, in sum. Threads that have ended do not count,
+    /// and a kernel without scheduler statistics gives zero.
+    pub fn waited_for_processor(&self) -> Duration {
+        let threads = procfs::process::Process::new(self.pid()).and_then(|process| process.tasks());
+        let threads = threads.into_iter().flatten().flatten();
+        let waits = threads.filter_map(|thread| Some(thread.schedstat().ok()?.run_delay));
+        let nanos = waits.sum();
+        // The pid may be another's by now.
+        Duration::from_nanos(if self.is_running() { nanos } else { 0 })
+    }
+
     /// Waits until it has ended and is reaped.
     pub async fn exit(&self) -> ExitStatus {
         let mut exit = self.0.exit.subscribe();

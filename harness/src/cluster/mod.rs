@@ -17,6 +17,7 @@ mod membership;
 mod points;
 mod processes;
 mod releases;
+mod starved;
 mod template;
 mod tls;
 mod tracing;

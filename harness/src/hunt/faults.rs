@@ -117,10 +117,15 @@ impl Playing<'_> {
         let answer = self.clients[0].ask(&add).await?;
         lock(&self.shared.names).0.insert("added".into(), added);
         let listed = answer.and_then(|answer| recorded::response(&add.call, &answer));
-        let Some(Response::Cluster { members, .. }) = listed else {
+        let members = match listed {
+            Some(Response::Cluster { members, .. }) => members,
+            _ => Vec::new(),
+        };
+        // It would have to be given the names of all others, and one that was added and never started has none.
+        if members.iter().filter(|one| one.name.is_empty()).count() != 1 {
             cluster.forget(&member).await;
             return Ok(());
-        };
+        }
         cluster.join(&member, &url, &members, true).await?;
         let began = Instant::now();
         while !self.serves(&member).await? && began.elapsed() < JOIN_LIMIT {
@@ -214,13 +219,15 @@ impl Playing<'_> {
             client.sessions.clear();
         }
         let misled = self.shared.misled.load(Ordering::Relaxed);
+        let waits = self.admin.cluster().waits().await;
         let serves = self.serves(member).await?;
         if serves && !misled {
             self.others_serve(member).await?;
         }
         // Members that have wrong addresses of others do not find them.
         let cluster = self.admin.cluster();
-        if !serves && !misled && cluster.is_running(member).await && cluster.has_quorum().await {
+        let is_late = !serves && !misled && waits.starved().is_empty();
+        if is_late && cluster.is_running(member).await && cluster.has_quorum().await {
             let title = format!("{member} does not serve after a restart");
             let kind = Kind {
                 what: "unserved".to_owned(),

@@ -25,7 +25,7 @@ use crate::wind_down::enter;
 /// How long members may take to serve.
 const READY_LIMIT: Duration = Duration::from_secs(10);
 /// How long one of them is waited for before it is asked again: a read that came before there was a leader may wait
-/// for seconds.
+/// for seconds. Later tries get as long as all before them took, since on a busy machine every read takes longer.
 const READY_TRY: Duration = Duration::from_millis(250);
 /// How long a member that has ended is looked at once it is started again.
 const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
@@ -244,7 +244,7 @@ impl<'a> Playing<'a> {
         let session = Session::new(&self.admin.cluster().client_endpoint(member).await?)?;
         while began.elapsed() < READY_LIMIT {
             let asked = session.exchange(&read.path, request.clone(), Until::End);
-            match tokio::time::timeout(READY_TRY, asked).await {
+            match tokio::time::timeout(READY_TRY.max(began.elapsed()), asked).await {
                 Ok(Ok(_)) => return Ok(true),
                 // With auth on, it is refused after the quorum was asked.
                 Ok(Err(status)) if is_auth(&status) => return Ok(true),
@@ -281,6 +281,7 @@ impl<'a> Playing<'a> {
             return Ok(());
         }
         self.heal().await?;
+        let waits = self.admin.cluster().waits().await;
         let mut serve = true;
         for member in &members {
             serve &= self.serves(member).await?;
@@ -291,6 +292,10 @@ impl<'a> Playing<'a> {
             if std::mem::take(&mut *lock(&self.shared.unanswered)).is_empty() {
                 return Ok(());
             }
+        }
+        if !waits.starved().is_empty() {
+            self.shared.over.store(true, Ordering::Relaxed);
+            return Ok(());
         }
         let (what, title) = match serve {
             true => (
