@@ -93,6 +93,9 @@ impl Difference {
         else {
             return "";
         };
+        if own.key != answered.key {
+            return "";
+        }
         // An answer without values does not show one.
         let value = !answered.value.as_slice().is_empty() && own.value != answered.value;
         [

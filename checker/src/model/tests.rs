@@ -451,6 +451,9 @@ fn equal_sort_values_may_come_in_any_order() {
     let kind = |kvs| agrees(kvs).unwrap_err().kind;
     assert_eq!(kind(vec![kv("d", 5), kv("d", 5)]), DifferenceKind::Order);
     assert_eq!(kind(vec![kv("d", 5), kv("b", 4)]), DifferenceKind::Content);
+    let field = |kvs| agrees(kvs).unwrap_err().field();
+    assert_eq!(field(vec![kv("d", 5), kv("d", 5)]), "");
+    assert_eq!(field(vec![kv("d", 5), kv("b", 4)]), "mod_revision");
     assert_eq!(kind(vec![kv("d", 5)]), DifferenceKind::Presence);
     assert_eq!(kind(vec![kv("d", 5), kv("x", 4)]), DifferenceKind::Presence);
 }
