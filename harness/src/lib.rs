@@ -26,6 +26,7 @@ mod hunt;
 mod inspect;
 pub mod install;
 pub mod judging;
+mod launcher;
 mod log_time;
 pub mod nemesis;
 pub mod progress;

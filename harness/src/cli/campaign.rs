@@ -8,7 +8,6 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use checker::judge::Shown;
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use reports::Story;
@@ -23,6 +22,7 @@ use super::{exit_of, resolve, runtime, usage};
 use crate::capabilities;
 use crate::cluster::{Program, Unfit, check_faults};
 use crate::console::causes;
+use crate::launcher::launcher;
 use crate::progress::Progress;
 use crate::run::{Interrupted, RunOptions, RunSummary, run as run_plan};
 use crate::signals;
@@ -140,7 +140,7 @@ impl Ready {
         swaps: BTreeMap<String, Program>,
         out: &Path,
     ) -> anyhow::Result<Self> {
-        let launcher = std::env::current_exe().context("where is this executable?")?;
+        let launcher = launcher();
         Ok(Self {
             missing: capabilities::missing(&plan, &launcher),
             already_present: false,

@@ -14,6 +14,7 @@ use super::runtime;
 use crate::capabilities::Capability;
 use crate::console::outln;
 use crate::install::{self, Source};
+use crate::launcher::launcher;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
@@ -26,7 +27,7 @@ pub(super) struct Args {
 type Finding = (&'static str, Result<String, String>, &'static str);
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
-    let launcher = std::env::current_exe()?;
+    let launcher = launcher();
     let tried = |result: anyhow::Result<String>| result.map_err(|error| format!("{error:#}"));
     let mut findings: Vec<Finding> = vec![
         (

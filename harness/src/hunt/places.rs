@@ -18,6 +18,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::session::Player;
 use crate::admin::Admin;
+use crate::launcher::launcher;
 use crate::progress::Progress;
 use crate::run::phases;
 
@@ -118,8 +119,7 @@ async fn look(
         .process("m1")
         .await
         .context("m1 has ended")?;
-    let launcher = std::env::current_exe()?;
-    let tracer = Tracer::start(&launcher, process.pid()).await?;
+    let tracer = Tracer::start(&launcher(), process.pid()).await?;
     let mut events = tracer.events();
     let bias = symbols.bias_in(process.pid())?;
     let functions = symbols.functions().filter(|one| names.contains(one.name));

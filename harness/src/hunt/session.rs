@@ -16,6 +16,7 @@ use super::sign::{Seen, Sign};
 use super::twin::Answers;
 use crate::admin::Admin;
 use crate::judging::{self, EVIDENCE, Evidence};
+use crate::launcher::launcher;
 use crate::progress::Progress;
 use crate::run::{Driven, RunOptions, record};
 use crate::run_dir;
@@ -42,7 +43,6 @@ pub(crate) struct Player {
     pub(crate) others: BTreeMap<String, Subject>,
     /// Where run directories go.
     pub(crate) out: PathBuf,
-    pub(crate) launcher: PathBuf,
     /// The bug that is put into every member.
     pub(crate) planted: Option<Planted>,
 }
@@ -80,14 +80,13 @@ impl Played {
 }
 
 impl Player {
-    pub(crate) fn new(subject: Subject, out: PathBuf) -> std::io::Result<Self> {
-        Ok(Self {
+    pub(crate) fn new(subject: Subject, out: PathBuf) -> Self {
+        Self {
             subject,
             others: BTreeMap::new(),
             out,
-            launcher: std::env::current_exe()?,
             planted: None,
-        })
+        }
     }
 
     /// The same on another store, as it is.
@@ -207,7 +206,7 @@ impl Player {
                 .iter()
                 .map(|(spec, other)| (spec.clone(), other.program.clone()))
                 .collect(),
-            launcher: self.launcher.clone(),
+            launcher: launcher(),
             out: self.out.clone(),
             keep_data: false,
             typed: false,

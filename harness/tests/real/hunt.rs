@@ -245,6 +245,24 @@ fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
     assert_eq!(code, 4, "{printed}");
 }
 
+#[test]
+fn a_hunt_goes_on_when_its_executable_is_gone() {
+    let gauntlet = Gauntlet::new();
+    assert_eq!(call(&gauntlet, "etcd install 3.5.1").0, 0);
+    let (dir, copy) = (gauntlet.out.path(), gauntlet.out.path().join("gauntlet"));
+    // By another process: a file that this one has open for writing while it forks cannot be executed.
+    let mut cp = Command::new("cp");
+    let copied = cp.arg(env!("CARGO_BIN_EXE_gauntlet")).arg(&copy).status();
+    assert!(copied.unwrap().success());
+    let mut hunt = Command::new(&copy);
+    hunt.args("hunt --store etcd@3.5.1 --by requests --for 1s --jobs 1 --seed 1".split(' '));
+    let mut hunt = hunt.current_dir(dir).stdout(Stdio::null()).spawn().unwrap();
+    std::fs::remove_file(copy).unwrap();
+    hunt.wait().unwrap();
+    let progress: Value = serde_json::from_str(&text(&dir.join("hunt/hunt.json"))).unwrap();
+    assert_ne!(progress["tested"], 0, "{progress}");
+}
+
 /// etcd PR 13541 needs a defragmentation while one function runs, and no write meanwhile. About every second run shows it.
 #[test]
 fn maintenance_overtakes_a_function_that_the_sweep_holds() {

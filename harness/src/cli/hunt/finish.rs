@@ -17,6 +17,7 @@ use crate::hunt::sequence::Sequence;
 use crate::hunt::session::Player;
 use crate::hunt::shrink::shrink;
 use crate::hunt::sign::Sign;
+use crate::launcher::launcher;
 use crate::{install, signals, subject};
 
 /// How long one is shrunk at most; a known bug only has to be avoided.
@@ -165,7 +166,7 @@ fn others(player: &Player) -> impl Iterator<Item = Player> {
 fn shrunk(player: &Player, run: &Path, until: Instant) -> anyhow::Result<String> {
     let output = tempfile::tempfile()?;
     let time = until.saturating_duration_since(Instant::now());
-    let mut shrinking = Command::new(&player.launcher)
+    let mut shrinking = Command::new(launcher())
         .arg("shrink")
         .arg(run)
         .args(["--store", &player.subject.pin.spec])

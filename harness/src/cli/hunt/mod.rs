@@ -238,7 +238,7 @@ fn players(args: &Args, out: &Path) -> anyhow::Result<Vec<Player>> {
             .map(|one| (one.pin.spec.clone(), one.clone())),
     );
     let player = |subject| {
-        let mut player = Player::new(subject, made(out)?)?;
+        let mut player = Player::new(subject, made(out)?);
         player.others = others.clone();
         if let Some(bug) = &args.bug {
             let mut plan = player.plan(

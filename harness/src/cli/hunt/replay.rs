@@ -80,7 +80,7 @@ pub(in crate::cli) fn outcome(
     out: &Path,
 ) -> anyhow::Result<Outcome> {
     let began = Instant::now();
-    let player = Player::new(subject.clone(), out.to_owned())?;
+    let player = Player::new(subject.clone(), out.to_owned());
     let plan = player.plan(sequence, seed)?;
     let played = match player.play(sequence, seed) {
         Ok(played) => played,
