@@ -9,9 +9,6 @@ use crate::{Part, Story};
 /// Lines of one paragraph that a reader of a terminal would read: values can be long.
 const LINES_MAX: usize = 6;
 
-/// A space at which no line ends.
-const BOUND: char = '\u{a0}';
-
 /// How a piece of text stands out, on a terminal that shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Look {
@@ -126,20 +123,31 @@ impl<'s> Text<'s> {
             return self.line(command);
         }
         // A flag stays with its value.
-        let mut text = String::new();
+        let mut parts: Vec<String> = Vec::new();
         for word in command.split(' ') {
-            let of_flag = text.rsplit(' ').next().is_some_and(|last| {
-                last.starts_with("--") && !last.contains(['=', BOUND]) && !word.starts_with('-')
-            });
-            text.push(if of_flag { BOUND } else { ' ' });
-            text.push_str(word);
+            let awaits = |last: &str| last.starts_with("--") && !last.contains(['=', ' ']);
+            match parts.last_mut() {
+                Some(last) if awaits(last) && !word.starts_with('-') => {
+                    *last += &format!(" {word}")
+                }
+                _ => parts.push(word.to_owned()),
+            }
         }
         let indent = label.chars().count() + 2;
-        let lines = wrap(text.trim_start(), self.width - indent - 2);
+        let width = self.width - indent - 2;
+        // A part that is longer than a line stays whole.
+        let mut lines: Vec<String> = Vec::new();
+        for part in parts {
+            match lines.last_mut() {
+                Some(line) if line.chars().count() + part.chars().count() < width => {
+                    *line += &format!(" {part}");
+                }
+                _ => lines.push(part),
+            }
+        }
         for (place, line) in lines.iter().enumerate() {
             let before = if place > 0 { indent } else { 0 };
             let more = if place + 1 < lines.len() { " \\" } else { "" };
-            let line = line.replace(BOUND, " ");
             self.line(&format!("{}{line}{more}", " ".repeat(before)));
         }
     }
@@ -239,6 +247,16 @@ mod tests {
     fn a_word_longer_than_the_line_is_broken() {
         assert_eq!(wrap("ab cdefgh", 4), ["ab", "cdef", "gh"]);
         assert_eq!(wrap("", 4), [""]);
+    }
+
+    #[test]
+    fn a_command_is_broken_between_its_words_alone() {
+        let mut text = Text::new(20);
+        text.command("", "gauntlet hunt --replay a/long/path/r.jsonl --store x");
+        assert_eq!(
+            text.text(false),
+            "gauntlet hunt \\\n  --replay a/long/path/r.jsonl \\\n  --store x\n"
+        );
     }
 
     #[test]
