@@ -92,8 +92,15 @@ impl<'a> Lease<'a> {
 
     /// Whether the lease may have been granted after it was gone and before this was answered.
     fn granted_again(&self, gone: &Op<'_>, op: &Op<'_>) -> bool {
-        let mut granted = self.granted.iter().chain(&self.doubtful);
+        let doubtful = self.doubtful(grants);
+        let mut granted = self.granted.iter().copied().chain(doubtful);
         granted.any(|grant| grant.latest() >= gone.call && grant.call <= op.latest())
+    }
+
+    /// Those of some kind among the requests that are left out.
+    fn doubtful(&self, is_of_kind: fn(&Request) -> bool) -> impl Iterator<Item = &'a Op<'a>> {
+        let all = self.left_out.iter().copied();
+        all.filter(move |op| is_of_kind(op.request))
     }
 }
 
@@ -107,6 +114,14 @@ fn time_left(op: &Op<'_>) -> i64 {
     }
 }
 
+fn grants(request: &Request) -> bool {
+    matches!(request, Request::LeaseGrant { .. })
+}
+
+fn revokes(request: &Request) -> bool {
+    matches!(request, Request::LeaseRevoke { .. })
+}
+
 fn renews(op: &Op<'_>) -> bool {
     matches!(op.request, Request::LeaseKeepAlive { .. })
 }
@@ -115,8 +130,9 @@ fn renews(op: &Op<'_>) -> bool {
 struct Lease<'a> {
     /// Grants that can have taken effect.
     granted: Vec<&'a Op<'a>>,
-    /// Grants that are left out of the order of all operations.
-    doubtful: Vec<&'a Op<'a>>,
+    /// Grants, renewals and revocations that are left out of the order of all operations. They prove nothing, and may
+    /// have taken effect.
+    left_out: Vec<&'a Op<'a>>,
     renewed: Vec<&'a Op<'a>>,
     revoked: Vec<&'a Op<'a>>,
     /// Answers that it is gone, of those who would have changed it: keep-alives and revocations.
@@ -140,8 +156,12 @@ fn leases<'a>(run: &'a Run<'a>) -> HashMap<i64, Lease<'a>> {
         }
         // What fits no order may have been done all the same.
         if run.left_out.contains(op.id) {
-            if let (Request::LeaseGrant { id, .. }, true) = (op.request, may_have) {
-                leases.entry(*id).or_default().doubtful.push(op);
+            if let Request::LeaseGrant { id, .. }
+            | Request::LeaseKeepAlive { id }
+            | Request::LeaseRevoke { id } = op.request
+                && may_have
+            {
+                leases.entry(*id).or_default().left_out.push(op);
             }
             continue;
         }
@@ -232,7 +252,7 @@ impl<'a> Lease<'a> {
         let mut gone: Vec<_> = self.gone.clone();
         gone.sort_by_key(|op| answered(op));
         gone.into_iter().find_map(|gone| {
-            let mut revoked = self.revoked.iter();
+            let mut revoked = self.revoked.iter().copied().chain(self.doubtful(revokes));
             if revoked.any(|one| one.call <= answered(gone)) {
                 return None;
             }
@@ -251,6 +271,10 @@ impl<'a> Lease<'a> {
         let revocations = self.revoked.iter().filter(|op| op.class == Class::Ok);
         let alive = revocations.copied().chain(self.shown);
         let late = alive.filter_map(|alive| {
+            let mut doubtful = self.doubtful(|request| !revokes(request));
+            if doubtful.any(|op| op.call < answered(alive)) {
+                return None;
+            }
             let before = self.granted.iter().chain(&self.renewed);
             let last = before
                 .filter(|op| op.call < answered(alive))
@@ -290,6 +314,7 @@ impl<'a> Lease<'a> {
             } else if *ttl >= 0
                 && granted.len() == self.granted.len()
                 && !granted.is_empty()
+                && self.doubtful(grants).next().is_none()
                 && !granted.contains(&granted_ttl.unsigned_abs())
             {
                 format!("it was granted for {granted_ttl} seconds")

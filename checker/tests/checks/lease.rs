@@ -2,7 +2,7 @@ use checker::history::{
     Outcome, PutResponse, RangeRequest, Record, Request, Response, Return, TxnOp, TxnOpResponse,
     TxnRequest, TxnResponse,
 };
-use checker::run::{About, Run};
+use checker::run::{About, OperationId, Run};
 use checker::verdict::Guarantee::Lease;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
@@ -103,6 +103,33 @@ fn a_lease_ends_no_sooner_than_its_last_renewal_promised() {
         old.client("m1", None, REVOKE, ALL, End::Error(NO_LEASE));
         expect(&old.finish(), Lease, verdict);
     }
+}
+
+#[test]
+fn a_revocation_that_fits_no_order_may_have_ended_the_lease() {
+    let mut sim = asked(&[(GRANT, End::Ok)]);
+    sim.client("m1", None, REVOKE, ALL, End::Ok);
+    let Some(Record::Return(Return {
+        id,
+        outcome: Outcome::Ok {
+            response: Response::LeaseRevoke { header },
+        },
+        ..
+    })) = sim.history.last_mut()
+    else {
+        panic!("the revocation was answered");
+    };
+    // Its member is a revision ahead of the others.
+    header.revision += 1;
+    let revocation = OperationId::History(*id);
+    sim.put("m2", "k", "v");
+    sim.client("m2", None, REVOKE, ALL, End::Error(NO_LEASE));
+    let records = sim.finish();
+    let mut run = Run::of(&records, About::default());
+    let judged = checker::judge::judge(&mut run, &Default::default());
+    assert!(run.left_out.contains(revocation));
+    let lease = judged.checks.iter().find(|check| check.guarantee == Lease);
+    assert_ne!(lease.unwrap().verdict, Violated);
 }
 
 #[test]
