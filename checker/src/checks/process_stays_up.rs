@@ -48,6 +48,8 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             findings.broken("exit", ended(event, &lines));
         }
     }
+    // The processes whose logger has announced a panic: Go's runtime repeats its words, in a line without a stack.
+    let mut panicking = Vec::new();
     for line in &lines {
         if was_removed(&roster, &line.member, line.at) || reported_with_an_exit(line, &events) {
             continue;
@@ -56,7 +58,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             let title = format!("{} logged a fatal line as the plan ended it", line.member);
             let crash = Finding::new(title, vec![line.line.clone()]);
             findings.remark(crash.about(&[&line.member]).seen(line.at));
-        } else {
+        } else if !(line.line.starts_with("panic:") && panicking.contains(&line.pid)) {
+            if line.pid.is_some() && line.line.contains(r#""level":"panic""#) {
+                panicking.push(line.pid);
+            }
             findings.broken("fatal-line", logged(line));
         }
     }

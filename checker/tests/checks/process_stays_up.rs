@@ -171,6 +171,27 @@ fn a_fatal_line_is_the_plans_from_when_something_acted_that_explains_it() {
 }
 
 #[test]
+fn a_panic_that_the_logger_announced_is_one_finding() {
+    let findings = |pid| {
+        let mut sim = Sim::new();
+        let announced = r#"{"level":"panic","msg":"no such bucket"}"#;
+        for (pid, line) in [(7, announced), (pid, "panic: no such bucket")] {
+            let at = sim.tick();
+            sim.observations.push(ObservationRecord::FatalLog(LogLine {
+                at,
+                since: None,
+                pid: Some(pid),
+                member: "m1".to_owned(),
+                line: line.to_owned(),
+            }));
+        }
+        let report = expect(&sim.finish(), ProcessStaysUp, Violated);
+        report.findings.len()
+    };
+    assert_eq!([7, 8].map(findings), [1, 2]);
+}
+
+#[test]
 fn a_removed_member_may_end_by_itself() {
     let mut sim = Sim::new();
     sim.stores.remove("m3");
