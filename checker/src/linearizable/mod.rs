@@ -39,6 +39,7 @@ mod revisions;
 mod rounds;
 mod search;
 mod statics;
+mod unnamed;
 mod verify;
 
 pub use dense::{Dense, Ordered};
@@ -168,7 +169,23 @@ struct Progress {
 /// Of `observations` only the harness's own writes and linearizable reads count: they take
 /// revisions like any client's.
 pub fn check(history: &[Record], observations: &[ObservationRecord], options: &Options) -> Outcome {
-    rounds::judge(history, observations, options, &mut Progress::default())
+    judge(history, observations, options, &mut Progress::default())
+}
+
+fn judge(
+    history: &[Record],
+    observations: &[ObservationRecord],
+    options: &Options,
+    progress: &mut Progress,
+) -> Outcome {
+    let outcome = rounds::judge(history, observations, options, progress);
+    if !matches!(outcome, Outcome::Holds { .. })
+        && let Some((history, observations)) = unnamed::named(history, observations)
+    {
+        *progress = Progress::default();
+        return rounds::judge(&history, &observations, options, progress);
+    }
+    outcome
 }
 
 /// Checks a history and gives the result as a report on [`Guarantee::Linearizable`]; where it is
@@ -179,7 +196,7 @@ pub fn report(
     options: &Options,
 ) -> (CheckReport, Option<Rest>) {
     let mut progress = Progress::default();
-    let outcome = rounds::judge(history, observations, options, &mut progress);
+    let outcome = judge(history, observations, options, &mut progress);
     let Progress {
         operations,
         revisions,

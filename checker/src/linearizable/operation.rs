@@ -238,7 +238,7 @@ fn role_of_error(request: &Request, why: NoEffect) -> Role {
 fn role_of_unknown(request: &Request) -> Role {
     match request {
         Request::Put(_) | Request::Delete(_) | Request::LeaseRevoke { .. } => Role::Maybe,
-        // Without its id nobody can have used the lease.
+        // One without an id gets it from `unnamed`, if its lease was used.
         Request::LeaseGrant { id, .. } if *id != 0 => Role::Maybe,
         Request::Txn(txn) if txn.ops().any(TxnOp::writes) => Role::Maybe,
         Request::Compact { revision, .. } if *revision > 0 => Role::MaybeCompaction(*revision),

@@ -6,6 +6,7 @@ use super::calls::{AHEAD, Calls, is_local};
 use super::content::Checks;
 use super::leases::{Leases, lease_of};
 use super::operation::{Operation, OperationId, Operations, Role};
+use super::unnamed::named;
 use super::{Options, OrderStep};
 use crate::history::{ObservationRecord, Record, Request, Response};
 use crate::model::{Checkpoint, Store};
@@ -20,11 +21,17 @@ pub fn verify(
     observations: &[ObservationRecord],
     order: &[OrderStep],
 ) -> Result<(), String> {
-    confirm(
-        &Calls::of(history, observations),
-        order,
-        &Options::default(),
-    )
+    let on = |history: &[Record], observations: &[ObservationRecord]| {
+        confirm(
+            &Calls::of(history, observations),
+            order,
+            &Options::default(),
+        )
+    };
+    on(history, observations).or_else(|why| match named(history, observations) {
+        Some((history, observations)) => on(&history, &observations),
+        None => Err(why),
+    })
 }
 
 pub(super) fn confirm(

@@ -259,6 +259,23 @@ fn a_lease_must_be_there() {
 }
 
 #[test]
+fn an_unanswered_grant_without_an_id_may_have_made_any_one_lease() {
+    let granted_at = |calls: &[u64]| {
+        let mut history = Builder::default();
+        history.op((10, 20), 1, put_lease("a", "1", 8), put_at(2));
+        history.op((40, 50), 1, revoke(7), revoked(2));
+        for call in calls {
+            history.op((*call, 0), 1, grant(0, 60), Unknown);
+        }
+        history
+    };
+    granted_at(&[30, 0]).holds();
+    granted_at(&[0]).violated();
+    granted_at(&[0, 60]).violated();
+    granted_at(&[30, 30]).violated();
+}
+
+#[test]
 fn serializable_reads_may_be_old_but_not_wrong() {
     let mut ok = Builder::default();
     ok.op((0, 10), 1, put("a", "1"), put_at(2));
