@@ -5,11 +5,11 @@ mod rewrites;
 mod script;
 
 use checker::history::{
-    ErrorOrigin, Event, EventKind, Meanwhile, Outcome, Record, Request, Response, WatchRequest,
-    WatchResponse,
+    Asked, ErrorOrigin, Event, EventKind, Meanwhile, ObservationRecord, Outcome, Purpose, Record,
+    Request, Response, WatchRequest, WatchResponse,
 };
 use checker::verdict::Guarantee::Watch;
-use checker::verdict::Verdict::{Inconclusive, NotRun};
+use checker::verdict::Verdict::{Inconclusive, NotRun, Violated};
 
 use crate::expect;
 use script::{Script, created, header, message, progress, since};
@@ -269,6 +269,27 @@ fn a_cancel_needs_a_compaction_above_the_next_revision() {
     script.compact(6);
     let report = script.broken(&["resumable"]);
     assert!(report.findings[0].explanation[0].contains("Nobody had asked"));
+
+    // The harness had asked for the same before.
+    let mut records = script.records();
+    let asked = ObservationRecord::Asked(Asked {
+        id: 1,
+        at: 1,
+        until: 2,
+        purpose: Purpose::Nemesis,
+        round: 0,
+        member: "m1".into(),
+        user: None,
+        request: Request::Compact {
+            revision: 6,
+            physical: false,
+        },
+        outcome: Outcome::Ok {
+            response: Response::Compact { header: header(8) },
+        },
+    });
+    records.observations.list.push(asked);
+    assert_ne!(crate::report(&records, Watch).verdict, Violated);
 }
 
 #[test]

@@ -163,7 +163,11 @@ impl<'a> Truth<'a> {
                 (op.request, op.class != Class::Definite)
             {
                 truth.compactions.push((op.call, *revision));
-                truth.compacted_at.entry(*revision).or_insert(*op);
+                // The harness's requests are listed after all of the clients'.
+                let first = truth.compacted_at.entry(*revision).or_insert(*op);
+                if op.call < first.call {
+                    *first = *op;
+                }
             }
             if let Some(answer) = op.response() {
                 truth.answered(op, answer);
