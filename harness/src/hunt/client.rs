@@ -269,6 +269,8 @@ impl Client {
             _ if is_asked => QUIET,
             _ if away.is_some() || self.shared.crashing.load(Ordering::Relaxed) => ELECTION_LIMIT,
             "Maintenance/Defragment" | "Maintenance/Snapshot" => WHOLE_LIMIT,
+            // It is answered when all is removed, with a pause after each batch.
+            "KV/Compact" if filled["physical"] == true => WHOLE_LIMIT,
             _ if call.waits() || call.goes_on() && !call.takes_many => WAIT,
             // One that follows too closely on another is dropped, by design.
             "Cluster/MemberUpdate" if line.unsettles() => ELECTION_LIMIT,
