@@ -350,5 +350,10 @@ fn a_lease_with_keys_of_others_may_not_be_renewed_revoked_or_listed() {
         };
         expect(&run("b/1", &again(End::Ok)), Permitted, Holds);
         expect(&run("b/1", &again(End::Timeout)), Permitted, Holds);
+        let granted_again = |sim: &mut Sim| {
+            let grant = Request::LeaseGrant { id: 7, ttl: 5 };
+            sim.client("m1", Some("root"), grant, ALL, End::Ok);
+        };
+        expect(&run("b/1", &granted_again), Permitted, Holds);
     }
 }

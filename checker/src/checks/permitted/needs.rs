@@ -210,7 +210,8 @@ fn may_write(request: &Request, key: &Bytes, lease: i64) -> bool {
             TxnOp::Delete(delete) => in_range(key, &delete.key, &delete.range_end),
             TxnOp::Range(_) | TxnOp::Txn(_) => false,
         }),
-        Request::LeaseRevoke { id } => *id == lease,
+        // If it was granted again, it had expired with its keys.
+        Request::LeaseRevoke { id } | Request::LeaseGrant { id, .. } => *id == lease,
         _ => false,
     }
 }
