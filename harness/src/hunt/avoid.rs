@@ -88,6 +88,12 @@ pub(crate) fn trigger(sequence: &Sequence) -> Option<&Line> {
         .min_by_key(|line| Shape::of(line).share().min(EVERYDAY))
 }
 
+/// Whether no further request is needed after the trigger.
+pub(crate) fn ends_with_trigger(sequence: &Sequence) -> bool {
+    let last = sequence.lines.iter().rfind(|line| line.fault().is_none());
+    trigger(sequence) == last
+}
+
 /// Whether two shrunk sequences need the same unusual request.
 pub(crate) fn have_one_cause(one: &Sequence, other: &Sequence) -> bool {
     let shape = |of: &Sequence| (of.lines.len() <= FEW).then(|| trigger(of).map(Shape::of))?;
@@ -189,6 +195,13 @@ mod tests {
             "KV/Put",
             json!({"key": "AA==", "lease": "101"})
         )));
+    }
+
+    #[test]
+    fn a_trigger_may_need_further_requests() {
+        let (unusual, usual) = (put(1, Some("101")), put(1, None));
+        assert!(ends_with_trigger(&of(&[usual.clone(), unusual.clone()])));
+        assert!(!ends_with_trigger(&of(&[unusual, usual])));
     }
 
     #[test]

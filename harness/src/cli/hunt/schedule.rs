@@ -14,7 +14,7 @@ use super::{Args, By};
 use crate::cli::campaign::drawn_seed;
 use crate::cli::{upload, usage};
 use crate::console::{causes, errln};
-use crate::hunt::avoid::{Shape, trigger};
+use crate::hunt::avoid::{Shape, ends_with_trigger, trigger};
 use crate::hunt::find::{Find, ShownBy};
 use crate::hunt::finds::{Entry, Finds};
 use crate::hunt::places::{self, Place};
@@ -310,8 +310,8 @@ impl<'a> Hunt<'a> {
         self.sweep = Sweep::Left(left);
     }
 
-    /// Has later sessions go without what triggers the finds: nearly all where it ends a session, and otherwise half,
-    /// since the same request may have other bugs.
+    /// Has later sessions go without what triggers the finds: nearly all where that request itself ends a session, and
+    /// otherwise half, since the same request may have other bugs.
     fn avoid_finds(&mut self) {
         let avoided =
             self.own()
@@ -324,7 +324,8 @@ impl<'a> Hunt<'a> {
                     let shape = Shape::of(line);
                     let is_needed = shape.is_everyday()
                         && (line.call.starts_with("KV/") || !ends_sessions(find));
-                    (!is_needed).then_some((shape, if ends_sessions(find) { 99 } else { 50 }))
+                    let at_once = ends_sessions(find) && ends_with_trigger(sequence);
+                    (!is_needed).then_some((shape, if at_once { 99 } else { 50 }))
                 });
         self.avoid = avoided.collect();
     }
