@@ -68,7 +68,7 @@ impl Entry {
 /// One find for each cause, the worst first, with the sightings of all.
 pub(crate) fn by_cause<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Find> {
     let mut entries: Vec<_> = entries.collect();
-    entries.sort_by_key(|entry| entry.find.place());
+    entries.sort_by_key(|entry| (entry.find.place(), entry.find.pending));
     let mut causes: Vec<Entry> = Vec::new();
     for entry in entries {
         match causes.iter_mut().find(|cause| cause.has_cause_of(entry)) {
@@ -106,8 +106,9 @@ impl Finds {
         self.entries.values()
     }
 
-    /// A name that no find has. On every machine the same sign gives the same name, and another sign another.
-    pub(crate) fn name_for(&self, sign: &Sign) -> String {
+    /// A name that no find has. It ends in the number of the shard, so that no machine's find replaces another's where
+    /// they come together.
+    pub(crate) fn name_for(&self, sign: &Sign, shard: Option<usize>) -> String {
         let text = match sign.site.split(" < ").next() {
             None | Some("") => format!("{} {} {}", sign.call, sign.what, sign.by),
             Some(function) => function.to_owned(),
@@ -118,9 +119,10 @@ impl Finds {
             .filter(|word| !word.is_empty())
             .collect::<Vec<_>>()
             .join("-");
+        let shard = shard.map_or(String::new(), |part| format!("-{part}"));
         let names = (0..u32::MAX).map(|number| {
             let hash = Sha256::digest(format!("{sign:?}{number}"));
-            format!("{slug}-{:02x}{:02x}", hash[0], hash[1])
+            format!("{slug}-{:02x}{:02x}{shard}", hash[0], hash[1])
         });
         { names }
             .find(|name| !self.entries.contains_key(name))
@@ -208,7 +210,7 @@ mod tests {
                 ..Sign::default()
             };
             let find = Find {
-                name: finds.name_for(&sign),
+                name: finds.name_for(&sign, None),
                 sign,
                 known: known.map(Into::into),
                 times: 1,
@@ -223,5 +225,25 @@ mod tests {
             .map(|find| (find.known.is_some(), find.times))
             .collect();
         assert_eq!(causes, [(false, 2), (false, 1), (true, 2)]);
+    }
+
+    #[test]
+    fn shards_keep_their_finds_of_one_cause_and_the_finished_one_is_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        // Each has opened the directory before the other wrote to it.
+        let shards = [1, 2].map(|shard| (shard, Finds::open(dir.path().into()).unwrap()));
+        for (shard, mut finds) in shards {
+            let find = Find {
+                name: finds.name_for(&Sign::default(), Some(shard)),
+                pending: shard == 1,
+                times: 1,
+                ..Find::default()
+            };
+            let shown_by = ShownBy::Scenario(String::new());
+            finds.put(Entry { find, shown_by }, None).unwrap();
+        }
+        let causes = by_cause(Finds::open(dir.path().into()).unwrap().all());
+        let causes = Vec::from_iter(causes.iter().map(|find| (find.pending, find.times)));
+        assert_eq!(causes, [(false, 2)]);
     }
 }

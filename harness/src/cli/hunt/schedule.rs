@@ -127,6 +127,8 @@ pub(super) struct Hunt<'a> {
     shares: Shares,
     sweep: Sweep,
     searches_failed: u32,
+    /// The parts of the sweep whose run failed. Each is run once more, after the others.
+    parts_failed: BTreeSet<usize>,
     replays: Vec<Work>,
     avoid: Vec<Avoided>,
     /// The finds that are being shrunk, and those that time or the harness gave out on.
@@ -165,6 +167,7 @@ impl<'a> Hunt<'a> {
             shares: Shares::of(&args.by),
             sweep: Sweep::Unknown,
             searches_failed: 0,
+            parts_failed: BTreeSet::new(),
             replays: Vec::new(),
             avoid: Vec::new(),
             finishing: BTreeSet::new(),
@@ -360,13 +363,7 @@ impl<'a> Hunt<'a> {
             (Done::Finished(_), _) => unreachable!("only a find is finished"),
             (Done::Failed(why), work) => {
                 errln!("gauntlet: a session failed: {why}");
-                if matches!(work, Work::Reach) {
-                    self.searches_failed += 1;
-                    self.sweep = match self.searches_failed {
-                        ..SEARCHES_MAX => Sweep::Unknown,
-                        _ => Sweep::Left(Vec::new()),
-                    };
-                }
+                self.retry(work);
                 self.was_vain();
                 anyhow::ensure!(
                     self.vain < VAIN_MAX,
@@ -375,6 +372,25 @@ impl<'a> Hunt<'a> {
             }
         }
         self.progress.save()
+    }
+
+    /// Has the sweep try again what has failed: unlike a drawn session, no other stands in for it.
+    fn retry(&mut self, work: Work) {
+        match (work, &mut self.sweep) {
+            (Work::Reach, sweep) => {
+                self.searches_failed += 1;
+                *sweep = match self.searches_failed {
+                    ..SEARCHES_MAX => Sweep::Unknown,
+                    _ => Sweep::Left(Vec::new()),
+                };
+            }
+            (Work::Places(number, part), Sweep::Left(parts))
+                if self.parts_failed.insert(number) =>
+            {
+                parts.insert(0, (number, part));
+            }
+            _ => {}
+        }
     }
 
     fn count(&mut self, work: &Work, shown: &Shown) -> anyhow::Result<()> {
@@ -437,7 +453,10 @@ impl<'a> Hunt<'a> {
             *self.sightings.entry(seen.sign.clone()).or_default() += 1;
             match before {
                 Some(before) => (find.name, find.times) = (before.name, before.times + 1),
-                None => find.name = self.finds.name_for(&seen.sign),
+                None => {
+                    let shard = self.args.shard.map(|shard| shard.part);
+                    find.name = self.finds.name_for(&seen.sign, shard);
+                }
             }
             if self.progress.finds.insert(find.name.clone())
                 && let Some(by) = by
