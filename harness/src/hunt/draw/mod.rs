@@ -134,9 +134,10 @@ struct Drawer {
     values: u64,
     /// The request in hand may have values that no client of etcd's sends.
     odd: bool,
-    /// How many of a hundred requests are odd, and how many keys are the first.
+    /// How many of a hundred requests are odd, how many keys are the first, and how many transactions are all about it.
     odd_share: u64,
     first_share: u64,
+    near_share: u64,
     /// How often each optional field is given in this sequence, in per cent.
     shares: BTreeMap<String, u64>,
 }
@@ -201,6 +202,7 @@ pub(crate) fn sequence(
     let mut one_of = |values: [u64; 4]| values[stream.below(4) as usize];
     let (odd_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
     let fault_every = one_of([50, 100, 100, 300]);
+    let near_share = one_of([0, 25, 50, 75]);
     let mut drawer = Drawer {
         waits: focus == "Lease/" && stream.below(3) != 0,
         focus,
@@ -215,6 +217,7 @@ pub(crate) fn sequence(
         odd: false,
         odd_share,
         first_share,
+        near_share,
         shares: BTreeMap::new(),
     };
     let is_twin = drawer.setup.twin.is_some();
@@ -425,6 +428,13 @@ impl Drawer {
                 let create = call.input.get_field_by_name("create_request");
                 let create = create.map(|field| self.field(&field, &call.input, 0));
                 json!({"createRequest": create})
+            }
+            // Its operations meet on one key: each then depends on what the one before it did.
+            "KV/Txn" if !self.near && self.per_cent(self.near_share) => {
+                self.near = true;
+                let txn = self.message(&call.input, 0);
+                self.near = false;
+                txn
             }
             _ => self.message(&call.input, 0),
         };
