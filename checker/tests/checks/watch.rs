@@ -5,8 +5,8 @@ mod rewrites;
 mod script;
 
 use checker::history::{
-    Asked, ErrorOrigin, Event, EventKind, Meanwhile, ObservationRecord, Outcome, Purpose, Record,
-    Request, Response, WatchRequest, WatchResponse,
+    Asked, ErrorOrigin, Event, EventKind, Meanwhile, ObservationRecord, Outcome, Purpose,
+    RangeRequest, RangeResponse, Record, Request, Response, WatchRequest, WatchResponse,
 };
 use checker::verdict::Guarantee::Watch;
 use checker::verdict::Verdict::{Inconclusive, NotRun, Violated};
@@ -594,4 +594,31 @@ fn a_bug_of_first_events_explains_no_other_finding() {
         events[0].kv.value = "z".into();
     });
     assert_eq!(besides, (1, 1));
+}
+
+#[test]
+fn a_keys_only_answer_says_nothing_about_the_lease_of_an_event() {
+    for keys_only in [true, false] {
+        let mut script = Script::new();
+        script.unheard_put("k/1", "a");
+        let mut events = script.events(2, 2);
+        let range = RangeRequest {
+            key: "k/1".into(),
+            keys_only,
+            ..RangeRequest::default()
+        };
+        let answer = RangeResponse {
+            header: header(2),
+            kvs: vec![events[0].kv.clone()],
+            count: 1,
+            ..RangeResponse::default()
+        };
+        script.answered(Request::Range(range), Response::Range(answer));
+        events[0].kv.lease = 7;
+        script.watch(since(2), vec![message(&events)]);
+        match keys_only {
+            true => drop(script.holds()),
+            false => drop(script.broken(&["reliable"])),
+        }
+    }
 }

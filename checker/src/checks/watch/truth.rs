@@ -215,8 +215,11 @@ impl<'a> Truth<'a> {
     fn range(&mut self, op: &Op<'a>, range: &RangeRequest, answer: &'a RangeResponse) {
         for kv in &answer.kvs {
             if range.keys_only {
+                // Its lease is no evidence against a watch: since 3.7 etcd leaves it out (#22209), and that answer is
+                // not always left out here, for linearizability may be undecided.
                 let fact = Fact {
                     value: None,
+                    lease: None,
                     ..Fact::shown(kv, Origin::Answer(*op))
                 };
                 self.insert(kv.mod_revision, &kv.key, fact);
