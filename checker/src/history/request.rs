@@ -428,7 +428,8 @@ pub enum AuthRequest {
     Disable,
     UserAdd {
         user: String,
-        /// Name of the password, never the password; empty for a user without one, who cannot log in by it.
+        /// Name of the password, never the password; empty for a user without one, who cannot log in by it, and
+        /// where a hash was given.
         password: String,
     },
     UserDelete {
@@ -436,7 +437,7 @@ pub enum AuthRequest {
     },
     UserChangePassword {
         user: String,
-        /// Name of the password, never the password.
+        /// Name of the password, never the password; empty where a hash was given.
         password: String,
     },
     UserGrantRole {

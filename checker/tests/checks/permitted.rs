@@ -1,11 +1,12 @@
 //! Nobody sees or changes what their roles do not allow.
 
 use checker::history::{
-    Access, AuthRequest, Bytes, ClusterRequest, Event, EventKind, KeyValue, Outcome, Purpose,
-    PutRequest, PutResponse, RangeRequest, Record, Request, Response, ResponseHeader, Return,
-    Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchDelivery, WatchRequest,
-    WatchResponse,
+    Access, AuthRequest, Bytes, ClusterRequest, Event, EventKind, KeyValue, Outcome,
+    ProcessEventKind, Purpose, PutRequest, PutResponse, RangeRequest, Record, Request, Response,
+    ResponseHeader, Return, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchDelivery,
+    WatchRequest, WatchResponse,
 };
+use checker::run::Recorded;
 use checker::verdict::Guarantee::Permitted;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
@@ -73,6 +74,84 @@ fn done(answer: TxnOpResponse) -> TxnResponse {
         succeeded: true,
         responses: vec![answer],
         ..TxnResponse::default()
+    }
+}
+
+const AUTH_FAILED: End = End::Error((
+    3,
+    "etcdserver: authentication failed, invalid user ID or password",
+));
+
+fn password(password: &str) -> Request {
+    Request::Auth(AuthRequest::UserChangePassword {
+        user: "bob".into(),
+        password: password.into(),
+    })
+}
+
+/// Bob's password was "old", and m1 has acknowledged that it is "new". Then this happens, and he logs in.
+fn after_a_change(meanwhile: fn(&mut Sim), member: &str, by: &str, end: End) -> Recorded {
+    let mut sim = may(Access::Read);
+    let add = AuthRequest::UserAdd {
+        user: "bob".into(),
+        password: "old".into(),
+    };
+    auth(&mut sim, add);
+    sim.client("m1", Some("root"), password("new"), &[], End::Ok);
+    meanwhile(&mut sim);
+    let log_in = Request::Authenticate {
+        user: "bob".into(),
+        password: by.into(),
+    };
+    sim.client(member, None, log_in, &[], end);
+    sim.finish()
+}
+
+#[test]
+fn a_log_in_needs_the_current_password() {
+    for (by, end) in [
+        ("new", End::Ok),
+        ("old", AUTH_FAILED),
+        ("new", End::Timeout),
+    ] {
+        expect(&after_a_change(|_| {}, "m1", by, end), Permitted, Holds);
+    }
+    for (by, end, did) in [
+        ("old", End::Ok, "accepted an earlier password of user bob"),
+        (
+            "new",
+            AUTH_FAILED,
+            "refused the current password of user bob",
+        ),
+    ] {
+        let records = after_a_change(|_| {}, "m1", by, end);
+        says(&expect(&records, Permitted, Violated), &["m1", did]);
+    }
+}
+
+#[test]
+fn a_password_that_is_not_certain_accuses_nobody() {
+    let doubts: [fn(&mut Sim); 4] = [
+        |sim| {
+            sim.client("m2", Some("root"), password("old"), &[], End::Timeout);
+        },
+        // The first may take effect after the second.
+        |sim| {
+            sim.client("m2", Some("root"), password("old"), &[], End::Timeout);
+            sim.client("m1", Some("root"), password("new"), &[], End::Ok);
+        },
+        // A hash, which may be of any password.
+        |sim| {
+            sim.client("m1", Some("root"), password(""), &[], End::Ok);
+        },
+        |sim| sim.process("m1", ProcessEventKind::Started, true),
+    ];
+    for (by, end) in [("old", End::Ok), ("new", AUTH_FAILED)] {
+        for doubt in doubts {
+            expect(&after_a_change(doubt, "m1", by, end), Permitted, Holds);
+        }
+        // It may not have applied the change yet.
+        expect(&after_a_change(|_| {}, "m2", by, end), Permitted, Holds);
     }
 }
 

@@ -481,10 +481,15 @@ impl Client {
             let user = user.to_owned();
             let request = Request::Authenticate { user, password };
             let recorder = self.shared.recorder.clone();
-            let call = async |request: &Request| session.call(request, limit).await;
-            recorder
-                .operation(self.number, member, None, request, call)
-                .await?;
+            let mut call = async |request: &Request| session.call(request, limit).await;
+            // It would be judged by records that lack later changes of the password.
+            let is_over = *self.shared.complete.borrow() == Records::Over;
+            if is_over {
+                call(&request).await;
+            } else {
+                let logged_in = recorder.operation(self.number, member, None, request, call);
+                logged_in.await?;
+            }
         }
         self.sessions.insert(key, session.clone());
         Ok(session)

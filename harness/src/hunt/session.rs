@@ -147,8 +147,12 @@ impl Player {
         std::fs::remove_dir_all(&second.dir)?;
         run_dir::point(&self.out, "latest", &first.dir);
         add(&mut first.tally, &second.tally);
-        // A wrong answer of one store is a find of that store, and no difference besides.
-        if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty()) {
+        // A wrong answer of one store is a find of that store, and no difference besides; nor is a known bug that only
+        // the first has met.
+        let first_alone = |seen: &Seen| second.seen.iter().all(|one| one.known != seen.known);
+        if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty())
+            || first.seen.iter().any(first_alone)
+        {
             return Ok(first);
         }
         let answers = second.answers.into_iter();

@@ -59,7 +59,7 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
             let without = add.options.is_some_and(|options| options.no_password);
             AuthRequest::UserAdd {
                 user: add.name,
-                password: match without {
+                password: match without || !add.hashed_password.is_empty() {
                     true => String::new(),
                     false => password_name_of(&add.password),
                 },
@@ -73,7 +73,10 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
             let change: pb::AuthUserChangePasswordRequest = read(bytes)?;
             AuthRequest::UserChangePassword {
                 user: change.name,
-                password: password_name_of(&change.password),
+                password: match change.hashed_password.is_empty() {
+                    true => password_name_of(&change.password),
+                    false => String::new(),
+                },
             }
         }
         "Auth/UserGrantRole" => {

@@ -6,8 +6,10 @@
 //! its user can have had the permission while it was judged: a permission counts from when it was asked
 //! for until its taking back was acknowledged, and for what a member answers by what it knows itself,
 //! for ever. Nothing is asked of a member before it has shown, by a log-in, that its auth is on.
+//! A log-in itself needs the user's current password ([`passwords`]).
 
 mod needs;
+mod passwords;
 mod roles;
 
 use std::collections::BTreeMap;
@@ -125,10 +127,13 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             }
         }
     }
-    if judged == 0 {
+    let mut findings = Findings::default();
+    for (what, finding) in passwords::wrong_log_ins(run) {
+        findings.broken(what, finding);
+    }
+    if judged == 0 && !findings.is_broken() {
         return Found::NotRun("no client was answered while auth was on for certain");
     }
-    let mut findings = Findings::default();
     lease_keys.truncate(LEASES_MAX);
     for breach in lease_keys {
         if breach.member_knew(run) {

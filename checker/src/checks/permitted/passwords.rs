@@ -1,0 +1,139 @@
+//! Checks log-ins against the password that their user has for certain.
+//!
+//! It is certain on the member that has acknowledged its change, until that member's process ends, if no other
+//! change of that user can have come later. Users without a password, or with one that was given as a hash, are
+//! left out.
+
+use std::collections::{BTreeMap, HashMap};
+
+use api::errors::is_auth_failed;
+
+use crate::history::words::ms;
+use crate::history::{AuthRequest, ErrorOrigin, Outcome, Request};
+use crate::run::{Class, Op, Run};
+use crate::verdict::Finding;
+
+/// A request that sets a user's password, or deletes the user.
+struct Change<'a> {
+    op: &'a Op<'a>,
+    password: Option<&'a str>,
+    /// The latest time at which one that was sent before it can have taken effect.
+    others_until: u64,
+}
+
+#[derive(Default)]
+struct User<'a> {
+    /// In the order in which they were sent.
+    changes: Vec<Change<'a>>,
+    /// When each password was first asked for.
+    passwords: HashMap<&'a str, u64>,
+    was_added: bool,
+}
+
+impl<'a> User<'a> {
+    /// The change that is in force for certain, from before this log-in until after it.
+    fn certain(&self, log_in: &Op<'_>) -> Option<&Change<'a>> {
+        let ret = log_in.ret?;
+        let sent = self.changes.partition_point(|one| one.op.call <= ret);
+        self.changes[..sent].last().filter(|last| {
+            self.was_added
+                && !self.passwords.contains_key("")
+                && last.others_until < last.op.call
+                && last.op.latest() < log_in.call
+                && last.op.member == log_in.member
+        })
+    }
+}
+
+fn users<'a>(run: &'a Run<'a>) -> HashMap<&'a str, User<'a>> {
+    let changes = run.ops.iter().filter_map(|op| {
+        let (user, password) = match op.request {
+            Request::Auth(
+                AuthRequest::UserAdd { user, password }
+                | AuthRequest::UserChangePassword { user, password },
+            ) => (user, Some(password.as_str())),
+            Request::Auth(AuthRequest::UserDelete { user }) => (user, None),
+            _ => return None,
+        };
+        matches!(op.class, Class::Ok | Class::Unknown).then_some((op, user, password))
+    });
+    let mut changes = Vec::from_iter(changes);
+    changes.sort_by_key(|(op, ..)| op.call);
+    let mut users: HashMap<_, User<'_>> = HashMap::new();
+    for (op, user, password) in changes {
+        let user = users.entry(user.as_str()).or_default();
+        let before = user.changes.last();
+        let others_until = before.map_or(0, |last| last.others_until.max(last.op.latest()));
+        user.changes.push(Change {
+            op,
+            password,
+            others_until,
+        });
+        if let Some(password) = password {
+            user.passwords.entry(password).or_insert(op.call);
+        }
+        user.was_added |= matches!(op.request, Request::Auth(AuthRequest::UserAdd { .. }));
+    }
+    users
+}
+
+/// The first log-in that was accepted with an earlier password, and the first that was refused with the current one,
+/// by their kind.
+pub(super) fn wrong_log_ins(run: &Run<'_>) -> BTreeMap<&'static str, Finding> {
+    let users = users(run);
+    let mut wrong: BTreeMap<_, Finding> = BTreeMap::new();
+    for op in &run.ops {
+        let Request::Authenticate {
+            user: name,
+            password,
+        } = op.request
+        else {
+            continue;
+        };
+        let Some((user, change)) = users
+            .get(name.as_str())
+            .and_then(|user| Some((user, user.certain(op)?)))
+        else {
+            continue;
+        };
+        let is_current = change.password == Some(password);
+        let since = user.passwords.get(password.as_str());
+        let is_earlier = change.password.is_some()
+            && !is_current
+            && since.is_some_and(|since| *since < change.op.call);
+        let (what, did) = match op.outcome {
+            Some(Outcome::Ok { .. }) if is_earlier => ("earlier-password", "accepted an earlier"),
+            Some(Outcome::Error {
+                code,
+                message,
+                origin: ErrorOrigin::Server,
+            }) if is_current && is_auth_failed(*code, message) => {
+                ("password-refused", "refused the current")
+            }
+            _ => continue,
+        };
+        let (member, at) = (op.member, op.ret.unwrap_or(op.call));
+        // A process that starts anew may know less for a while.
+        let mut events = run.processes().filter(|event| event.member == member);
+        if events.any(|event| (change.op.call..=at).contains(&event.at)) {
+            continue;
+        }
+        let first = || {
+            let title = format!("{member} {did} password of user {name}");
+            let sent = format!("The {} was sent to {member} at {}.", op.name(), ms(op.call));
+            let rule = format!(
+                "{member} had acknowledged the current password at {} ({}), and nobody has changed it since.",
+                ms(change.op.latest()),
+                change.op.id
+            );
+            let found = Finding::new(title, vec![sent]).by_rule(rule);
+            found
+                .citing([op.id, change.op.id])
+                .about(&[member])
+                .seen(at)
+        };
+        let found = wrong.entry(what).and_modify(|found| found.more += 1);
+        found.or_insert_with(first);
+    }
+    wrong
+}
