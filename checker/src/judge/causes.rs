@@ -425,7 +425,7 @@ fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
     let is_late = |op: &&Op<'_>| {
         let mut kills = kills(run, finding);
         op.class == Class::Ok
-            && op.request.writes()
+            && (op.request.writes() || matches!(op.request, Request::LeaseGrant { .. }))
             && kills
                 .any(|(_, at)| at >= since && op.latest() <= at && op.latest() + SECOND_NS >= at)
     };
