@@ -90,8 +90,7 @@ pub(crate) fn trigger(sequence: &Sequence) -> Option<&Line> {
 
 /// Whether no further request is needed after the trigger.
 pub(crate) fn ends_with_trigger(sequence: &Sequence) -> bool {
-    let last = sequence.lines.iter().rfind(|line| line.fault().is_none());
-    trigger(sequence) == last
+    trigger(sequence) == sequence.last_request()
 }
 
 /// Whether two shrunk sequences need the same unusual request.

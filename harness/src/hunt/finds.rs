@@ -32,6 +32,18 @@ impl Entry {
         self.find.is_confirmed() && !is_long
     }
 
+    /// Whether a later sighting is to be shrunk in its place. What is new and was reproduced gives way only where eight
+    /// clients showed it and now one does: races among clients keep a sequence from being shrunk.
+    pub(crate) fn gives_way_to(&self, later: &ShownBy) -> bool {
+        let clients = |by: &ShownBy| match by {
+            ShownBy::Requests(sequence) => Some(sequence.setup.clients),
+            ShownBy::Scenario(_) => None,
+        };
+        let is_surer = clients(&self.shown_by) > Some(1) && clients(later) == Some(1);
+        let is_kept = self.find.known.is_none() && self.find.is_confirmed() && !is_surer;
+        !self.find.pending && !self.is_shrunk() && !is_kept
+    }
+
     /// Whether both have one cause. What is new is never taken for a known bug here: only its mark says so.
     pub(crate) fn has_cause_of(&self, other: &Self) -> bool {
         let by_requests = || match (&self.shown_by, &other.shown_by) {
@@ -193,6 +205,34 @@ fn link_all(from: &Path, to: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hunt::find::Tried;
+    use crate::hunt::sequence::{Line, Setup};
+
+    #[test]
+    fn a_long_find_of_eight_clients_gives_way_to_a_sighting_by_one() {
+        let by = |clients, lines| {
+            ShownBy::Requests(Sequence {
+                setup: Setup::of(1, clients),
+                lines: vec![Line::new("KV/Put", serde_json::Value::Null); lines],
+            })
+        };
+        let confirmed = |shown_by| {
+            let tried = vec![Tried {
+                store: "etcd".into(),
+                shown: 2,
+                runs: 5,
+            }];
+            let find = Find {
+                tried,
+                ..Find::default()
+            };
+            Entry { find, shown_by }
+        };
+        assert!(confirmed(by(8, 200)).gives_way_to(&by(1, 400)));
+        assert!(!confirmed(by(8, 200)).gives_way_to(&by(8, 400)));
+        assert!(!confirmed(by(8, 2)).gives_way_to(&by(1, 400)));
+        assert!(!confirmed(by(1, 200)).gives_way_to(&by(1, 400)));
+    }
 
     #[test]
     fn finds_of_several_machines_are_merged_by_cause() {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use reports::quoted;
+use scenarios::bugs::NEWEST;
 
 use super::find::{Find, REQUESTS, SCENARIO, ShownBy, Tried};
 use super::script::script;
@@ -29,6 +30,16 @@ pub(super) fn page(find: &Find, shown_by: &ShownBy) -> String {
             find.store
         ),
     };
+    let untried = NEWEST.iter().map(|version| format!("etcd@{version}"));
+    let is_tried =
+        |store: &String| *store == find.store || find.tried.iter().any(|one| one.store == *store);
+    let untried = Vec::from_iter(untried.filter(|store| !is_tried(store))).join(", ");
+    if find.known.is_none() && !untried.is_empty() {
+        let _ = writeln!(
+            text,
+            "* **Not tried** on {untried}. To try one, name it as `--store` in the command below."
+        );
+    }
     if find.sign.is_crash() {
         text.push_str(
             "* **Before you publish this:** these requests may crash other people's clusters. Unless the bug is fixed, \
@@ -135,5 +146,28 @@ fn expected(find: &Find, shown_by: &ShownBy) -> String {
             format!("Members that have applied the same log hold the same data ({GUARANTEES}).")
         }
         _ => format!("What {GUARANTEES} guarantees; `run/report.html` has the argument."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_releases_that_a_new_find_was_not_tried_on_are_named() {
+        let [a, b, c, d] = NEWEST.each_ref().map(|version| format!("etcd@{version}"));
+        let mut find = Find {
+            store: d,
+            tried: vec![Tried {
+                store: b,
+                shown: 0,
+                runs: 2,
+            }],
+            ..Find::default()
+        };
+        let shown_by = ShownBy::Scenario(String::new());
+        assert!(page(&find, &shown_by).contains(&format!("**Not tried** on {a}, {c}. ")));
+        find.known = Some("etcd #1".into());
+        assert!(!page(&find, &shown_by).contains("Not tried"));
     }
 }

@@ -221,6 +221,10 @@ impl Sequence {
         });
     }
 
+    pub(crate) fn last_request(&self) -> Option<&Line> {
+        self.lines.iter().rfind(|line| line.fault().is_none())
+    }
+
     pub(crate) fn text(&self) -> String {
         let json = |error| unreachable!("plain data: {error}");
         let mut text = serde_json::to_string(&self.setup).unwrap_or_else(json);

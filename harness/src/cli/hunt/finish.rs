@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use scenarios::bugs::NEWEST;
 
 use super::worker::{Shown, show};
-use crate::hunt::avoid::{FEW, trigger};
+use crate::hunt::avoid::FEW;
 use crate::hunt::find::{ShownBy, Tried};
 use crate::hunt::finds::Entry;
 use crate::hunt::sequence::Sequence;
@@ -60,7 +60,7 @@ pub(super) fn finish(
     match &*shown_by {
         // Of many it is not known which does it.
         ShownBy::Requests(sequence) if find.sign.is_crash() && sequence.lines.len() <= FEW => {
-            if let Some(line) = trigger(sequence) {
+            if let Some(line) = sequence.last_request() {
                 find.title = format!(
                     "A request to {} crashes a member: {}",
                     line.call, find.sign.says

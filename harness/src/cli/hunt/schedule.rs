@@ -432,14 +432,11 @@ impl<'a> Hunt<'a> {
             let mut find = Find::of(seen, &self.players[at].subject.pin, shown.seed);
             let sightings = self.sightings.get(&seen.sign).copied().unwrap_or(0);
             let before = self.find_of(seen, sightings);
-            let is_shrunk = before.is_some_and(Entry::is_shrunk);
+            let gives_way = before.is_some_and(|before| before.gives_way_to(&shown.by));
             let before = before.map(|entry| entry.find.clone());
             let is_own = |before: &&Find| self.progress.finds.contains(&before.name);
             if let Some(before) = before.as_ref().filter(is_own)
-                && (before.pending
-                    || is_shrunk
-                    || before.known.is_none() && before.is_confirmed()
-                    || sightings >= SIGHTINGS_MAX)
+                && (!gives_way || sightings >= SIGHTINGS_MAX)
             {
                 if before.pending {
                     causes.insert(&seen.known);
