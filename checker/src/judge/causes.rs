@@ -7,7 +7,7 @@ use api::errors;
 
 use crate::history::words::{and, ms};
 use crate::history::{
-    FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp, TxnRequest,
+    Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp, TxnRequest,
 };
 use crate::model::bounds;
 use crate::run::{Class, Op, OperationId, Run, Watch};
@@ -68,6 +68,8 @@ causes! {
         = corrupt_cluster;
     "first-events" "nothing: the finding is about a watch's first events, which have no previous values"
         = first_events;
+    "last-events" "nothing: the same, but they are the last before its cancellation"
+        = last_events;
     "tls" "nothing: members serve clients by TLS"
         = tls;
 }
@@ -212,23 +214,45 @@ fn out_of_space(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {
 }
 
 fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
-    let cites = |watch: &&Watch<'_>| {
-        let mut cited = finding.operations.iter();
-        cited.any(|id| watch.op.id == OperationId::History(*id))
-    };
-    let watch = run.watches.iter().find(cites)?;
-    let events = watch.messages.iter().flat_map(|message| {
-        let events = message.response.events.iter();
-        events.map(|event| (message.at, event))
-    });
-    let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
-    // A put that creates its key has no previous value to lack.
-    let mut lacking = bare.filter(|(_, event)| event.kv.version != 1);
-    let (at, _) = lacking.next()?;
-    (Some(at) == finding.at && finding.more <= lacking.count() as u64).then(|| Done {
+    let watch = cited_watch(run, finding)?;
+    is_about_bare(finding, events(watch)).then(|| Done {
         at: since,
         text: "a watch had begun whose first events these are".into(),
     })
+}
+
+fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
+    let watch = cited_watch(run, finding)?;
+    let mut responses = watch.messages.iter().map(|message| &message.response);
+    let is_canceled = responses.any(|one| one.canceled && one.compact_revision == 0);
+    (is_canceled && is_about_bare(finding, events(watch).rev())).then(|| Done {
+        at: since,
+        text: "a watch was canceled whose last events these are".into(),
+    })
+}
+
+fn cited_watch<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Watch<'a>> {
+    run.watches.iter().find(|watch| {
+        let mut cited = finding.operations.iter();
+        cited.any(|id| watch.op.id == OperationId::History(*id))
+    })
+}
+
+/// Its events, each with the time at which it arrived.
+fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w Event)> {
+    watch.messages.iter().flat_map(|message| {
+        let events = message.response.events.iter();
+        events.map(|event| (message.at, event))
+    })
+}
+
+/// Whether the finding is about no other events than those, from the first of these on, that have no previous value.
+fn is_about_bare<'e>(finding: &Finding, events: impl Iterator<Item = (u64, &'e Event)>) -> bool {
+    let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
+    // A put that creates its key has no previous value to lack.
+    let lacking = bare.filter(|(_, event)| event.kv.version != 1);
+    let times = Vec::from_iter(lacking.map(|(at, _)| at));
+    finding.more < times.len() as u64 && times.into_iter().min() == finding.at
 }
 
 fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {

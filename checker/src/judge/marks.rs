@@ -55,7 +55,8 @@ impl Mark {
     /// what the bug has left behind.
     pub(super) fn is_due(&self, guarantee: Guarantee) -> bool {
         let by_end = !self.says.is_empty() || !self.site.is_empty();
-        let leaves_nothing = self.after.iter().any(|cause| cause == "first-events");
+        let is_of_events = |cause: &String| cause == "first-events" || cause == "last-events";
+        let leaves_nothing = self.after.iter().any(is_of_events);
         self.is_kind() || leaves_nothing || by_end && guarantee == Guarantee::ProcessStaysUp
     }
 

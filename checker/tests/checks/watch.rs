@@ -544,19 +544,20 @@ fn malformed_events_and_headers() {
     script.broken(&["prev-kv"]);
 }
 
-#[test]
-fn a_bug_of_first_events_explains_no_other_finding() {
+/// How many bugs are recognised and how many findings are new, with a bug that has this mark and a watch with these
+/// changes to its events, which ends with these messages.
+fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -> (usize, u64) {
     use checker::judge::{Bug, Mark, Often, Options, judge};
     let mark = Mark {
         what: vec!["prev-kv".into()],
-        after: vec!["first-events".into()],
+        after: vec![after.into()],
         ..Mark::default()
     };
     let bugs = vec![Bug {
-        name: "first".into(),
+        name: after.into(),
         title: String::new(),
         state: String::new(),
-        breaks: vec![checker::verdict::Guarantee::Watch],
+        breaks: vec![Watch],
         shows: vec![mark],
         here: Often::Unknown,
         marks: Vec::new(),
@@ -565,35 +566,51 @@ fn a_bug_of_first_events_explains_no_other_finding() {
         bugs,
         ..Options::default()
     };
-    let known_and_new = |change: fn(&mut [checker::history::Event])| {
-        let mut script = Script::usual();
-        // It has no previous value to lack, and comes in a message of its own.
-        let creation = script.events_with_previous(3, 3);
-        let mut events = script.events_with_previous(4, 8);
-        change(&mut events);
-        script.watch(
-            WatchRequest {
-                prev_kv: true,
-                ..since(3)
-            },
-            vec![message(&creation), message(&events)],
-        );
-        let records = script.records();
-        let judged = judge(
-            &mut checker::run::Run::of(&records, Default::default()),
-            &options,
-        );
-        (judged.known.len(), judged.new)
-    };
-    assert_eq!(known_and_new(|events| events[0].prev_kv = None), (1, 0));
-    assert_eq!(known_and_new(|events| events[1].prev_kv = None), (0, 1));
-    let wrong = known_and_new(|events| events[0].prev_kv.as_mut().unwrap().value = "z".into());
+    let mut script = Script::usual();
+    // It has no previous value to lack, and comes in a message of its own.
+    let creation = script.events_with_previous(3, 3);
+    let mut events = script.events_with_previous(4, 8);
+    change(&mut events);
+    script.watch(
+        WatchRequest {
+            prev_kv: true,
+            ..since(3)
+        },
+        [&[message(&creation), message(&events)], end].concat(),
+    );
+    let records = script.records();
+    let judged = judge(
+        &mut checker::run::Run::of(&records, Default::default()),
+        &options,
+    );
+    (judged.known.len(), judged.new)
+}
+
+#[test]
+fn a_bug_of_first_events_explains_no_other_finding() {
+    let with = |change| known_and_new("first-events", change, &[]);
+    assert_eq!(with(|events| events[0].prev_kv = None), (1, 0));
+    assert_eq!(with(|events| events[1].prev_kv = None), (0, 1));
+    let wrong = with(|events| events[0].prev_kv.as_mut().unwrap().value = "z".into());
     assert_eq!(wrong, (0, 1));
-    let besides = known_and_new(|events| {
+    let besides = with(|events| {
         events[0].prev_kv = None;
         events[0].kv.value = "z".into();
     });
     assert_eq!(besides, (1, 1));
+}
+
+#[test]
+fn a_bug_of_last_events_needs_a_cancellation_after_them() {
+    let canceled = [WatchResponse {
+        canceled: true,
+        ..progress(8)
+    }];
+    let last: fn(&mut [Event]) = |events| events.last_mut().unwrap().prev_kv = None;
+    assert_eq!(known_and_new("last-events", last, &canceled), (1, 0));
+    assert_eq!(known_and_new("last-events", last, &[]), (0, 1));
+    let earlier = known_and_new("last-events", |events| events[1].prev_kv = None, &canceled);
+    assert_eq!(earlier, (0, 1));
 }
 
 #[test]
@@ -617,7 +634,7 @@ fn a_keys_only_answer_says_nothing_about_the_lease_of_an_event() {
         events[0].kv.lease = 7;
         script.watch(since(2), vec![message(&events)]);
         match keys_only {
-            true => drop(script.holds()),
+            true => script.holds(),
             false => drop(script.broken(&["reliable"])),
         }
     }
