@@ -18,7 +18,7 @@ use crate::admin::Admin;
 use crate::judging::{self, EVIDENCE, Evidence};
 use crate::launcher::launcher;
 use crate::progress::Progress;
-use crate::run::{Driven, RunOptions, record};
+use crate::run::{Driven, Interrupted, RunOptions, record};
 use crate::run_dir;
 use crate::subject::{self, Subject};
 
@@ -106,19 +106,28 @@ impl Player {
         }
     }
 
-    /// Whether a sequence shows this; `quickly`: in its records, without the restart at its end.
+    /// Whether a sequence shows this; `quickly`: in its records, without the restart at its end. One that cannot be
+    /// played does not: a member may refuse to start with only some of its flags.
     pub(crate) fn shows(
         &self,
         sequence: &Sequence,
         sign: &Sign,
         quickly: bool,
     ) -> anyhow::Result<bool> {
-        let played = match quickly && sequence.setup.twin.is_none() {
-            true => self.play_once(sequence, 1, Look::Records)?,
-            false => self.play(sequence, 1)?,
+        let out = tempfile::tempdir_in(&self.out)?;
+        let player = Self {
+            out: out.path().into(),
+            ..self.clone()
         };
-        std::fs::remove_dir_all(&played.dir)?;
-        Ok(played.seen.iter().any(|one| one.sign.is_same(sign)))
+        let played = match quickly && sequence.setup.twin.is_none() {
+            true => player.play_once(sequence, 1, Look::Records),
+            false => player.play(sequence, 1),
+        };
+        match played {
+            Ok(played) => Ok(played.seen.iter().any(|one| one.sign.is_same(sign))),
+            Err(error) if error.is::<Interrupted>() => Err(error),
+            Err(_) => Ok(false),
+        }
     }
 
     fn play_twice(&self, sequence: &Sequence, twin: &Twin, seed: u64) -> anyhow::Result<Played> {

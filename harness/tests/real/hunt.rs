@@ -160,6 +160,30 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
     assert_eq!(has_lease, [false, true], "{script}\n{printed}");
 }
 
+/// etcd does not start with the second of these flags alone, and shrinking tries that.
+#[test]
+fn a_find_is_shrunk_though_a_smaller_cluster_does_not_start() {
+    let gauntlet = Gauntlet::new();
+    let flags = ["", "Persist"].map(|end| format!("--feature-gates=LeaseCheckpoint{end}=true"));
+    let flags = [&flags[..], &["--max-txn-ops=200".into()]].concat();
+    // More operations than a member without flags takes, and then etcd #22209.
+    let read = json!({"requestRange": {"key": "YQ==", "keysOnly": true}});
+    let lines = [
+        json!({"members": 1, "clients": 1, "flags": flags}),
+        json!({"call": "Lease/LeaseGrant", "request": {"ID": "7", "TTL": "600"}}),
+        json!({"call": "KV/Put", "request": {"key": "YQ==", "lease": "7"}}),
+        json!({"call": "KV/Txn", "request": {"success": vec![read; 130]}}),
+    ];
+    write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
+    write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
+    assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
+    let hunt = "hunt --store etcd@3.7.4 --for 3m --jobs 1 --forget 22209";
+    let find = hunt_until(&gauntlet, hunt, |find| {
+        find["sign"]["what"] == "content lease" && find["tried"][0]["shown"].as_u64() > Some(0)
+    });
+    assert!(!text(&find.join("requests.jsonl")).contains("flags"));
+}
+
 #[test]
 fn bisect_takes_the_requests_of_a_find() {
     let gauntlet = Gauntlet::new();

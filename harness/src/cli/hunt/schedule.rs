@@ -497,23 +497,36 @@ impl<'a> Hunt<'a> {
                 && other.has_cause_of(&entry)
         });
         if let Some(same) = same.map(|other| other.find.name.clone()) {
-            let Find {
-                sign, also, times, ..
-            } = entry.find;
-            self.finds.update(&same, |find| {
-                find.times += times;
-                find.also.extend(also.into_iter().chain([sign]));
-            })?;
-            self.progress.finds.remove(&name);
-            return Ok(self.finds.remove(&name)?);
+            return self.merge(entry.find, &same);
         }
+        // Earlier ones of its cause could not be shrunk.
+        let lesser = self.own().filter(|other| {
+            other.find.name != name
+                && !other.find.pending
+                && entry.is_shrunk()
+                && other.has_cause_of(&entry)
+        });
+        let lesser = Vec::from_iter(lesser.map(|other| other.find.clone()));
         let is_final = !entry.find.pending;
         self.finds.put(entry, run)?;
+        for find in lesser {
+            self.merge(find, &name)?;
+        }
         self.avoid_finds();
         if is_final {
             self.upload(&name);
         }
         Ok(())
+    }
+
+    /// Removes a find, and adds its sightings to another.
+    fn merge(&mut self, find: Find, into: &str) -> anyhow::Result<()> {
+        self.finds.update(into, |other| {
+            other.times += find.times;
+            other.also.extend(find.also.into_iter().chain([find.sign]));
+        })?;
+        self.progress.finds.remove(&find.name);
+        Ok(self.finds.remove(&find.name)?)
     }
 
     /// Sends what there was no time to finish: the machine may be gone soon.

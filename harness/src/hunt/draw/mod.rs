@@ -464,7 +464,7 @@ mod tests {
     fn every_call_and_field_is_drawn_and_can_be_sent() {
         let names = Names::any();
         let mut drawn = BTreeSet::new();
-        for seed in 0..60 {
+        for seed in 0..120 {
             for line in sequence(seed, Setup::of(1, 1), 300, |_| false).lines {
                 if line.fault().is_some() {
                     continue;
