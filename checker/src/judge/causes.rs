@@ -7,7 +7,8 @@ use api::errors;
 
 use crate::history::words::{and, ms};
 use crate::history::{
-    Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp, TxnRequest,
+    Bytes, Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp,
+    TxnOpResponse, TxnRequest,
 };
 use crate::model::bounds;
 use crate::run::{Class, Op, OperationId, Run, Watch};
@@ -66,6 +67,8 @@ causes! {
         = out_of_space;
     "corrupt-cluster" "a request was refused for the alarm CORRUPT"
         = corrupt_cluster;
+    "emptied" "the last acknowledged write before the finding deleted all keys that were left"
+        = emptied;
     "first-events" "nothing: the finding is about a watch's first events, which have no previous values"
         = first_events;
     "last-events" "nothing: the same, but they are the last before its cancellation"
@@ -264,6 +267,59 @@ fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {
 
 fn corrupt_cluster(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {
     answered(run, since, errors::is_corrupt, "the alarm CORRUPT was up")
+}
+
+fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
+    /// Applies an operation to the keys that there are. Says whether it wrote.
+    fn apply(keys: &mut BTreeSet<Bytes>, step: &TxnOp, answer: &TxnOpResponse) -> bool {
+        match (step, answer) {
+            (TxnOp::Put(put), _) => _ = keys.insert(put.key.clone()),
+            (TxnOp::Delete(delete), TxnOpResponse::Delete(answer)) if answer.deleted > 0 => {
+                let span = bounds(&delete.key, &delete.range_end);
+                let gone = span
+                    .into_iter()
+                    .flat_map(|span| keys.range::<Bytes, _>(span));
+                for key in Vec::from_iter(gone.cloned()) {
+                    keys.remove(&key);
+                }
+            }
+            (TxnOp::Txn(txn), TxnOpResponse::Txn(answer)) => {
+                let steps = txn.taken(answer).iter().zip(&answer.responses);
+                return steps
+                    .filter(|(step, answer)| apply(keys, step, answer))
+                    .count()
+                    > 0;
+            }
+            _ => return false,
+        }
+        true
+    }
+    let until = finding.at.unwrap_or(u64::MAX);
+    let mut done = Vec::from_iter(run.ops.iter().filter(|op| op.latest() < until));
+    done.sort_by_key(|op| op.revision());
+    let (mut keys, mut last) = (BTreeSet::new(), None);
+    for op in done {
+        let (step, answer) = match (op.request.clone(), op.response().cloned()) {
+            (Request::Put(put), Some(Response::Put(answer))) => {
+                (TxnOp::Put(put), TxnOpResponse::Put(answer))
+            }
+            (Request::Delete(delete), Some(Response::Delete(answer))) => {
+                (TxnOp::Delete(delete), TxnOpResponse::Delete(answer))
+            }
+            (Request::Txn(txn), Some(Response::Txn(answer))) => {
+                (TxnOp::Txn(txn), TxnOpResponse::Txn(answer))
+            }
+            _ => continue,
+        };
+        if apply(&mut keys, &step, &answer) {
+            last = Some(op);
+        }
+    }
+    let last = last.filter(|op| keys.is_empty() && op.call >= since)?;
+    Some(Done {
+        at: last.call,
+        text: format!("a delete of all keys that were left ({})", last.id),
+    })
 }
 
 /// The keys that a transaction deletes and puts.

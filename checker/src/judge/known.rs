@@ -124,10 +124,13 @@ pub(super) fn name(run: &Run<'_>, checks: &mut [CheckReport], bugs: &[Bug]) -> N
         });
         let borne =
             marks.filter_map(|(bug, mark)| Some((bug, mark, mark.on(run, guarantee, finding)?)));
-        // Of several the one that says most.
-        let Some((bug, mark, Borne { since, by, .. })) =
-            borne.min_by_key(|(_, _, borne)| Reverse(borne.deeds))
-        else {
+        // Of several the one that says most. One that fits whatever follows some deed comes last.
+        let Some((bug, mark, Borne { since, by, .. })) = borne.min_by_key(|(_, mark, borne)| {
+            (
+                mark.is_trace() && mark.what.is_empty(),
+                Reverse(borne.deeds),
+            )
+        }) else {
             continue;
         };
         let likely = mark.is_trace();
@@ -395,6 +398,27 @@ mod tests {
         assert_eq!(exit, None);
         assert_eq!(checks[1].findings[0], other());
         assert_eq!(first_broken(&checks), Some(Durable));
+    }
+
+    #[test]
+    fn a_mark_that_fits_any_finding_gives_way_to_one_that_names_it() {
+        let any = Bug {
+            shows: vec![Mark {
+                after: vec!["killed".into()],
+                ..Mark::default()
+            }],
+            ..bug("etcd #2", Often::Unknown, &[Linearizable])
+        };
+        let exact = Bug {
+            here: Often::Unknown,
+            ..by_kind()
+        };
+        for (mut finding, issue) in [(known(), "etcd #1"), (other(), "etcd #2")] {
+            finding.facts.after.push("killed".into());
+            let checks = vec![check(Linearizable, Holds, vec![finding])];
+            let (.., checks) = describe(checks, &[any.clone(), exact.clone()]);
+            assert_eq!(checks[0].findings[0].issue.as_deref(), Some(issue));
+        }
     }
 
     #[test]

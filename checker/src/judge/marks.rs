@@ -210,6 +210,25 @@ mod tests {
     }
 
     #[test]
+    fn a_store_is_emptied_by_a_last_delete_of_all_its_keys() {
+        let delete = |from: &str, revision| {
+            let answer = json!({"op": "delete", "header": header(revision), "deleted": 1});
+            let request = json!({"op": "delete", "key": from, "range_end": "\u{0}"});
+            ("m1", request, json!({"status": "ok", "response": answer}))
+        };
+        for (requests, is_emptied) in [
+            (vec![put("a", 2), put("b", 3), delete("a", 4)], true),
+            (vec![put("a", 2), put("b", 3), delete("b", 4)], false),
+            (vec![put("a", 2), put("b", 4), delete("a", 3)], false),
+            (vec![], false),
+        ] {
+            let mark = json!({"after": "emptied"});
+            let found = by(mark, &run(requests, &[]), &finding("lost", &[]));
+            assert_eq!(found.is_some(), is_emptied, "{found:?}");
+        }
+    }
+
+    #[test]
     fn a_crash_is_known_by_its_words_after_what_brings_it() {
         let txn = json!({"op": "txn", "compare": [], "failure": [], "success": [
             {"op": "delete", "key": "a", "range_end": "\u{0}"}, {"op": "put", "key": "b", "value": "v"}]});
