@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use api::errors::{ErrorClass, RequestKind, classify};
 use api::pb::etcdserverpb as pb;
 use checker::history::{ErrorOrigin, FaultPhase, Meanwhile, Outcome, Request, Response};
 use failpoints::ports::PortLease;
@@ -121,6 +122,12 @@ fn is_broken<T>(answer: &Result<T, Status>) -> bool {
     };
     let broken = origin != ErrorOrigin::Server || status.code() == Code::Unavailable;
     broken && !status.message().starts_with("etcdserver: ")
+}
+
+/// Whether a change of the membership may take effect in spite of this error.
+fn is_unknown(status: &Status) -> bool {
+    let verdict = classify(RequestKind::Cluster, status.code() as i32, status.message());
+    verdict.class == ErrorClass::Unknown
 }
 
 /// The answer as twins compare it; none where a slower machine could have given another.
@@ -333,7 +340,10 @@ impl Client {
             };
             self.shared.recorder.returned(id, outcome).await?;
         }
-        if answer.is_ok() && call.name.starts_with("Cluster/") {
+        // A member that removes itself may end before it has answered.
+        let may_be_removed =
+            call.name == "Cluster/MemberRemove" && answer.as_ref().is_err_and(is_unknown);
+        if may_be_removed || answer.is_ok() && call.name.starts_with("Cluster/") {
             self.changed(call, &filled).await?;
         }
         if let ("KV/Txn", Err(status)) = (call.name.as_str(), &answer)
