@@ -12,7 +12,7 @@
 //! * [`gofail`]: points of binaries that were built with gofail.
 //! * [`disk`]: file systems that lose what was not synced, fail, and flip bits.
 //!
-//! [`ports`] hands out loopback ports.
+//! [`ports`] hands out loopback ports, and [`memory`] returns what a run has freed.
 //!
 //! Linux only: the crate reads `/proc` and relies on parent-death signals.
 
@@ -23,6 +23,7 @@ pub mod disk;
 mod draw;
 pub mod gofail;
 mod helper;
+pub mod memory;
 pub mod netns;
 pub mod network;
 mod pattern;

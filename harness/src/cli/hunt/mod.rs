@@ -162,6 +162,7 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
             Ok(Err(error)) if !error.is::<Interrupted>() => Done::Failed(causes(&error)),
             Ok(done) => done?,
         };
+        failpoints::memory::release();
         Ok((began.elapsed(), done))
     };
     let mut log = Log::new();
