@@ -1,5 +1,7 @@
 //! The pages of `gauntlet serve`.
 
+use checker::verdict::{Exit, Verdict};
+use reports::Story;
 use reports::browse::{Entry, Find, Hunt, Search, Side, list, pair};
 use reports::suite::Outcome;
 
@@ -64,6 +66,27 @@ fn runs_are_listed_with_how_often_each_scenario_violated_a_guarantee() {
     assert_eq!(search(r#""defrag-crash" "etcd 3.5.1""#), 2);
     assert_eq!(search(r#""defrag""#), 0);
     assert_eq!(search("running"), 1);
+}
+
+#[test]
+fn a_known_bug_beside_undecided_guarantees_is_nothing_new() {
+    for (verdict, exit, outcome) in [
+        (Verdict::Violated, Exit::Violated, Outcome::New),
+        (Verdict::Violated, Exit::Known, Outcome::Known),
+        (Verdict::Violated, Exit::Inconclusive, Outcome::Known),
+        (
+            Verdict::Inconclusive,
+            Exit::Inconclusive,
+            Outcome::Undecided,
+        ),
+    ] {
+        let story = Story {
+            verdict,
+            exit: exit.code(),
+            ..Story::default()
+        };
+        assert_eq!(story.outcome(), outcome, "{verdict:?}, {exit:?}");
+    }
 }
 
 #[test]

@@ -98,7 +98,8 @@ impl Story {
         match (self.verdict, Exit::of(self.exit)) {
             (Verdict::Holds, _) => Outcome::Passed,
             (_, Exit::HarnessFault) => Outcome::Failed,
-            (_, Exit::Known) => Outcome::Known,
+            // Known bugs explain all that is violated, whether or not the rest is decided.
+            (_, Exit::Known) | (Verdict::Violated, Exit::Inconclusive) => Outcome::Known,
             (Verdict::Violated, _) | (_, Exit::Liveness) => Outcome::New,
             (Verdict::Inconclusive, _) => Outcome::Undecided,
             (Verdict::NotRun, _) => Outcome::NotRun,
