@@ -128,7 +128,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     let mut findings = Findings::default();
-    for (what, finding) in passwords::wrong_log_ins(run) {
+    for (what, finding) in passwords::wrong_log_ins(run, &roles) {
         findings.broken(what, finding);
     }
     if judged == 0 && !findings.is_broken() {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use api::errors::is_auth_failed;
 
+use super::roles::Roles;
 use crate::history::words::ms;
 use crate::history::{AuthRequest, ErrorOrigin, Outcome, Request};
 use crate::run::{Class, Op, Run};
@@ -79,7 +80,7 @@ fn users<'a>(run: &'a Run<'a>) -> HashMap<&'a str, User<'a>> {
 
 /// The first log-in that was accepted with an earlier password, and the first that was refused with the current one,
 /// by their kind.
-pub(super) fn wrong_log_ins(run: &Run<'_>) -> BTreeMap<&'static str, Finding> {
+pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<&'static str, Finding> {
     let users = users(run);
     let mut wrong: BTreeMap<_, Finding> = BTreeMap::new();
     for op in &run.ops {
@@ -113,9 +114,7 @@ pub(super) fn wrong_log_ins(run: &Run<'_>) -> BTreeMap<&'static str, Finding> {
             _ => continue,
         };
         let (member, at) = (op.member, op.ret.unwrap_or(op.call));
-        // A process that starts anew may know less for a while.
-        let mut events = run.processes().filter(|event| event.member == member);
-        if events.any(|event| (change.op.call..=at).contains(&event.at)) {
+        if roles.was_restarted(member, change.op.call, at) {
             continue;
         }
         let first = || {

@@ -107,11 +107,15 @@ impl<'a> Roles<'a> {
         let Some((_, since)) = before.checked_sub(1).map(|last| log_ins[last]) else {
             return false;
         };
-        // A process that starts anew may know less for a while.
-        let mut changes = self.changes.get(member).into_iter().flatten();
         let mut off = self.off.iter();
-        !changes.any(|at| (since..=when.until).contains(at))
+        !self.was_restarted(member, since, when.until)
             && !off.any(|(from, until)| *from <= when.until && *until >= since)
+    }
+
+    /// Whether a process of this member started or ended in this time. One that starts anew may know less for a while.
+    pub(super) fn was_restarted(&self, member: &str, from: u64, until: u64) -> bool {
+        let mut changes = self.changes.get(member).into_iter().flatten();
+        changes.any(|at| (from..=until).contains(at))
     }
 
     /// Whether the user may have been allowed to use all keys of a range so, at some moment of these.
