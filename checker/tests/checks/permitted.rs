@@ -289,6 +289,24 @@ fn transactions_show_nothing_more() {
     }
 }
 
+/// etcd fixed the two gaps in different releases, so this is a kind of its own that both bugs have.
+#[test]
+fn a_previous_value_in_a_nested_transaction_is_a_kind_of_its_own() {
+    let mut sim = may(Access::Write);
+    let put = TxnOp::Put(PutRequest {
+        key: "a/1".into(),
+        prev_kv: true,
+        ..PutRequest::default()
+    });
+    let inner = done(TxnOpResponse::Put(PutResponse::default()));
+    let answer = Response::Txn(done(TxnOpResponse::Txn(inner)));
+    answered(&mut sim, Request::Txn(txn(TxnOp::Txn(txn(put)))), answer);
+    let report = expect(&sim.finish(), Permitted, Violated);
+    let kinds = report.findings.iter().flat_map(|finding| &finding.kind);
+    let kinds = Vec::from_iter(kinds.map(|kind| kind.what.as_str()));
+    assert_eq!(kinds, ["previous-value-in-nested-txn"]);
+}
+
 #[test]
 fn watches_and_leases_show_nothing_more() {
     for (key, verdict) in [("a/2", Holds), ("b/1", Violated)] {

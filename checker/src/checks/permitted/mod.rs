@@ -246,6 +246,7 @@ impl Breach<'_> {
             (Way::Plain, ..) => "read",
             (Way::Nested, ..) => "nested-txn",
             (Way::Previous, ..) => "previous-value-in-txn",
+            (Way::NestedPrevious, ..) => "previous-value-in-nested-txn",
             (Way::LeaseKeys, ..) => "lease-keys",
             (Way::Lease, _, Request::LeaseRevoke { .. }) => "lease-revoked",
             (Way::Lease, ..) => "unguarded",
@@ -283,6 +284,9 @@ impl Breach<'_> {
                     (Way::Previous, _) => {
                         format!("was given the value before a put of {keys} in a transaction")
                     }
+                    (Way::NestedPrevious, _) => format!(
+                        "was given the value before a put of {keys} in a transaction within a transaction"
+                    ),
                     (Way::Watch, _) => format!("saw a change of {keys} by a watch"),
                     (Way::LeaseKeys, _) => format!("read {keys} as a key of a lease"),
                     (Way::Lease, _) => match op.request {

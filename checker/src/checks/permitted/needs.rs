@@ -24,6 +24,8 @@ pub(super) enum Way {
     Nested,
     /// By the previous key-value of a put in a transaction.
     Previous,
+    /// By both at once: either gap lets it through.
+    NestedPrevious,
     Watch,
     LeaseKeys,
     Lease,
@@ -115,7 +117,7 @@ fn txn<'a>(
     for (op, answer) in txn.taken(answer).iter().zip(&answer.responses) {
         match (op, answer) {
             (TxnOp::Range(read), _) => range(read, way, visit),
-            (TxnOp::Put(one), _) if way == Way::Nested => put(one, way, way, visit),
+            (TxnOp::Put(one), _) if way == Way::Nested => put(one, way, Way::NestedPrevious, visit),
             (TxnOp::Put(one), _) => put(one, way, Way::Previous, visit),
             (TxnOp::Delete(one), _) => delete(one, way, visit),
             (TxnOp::Txn(inner), TxnOpResponse::Txn(answer)) => {
