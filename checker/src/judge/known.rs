@@ -124,10 +124,12 @@ pub(super) fn name(run: &Run<'_>, checks: &mut [CheckReport], bugs: &[Bug]) -> N
         });
         let borne =
             marks.filter_map(|(bug, mark)| Some((bug, mark, mark.on(run, guarantee, finding)?)));
-        // Of several the one that says most. One that fits whatever follows some deed comes last.
+        // Of several the one that says most. One that needs only the wrong field comes first, and one that fits
+        // whatever follows some deed comes last.
         let Some((bug, mark, Borne { since, by, .. })) = borne.min_by_key(|(_, mark, borne)| {
             (
                 mark.is_trace() && mark.what.is_empty(),
+                mark.is_trace() || mark.field.is_empty(),
                 Reverse(borne.deeds),
             )
         }) else {
@@ -398,6 +400,27 @@ mod tests {
         assert_eq!(exit, None);
         assert_eq!(checks[1].findings[0], other());
         assert_eq!(first_broken(&checks), Some(Durable));
+    }
+
+    #[test]
+    fn a_mark_that_names_the_field_goes_before_one_that_names_what_was_done() {
+        let trace = Bug {
+            shows: vec![Mark {
+                what: vec!["content".into()],
+                after: vec!["killed".into()],
+                ..Mark::default()
+            }],
+            ..bug("etcd #2", Often::Unknown, &[Linearizable])
+        };
+        let exact = Bug {
+            here: Often::Unknown,
+            ..by_kind()
+        };
+        let mut finding = known();
+        finding.facts.after.push("killed".into());
+        let checks = vec![check(Linearizable, Holds, vec![finding])];
+        let (.., checks) = describe(checks, &[trace, exact]);
+        assert_eq!(checks[0].findings[0].issue.as_deref(), Some("etcd #1"));
     }
 
     #[test]
