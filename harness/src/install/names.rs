@@ -144,8 +144,8 @@ mod tests {
             ("v3.7.4", "3.7.4"),
             ("3.6.0-rc.1", "3.6.0-rc.1"),
             ("v3.7.4+race", "3.7.4+race"),
-            ("3.6", "3.6.17"),
-            ("v3.6+cover", "3.6.17+cover"),
+            ("3.6", "3.6.18"),
+            ("v3.6+cover", "3.6.18+cover"),
         ] {
             assert_eq!(wanted(name).unwrap().to_string(), release, "{name}");
         }

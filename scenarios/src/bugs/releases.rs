@@ -12,8 +12,8 @@ pub const FIRST: Version = Version::new(3, 4, 0);
 pub static NEWEST: [Version; 4] = [
     Version::new(3, 4, 45),
     Version::new(3, 5, 37),
-    Version::new(3, 6, 17),
-    Version::new(3, 7, 4),
+    Version::new(3, 6, 18),
+    Version::new(3, 7, 5),
 ];
 
 /// Some releases of etcd, as ranges in ascending order: `["3.4.0..3.4.32", "3.7.0.."]`.

@@ -400,11 +400,11 @@ mod tests {
     fn the_branch_comes_first_and_new_bugs_of_an_upgrade_are_listed() {
         let found = of("3.5.5");
         let to: Vec<_> = found.iter().map(|one| one.to.as_str()).collect();
-        assert_eq!(to, ["3.5.37", "3.7.4"]);
+        assert_eq!(to, ["3.5.37", "3.7.5"]);
         assert!(found[0].fixes > 20);
         let brings = ["etcd #22376", "flipped-bit-cuts", "corrupt-for-nothing"];
         assert_eq!(found[0].brings, brings);
-        assert_eq!(found[1].by_way_of, ["3.5.37", "3.6.17"]);
+        assert_eq!(found[1].by_way_of, ["3.5.37", "3.6.18"]);
         assert!(found[1].fixes > found[0].fixes);
         assert!(found[1].brings.contains(&"etcd #22209".to_owned()));
     }
@@ -413,7 +413,7 @@ mod tests {
     fn who_has_the_newest_of_a_branch_may_go_to_another_or_nowhere() {
         let found = of("3.5.37");
         assert_eq!(found.len(), 1);
-        assert_eq!(found[0].to, "3.7.4");
-        assert_eq!(of("3.7.4"), []);
+        assert_eq!(found[0].to, "3.7.5");
+        assert_eq!(of("3.7.5"), []);
     }
 }
