@@ -73,8 +73,15 @@ causes! {
         = first_events;
     "last-events" "nothing: the same, but they are the last before its cancellation"
         = last_events;
+    "negative-stream" "nothing: the finding is about a streamed range at a negative revision"
+        = negative_stream;
     "tls" "nothing: members serve clients by TLS"
         = tls;
+}
+
+/// Whether this only says which answer a finding is about: such a bug leaves nothing behind in the store.
+pub(super) fn leaves_nothing(name: &str) -> bool {
+    ["first-events", "last-events", "negative-stream"].contains(&name)
 }
 
 /// The first time at which this was done, from some time on and before the finding. What the plan did
@@ -256,6 +263,20 @@ fn is_about_bare<'e>(finding: &Finding, events: impl Iterator<Item = (u64, &'e E
     let lacking = bare.filter(|(_, event)| event.kv.version != 1);
     let times = Vec::from_iter(lacking.map(|(at, _)| at));
     finding.more < times.len() as u64 && times.into_iter().min() == finding.at
+}
+
+fn negative_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
+    let is_it = |op: &&Op<'_>| {
+        matches!(op.request, Request::Range(range) if range.stream && range.revision < 0)
+            && finding
+                .operations
+                .iter()
+                .any(|id| op.id == OperationId::History(*id))
+    };
+    run.ops.iter().find(is_it).map(|op| Done {
+        at: since,
+        text: format!("a range was streamed at a negative revision ({})", op.id),
+    })
 }
 
 fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {

@@ -55,8 +55,7 @@ impl Mark {
     /// what the bug has left behind.
     pub(super) fn is_due(&self, guarantee: Guarantee) -> bool {
         let by_end = !self.says.is_empty() || !self.site.is_empty();
-        let is_of_events = |cause: &String| cause == "first-events" || cause == "last-events";
-        let leaves_nothing = self.after.iter().any(is_of_events);
+        let leaves_nothing = self.after.iter().any(|name| causes::leaves_nothing(name));
         self.is_kind() || leaves_nothing || by_end && guarantee == Guarantee::ProcessStaysUp
     }
 
@@ -226,6 +225,23 @@ mod tests {
             let found = by(mark, &run(requests, &[]), &finding("lost", &[]));
             assert_eq!(found.is_some(), is_emptied, "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_negative_revision_counts_only_in_the_stream_that_a_finding_is_about() {
+        let range = |revision, stream| {
+            let answer = json!({"op": "range", "header": header(2), "kvs": [], "count": 0});
+            let request =
+                json!({"op": "range", "key": "a", "revision": revision, "stream": stream});
+            ("m1", request, json!({"status": "ok", "response": answer}))
+        };
+        let run = run(vec![range(-1, true), range(0, true), range(-1, false)], &[]);
+        let is_borne = |cited| {
+            let mut finding = finding("presence", &[]);
+            finding.operations = vec![from_value(json!(cited)).unwrap()];
+            by(json!({"after": "negative-stream"}), &run, &finding).is_some()
+        };
+        assert_eq!([0, 1, 2].map(is_borne), [true, false, false]);
     }
 
     #[test]
