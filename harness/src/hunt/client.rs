@@ -286,6 +286,7 @@ impl Client {
         if call.name == "Maintenance/Defragment" {
             self.shared.step(line.member, "defragment").await?;
         }
+        let leaving = self.expect_removal(call, &filled).await?;
         let began = Instant::now();
         let until = match (call.takes_many, call.goes_on()) {
             // One request has one answer on a stream that stays open.
@@ -340,11 +341,17 @@ impl Client {
             };
             self.shared.recorder.returned(id, outcome).await?;
         }
-        // A member that removes itself may end before it has answered.
-        let may_be_removed =
-            call.name == "Cluster/MemberRemove" && answer.as_ref().is_err_and(is_unknown);
-        if may_be_removed || answer.is_ok() && call.name.starts_with("Cluster/") {
-            self.changed(call, &filled).await?;
+        let cluster = self.admin.cluster();
+        // It may be removed although the answer is lost: a member that removes itself can end before it answers.
+        if let Some(leaving) = leaving.filter(|_| answer.as_ref().err().is_none_or(is_unknown)) {
+            cluster.removed(&leaving).await?;
+            self.shared.over.store(true, Ordering::Relaxed);
+        }
+        if call.name == "Cluster/MemberPromote"
+            && answer.is_ok()
+            && let Some(promoted) = self.named_in(&filled).await
+        {
+            cluster.promoted(&promoted).await?;
         }
         if let ("KV/Txn", Err(status)) = (call.name.as_str(), &answer)
             && api::errors::is_refused_read(status.code() as i32, status.message())
@@ -433,22 +440,26 @@ impl Client {
         }
     }
 
-    /// A member that is removed ends by itself, and one that is promoted is a voter.
-    async fn changed(&self, call: &Call, request: &Value) -> anyhow::Result<()> {
-        let id = request["ID"].as_str().and_then(|id| id.parse().ok());
-        let cluster = self.admin.cluster();
-        let Some(name) = cluster.name_of(id.unwrap_or(0)).await else {
-            return Ok(());
-        };
-        match call.name.as_str() {
-            "Cluster/MemberRemove" => {
-                cluster.removed(&name).await?;
-                self.shared.over.store(true, Ordering::Relaxed);
-            }
-            "Cluster/MemberPromote" => cluster.promoted(&name).await?,
-            _ => {}
+    /// The member whose ID a request has.
+    async fn named_in(&self, request: &Value) -> Option<String> {
+        let id = request["ID"].as_str()?.parse().ok()?;
+        self.admin.cluster().name_of(id).await
+    }
+
+    /// The member that this request removes, which is expected to end by itself from now on. The last voter is not: its
+    /// removal has to be refused.
+    async fn expect_removal(&self, call: &Call, request: &Value) -> anyhow::Result<Option<String>> {
+        if call.name != "Cluster/MemberRemove" {
+            return Ok(None);
         }
-        Ok(())
+        let cluster = self.admin.cluster();
+        let voters = cluster.voters().await;
+        let named = self.named_in(request).await;
+        let leaving = named.filter(|name| voters.iter().any(|voter| voter != name));
+        if let Some(name) = &leaving {
+            cluster.expect_end(name).await?;
+        }
+        Ok(leaving)
     }
 
     /// A token that is not taken any more is forgotten; a member that does not answer may have ended.

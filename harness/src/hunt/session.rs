@@ -71,6 +71,12 @@ impl Played {
         Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 
+    /// Whether it shows a known bug that the other does not.
+    fn is_alone_with_a_bug(&self, other: &Self) -> bool {
+        let is_own = |own: &Seen| other.seen.iter().all(|one| one.known != own.known);
+        self.seen.iter().any(is_own)
+    }
+
     /// Whether it shows more than wrong answers by known bugs.
     fn is_find(&self) -> bool {
         self.seen
@@ -148,8 +154,7 @@ impl Player {
             .unwrap_or(self)
             .play_once(&lines, seed, Look::Answers)?;
         // A known bug that only the twin triggers is the difference.
-        let is_own = |seen: &Seen| first.seen.iter().all(|one| one.known != seen.known);
-        if other.is_none() && (second.is_find() || second.seen.iter().any(is_own)) {
+        if other.is_none() && (second.is_find() || second.is_alone_with_a_bug(&first)) {
             std::fs::remove_dir_all(&first.dir)?;
             return Ok(second);
         }
@@ -158,9 +163,8 @@ impl Player {
         add(&mut first.tally, &second.tally);
         // A wrong answer of one store is a find of that store, and no difference besides; nor is a known bug that only
         // the first has met.
-        let first_alone = |seen: &Seen| second.seen.iter().all(|one| one.known != seen.known);
         if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty())
-            || first.seen.iter().any(first_alone)
+            || first.is_alone_with_a_bug(&second)
         {
             return Ok(first);
         }

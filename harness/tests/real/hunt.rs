@@ -252,6 +252,25 @@ fn calls_that_need_an_earlier_one_are_accepted() {
     assert!((0..3).any(are_accepted));
 }
 
+/// A member can end before its removal is answered, so its end is expected from before the request.
+#[test]
+fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
+    let gauntlet = Gauntlet::new();
+    assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
+    for (members, exit, is_expected) in [(3, 0, true), (1, 1, false)] {
+        let lines = [
+            json!({"members": members, "clients": 1, "flags": ["--strict-reconfig-check=false"]}),
+            json!({"call": "Cluster/MemberRemove", "request": {"ID": "$member1"}}),
+        ];
+        write(&gauntlet, "r.jsonl", &lines);
+        let (code, printed) = call(&gauntlet, "hunt --replay r.jsonl --store etcd@3.7.4");
+        assert_eq!(code, exit, "{members} members: {printed}");
+        let run = gauntlet.out.path().join("hunt/replays/latest");
+        let observations = text(&run.join("observations.jsonl"));
+        assert_eq!(observations.contains(r#""how":"removed""#), is_expected);
+    }
+}
+
 #[test]
 fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
     let gauntlet = Gauntlet::new();
