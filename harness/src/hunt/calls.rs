@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use prost::Message as _;
-use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor};
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor,
+    ReflectMessage as _,
+};
 use serde_json::Value;
 use tonic::codegen::http::uri::PathAndQuery;
 
@@ -78,6 +81,15 @@ impl Call {
 
     /// The bytes of a request that is given as JSON.
     pub(crate) fn encode(&self, request: &Value) -> Result<Vec<u8>, String> {
+        Ok(self.message(request)?.encode_to_vec())
+    }
+
+    /// The same, but empty bytes and strings are sent with length 0. Encoders leave them out, and both mean the same.
+    pub(crate) fn encode_with_empty_fields(&self, request: &Value) -> Result<Vec<u8>, String> {
+        Ok(with_empty_fields(self.message(request)?))
+    }
+
+    fn message(&self, request: &Value) -> Result<DynamicMessage, String> {
         let nothing = Value::Object(serde_json::Map::new());
         let request = match request {
             Value::Null => &nothing,
@@ -85,7 +97,6 @@ impl Call {
         };
         let options = DeserializeOptions::new().deny_unknown_fields(true);
         DynamicMessage::deserialize_with_options(self.input.clone(), request, &options)
-            .map(|message| message.encode_to_vec())
             .map_err(|error| format!("{} takes no such request: {error}", self.name))
     }
 
@@ -98,11 +109,56 @@ impl Call {
     }
 }
 
+fn with_empty_fields(mut message: DynamicMessage) -> Vec<u8> {
+    let mut added = Vec::new();
+    for field in message.descriptor().fields() {
+        let mut add =
+            |content| prost::encoding::bytes::encode(field.number(), &content, &mut added);
+        match (field.kind(), message.has_field(&field)) {
+            (Kind::Bytes | Kind::String, false)
+                if !field.is_list() && !field.supports_presence() =>
+            {
+                add(Vec::new());
+            }
+            (Kind::Message(_), true) => {
+                let value = message.take_field(&field);
+                let each = value
+                    .iter()
+                    .flat_map(|value| value.as_list().unwrap_or(std::slice::from_ref(value)));
+                for inner in each.filter_map(|value| value.as_message()) {
+                    add(with_empty_fields(inner.clone()));
+                }
+            }
+            _ => {}
+        }
+    }
+    [message.encode_to_vec(), added].concat()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn empty_fields_change_the_bytes_and_not_the_request() {
+        let range = json!({"key": "YQ==", "limit": "1"});
+        let bytes = find("KV/Range").unwrap().encode_with_empty_fields(&range);
+        assert_eq!(bytes.unwrap(), [10, 1, b'a', 24, 1, 18, 0]);
+
+        let txn = find("KV/Txn").unwrap();
+        let inner = json!({"requestTxn": {"failure": [{"requestRange": range}]}});
+        let request =
+            json!({"compare": [{"version": "0"}], "success": [inner, {"requestPut": {}}, {}]});
+        let [plain, long] =
+            [txn.encode(&request), txn.encode_with_empty_fields(&request)].map(Result::unwrap);
+        // Two bytes each for the comparison's key, the range's end, and the put's key and value. The comparison's end
+        // has the number 64, and takes three.
+        assert_eq!(long.len(), plain.len() + 4 * 2 + 3);
+        let decode = |bytes: &[u8]| api::pb::etcdserverpb::TxnRequest::decode(bytes).unwrap();
+        assert_eq!(decode(&long), decode(&plain));
+    }
 
     #[test]
     fn requests_are_written_as_etcds_gateway_takes_them() {

@@ -55,6 +55,8 @@ pub(super) enum Records {
 pub(super) struct Shared {
     pub(super) recorder: Recorder,
     pub(super) clients: u32,
+    /// Empty fields are sent with length 0.
+    pub(super) empty_fields: bool,
     /// How many have been in the cluster.
     pub(super) members: AtomicU32,
     pub(super) names: Mutex<Names>,
@@ -228,7 +230,11 @@ impl Client {
         }
         let member = format!("m{}", line.member);
         let filled = lock(&self.shared.names).fill(&line.request);
-        let message = call.encode(&filled).map_err(anyhow::Error::msg)?;
+        let message = match self.shared.empty_fields {
+            true => call.encode_with_empty_fields(&filled),
+            false => call.encode(&filled),
+        };
+        let message = message.map_err(anyhow::Error::msg)?;
         let auth = self.shared.auth_is_on.load(Ordering::Relaxed);
         let user = match &line.user {
             _ if !auth => "",

@@ -90,7 +90,11 @@ impl<'a> Playing<'a> {
             auth_is_on: AtomicBool::new(false),
             late: AtomicBool::new(false),
             refused_read: AtomicBool::new(false),
-            complete: watch::Sender::new(Records::Whole),
+            empty_fields: sequence.setup.empty_fields,
+            complete: watch::Sender::new(match sequence.setup.empty_fields {
+                true => Records::Over,
+                false => Records::Whole,
+            }),
             misled: AtomicBool::new(false),
             over: AtomicBool::new(false),
             strained: AtomicBool::new(sequence.setup.members == 1),

@@ -8,6 +8,7 @@ use scenarios::stores::flags;
 use semver::Version;
 use serde_json::Value;
 
+use super::calls;
 use super::sequence::{Fault, Line, Names, Sequence};
 use crate::rpc::Credentials;
 
@@ -26,7 +27,14 @@ start() {
 "#;
 
 /// Functions that a script has only if it calls them.
-const HELPERS: [(&str, &str); 2] = [
+const HELPERS: [(&str, &str); 3] = [
+    (
+        "\ngrpc ",
+        r#"grpc() {
+  printf "$3" | curl -sSNm 3 --http2-prior-knowledge -H 'content-type: application/grpc' ${token:+-H "token: $token"} \
+    --data-binary @- $(client $1)$2 | tr -c '[:print:]' .; echo
+}"#,
+    ),
     (
         "$(field ",
         r#"field() { grep -o "\"$1\": *\"[^\"]*" <<< "$answer" | head -1 | cut -d'"' -f4; }"#,
@@ -44,6 +52,14 @@ pub(super) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
         uses: sequence.text(),
         ..Script::default()
     };
+    // The bytes of a request with names in it are not known beforehand.
+    script.by_grpc = setup.empty_fields && !script.uses.contains('$');
+    if setup.empty_fields && !script.by_grpc {
+        script.add(
+            "# etcd's gateway leaves empty fields out: only gauntlet hunt --replay sends them."
+                .into(),
+        );
+    }
     let all = 1..=setup.members;
     let cluster: Vec<_> = all.clone().map(|n| format!("m{n}=$(peer {n})")).collect();
     script.add(format!("cluster={}", cluster.join(",")));
@@ -101,6 +117,8 @@ struct Script {
     text: String,
     /// The sequence as text, to see which names it uses.
     uses: String,
+    /// Requests are sent with their empty fields, which the gateway for JSON would leave out.
+    by_grpc: bool,
     logs_in: bool,
     passwords: BTreeMap<String, String>,
     away: Option<(Fault, u32)>,
@@ -137,11 +155,10 @@ impl Script {
         } else {
             ""
         };
-        self.add(format!(
-            "ask {n} {} {}{rest}",
-            gateway(&line.call),
-            word(&line.request)
-        ));
+        let command = self.by_grpc.then(|| grpc(line)).flatten();
+        let command = command
+            .unwrap_or_else(|| format!("ask {n} {} {}", gateway(&line.call), word(&line.request)));
+        self.add(format!("{command}{rest}"));
         self.logs_in |= line.call == "Auth/AuthEnable";
         if let Some((user, password)) = line.sets_password() {
             self.passwords.insert(user.into(), password.into());
@@ -186,6 +203,16 @@ impl Script {
         };
         self.add(command);
     }
+}
+
+/// The command that sends a request with its empty fields, as one gRPC message: a flag, its length, and its bytes.
+fn grpc(line: &Line) -> Option<String> {
+    let call = calls::find(&line.call)?;
+    let message = call.encode_with_empty_fields(&line.request).ok()?;
+    let length = u32::try_from(message.len()).ok()?.to_be_bytes();
+    let bytes = [&[0], &length[..], &message].concat();
+    let escaped = String::from_iter(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
+    Some(format!("grpc {} {} '{escaped}'", line.member, call.path))
 }
 
 /// A request as one word of the shell.

@@ -29,6 +29,9 @@ pub(crate) struct Setup {
     /// The store that every second member runs, where that is another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mixed: Option<String>,
+    /// Empty fields are sent with length 0, and not left out. Records cannot say that, and have no requests then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) empty_fields: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) twin: Option<Twin>,
 }
@@ -41,6 +44,7 @@ pub(crate) enum Twin {
     InNestedTxn,
     Restarted,
     WithoutRefused,
+    EmptyFields,
     /// On another store, as `--store` names it.
     Store(String),
 }
@@ -54,6 +58,7 @@ impl Setup {
             flags: Vec::new(),
             snapshot_count: None,
             mixed: None,
+            empty_fields: false,
             twin: None,
         }
     }

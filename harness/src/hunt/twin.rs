@@ -64,6 +64,7 @@ impl Twin {
         let (lines, numbers) = lines.into_iter().unzip();
         let setup = Setup {
             twin: None,
+            empty_fields: *self == Self::EmptyFields,
             ..first.setup.clone()
         };
         (Sequence { setup, lines }, numbers)
@@ -86,6 +87,7 @@ impl Twin {
             Self::InNestedTxn => "when requests are sent in a nested transaction".into(),
             Self::Restarted => "when the member is restarted between requests".into(),
             Self::WithoutRefused => "when the refused requests are left out".into(),
+            Self::EmptyFields => "when empty fields are sent with length 0".into(),
             Self::Store(store) => format!("on {store}"),
         }
     }
@@ -142,6 +144,7 @@ impl Twin {
             Self::InTxn | Self::InNestedTxn => (Guarantee::Linearizable, "in-txn"),
             Self::Restarted => (Guarantee::Durable, "restarted"),
             Self::WithoutRefused => (Guarantee::RefusedHasNoEffect, "without-refused"),
+            Self::EmptyFields => (Guarantee::Linearizable, "empty-fields"),
             Self::Store(_) => (Guarantee::Converges, STORES_DIFFER),
         };
         let (call, when) = (&line.call, self.describe());
@@ -155,7 +158,12 @@ impl Twin {
         finding.kind = Some(Kind {
             what: what.into(),
             request: call.clone(),
-            field,
+            // Whichever field of the answer differs, the cause is in how the request was decoded.
+            field: if *self == Self::EmptyFields {
+                String::new()
+            } else {
+                field
+            },
             ..Kind::default()
         });
         (guarantee, finding)

@@ -1,6 +1,6 @@
 //! A hunt finds a bug that was put in, and writes down what a maintainer needs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -59,6 +59,28 @@ fn write(gauntlet: &Gauntlet, file: &str, lines: &[Value]) {
 fn earlier_find() -> Value {
     let sign = json!({"by": "", "call": "", "what": "", "says": "", "site": ""});
     json!({"name": "old", "sign": sign, "title": "", "explanation": [], "ends_again": false, "times": 1, "tried": []})
+}
+
+/// What the script of this number on a find's page prints with this release.
+fn script_prints(gauntlet: &Gauntlet, find: &Path, number: usize, version: &str) -> String {
+    let page = text(&find.join("README.md"));
+    let script = page.split("```").nth(1 + 2 * number).unwrap();
+    let etcd = PathBuf::from(call(gauntlet, &format!("etcd path {version}")).1.trim());
+    let path = format!(
+        "{}:{}",
+        etcd.parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let claim = |port| failpoints::ports::claim(port).ok();
+    let ports = (23_790..24_790)
+        .find_map(|port| claim(port).zip(claim(port + 1)))
+        .unwrap();
+    let mut bash = Command::new("bash");
+    bash.env("PATH", path)
+        .env("PORT", ports.0.port().to_string())
+        .env("TMPDIR", gauntlet.out.path())
+        .args(["-c", script.trim_start_matches("sh")]);
+    String::from_utf8(bash.output().unwrap().stdout).unwrap()
 }
 
 #[test]
@@ -138,26 +160,36 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
     let hunt = "hunt --store etcd@3.7.4 --for 30s --jobs 1";
     let find = hunt_until(&gauntlet, hunt, |find| find["known"] == "etcd #22209");
 
-    let page = text(&find.join("README.md"));
-    let script = page.split("```").nth(1).unwrap().trim_start_matches("sh");
-    let etcd = PathBuf::from(call(&gauntlet, "etcd path 3.7.4").1.trim());
-    let path = format!(
-        "{}:{}",
-        etcd.parent().unwrap().display(),
-        std::env::var("PATH").unwrap()
-    );
-    let claim = |port| failpoints::ports::claim(port).ok();
-    let ports = (23_790..24_790)
-        .find_map(|port| claim(port).zip(claim(port + 1)))
-        .unwrap();
-    let mut bash = Command::new("bash");
-    bash.env("PATH", path)
-        .env("PORT", ports.0.port().to_string())
-        .env("TMPDIR", gauntlet.out.path());
-    let printed = String::from_utf8(bash.args(["-c", script]).output().unwrap().stdout).unwrap();
+    let printed = script_prints(&gauntlet, &find, 0, "3.7.4");
     let with_key = printed.lines().filter(|line| line.contains("YQ=="));
     let has_lease = Vec::from_iter(with_key.map(|line| line.contains("\"lease\"")));
-    assert_eq!(has_lease, [false, true], "{script}\n{printed}");
+    assert_eq!(has_lease, [false, true], "{printed}");
+}
+
+#[test]
+fn a_read_with_an_empty_range_end_is_a_find_where_it_gets_further_keys() {
+    let gauntlet = Gauntlet::new();
+    let lines = [
+        json!({"members": 1, "clients": 1, "twin": "empty-fields"}),
+        // The key is "b", and its value "secret".
+        json!({"call": "KV/Put", "request": {"key": "Yg==", "value": "c2VjcmV0"}}),
+        json!({"call": "KV/Range", "request": {"key": "YQ=="}}),
+    ];
+    write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
+    write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
+    for version in ["3.5.16", "3.7.4"] {
+        assert_eq!(call(&gauntlet, &format!("etcd install {version}")).0, 0);
+    }
+    let replay = "hunt --replay hunt/finds/old/requests.jsonl --store etcd@3.7.4";
+    let (code, printed) = call(&gauntlet, replay);
+    assert_eq!(code, 0, "{printed}");
+
+    let hunt = "hunt --store etcd@3.5.16 --for 30s --jobs 1";
+    let find = hunt_until(&gauntlet, hunt, |find| find["known"] == "empty-range-end");
+    for (version, leaks) in [("3.5.16", true), ("3.7.4", false)] {
+        let printed = script_prints(&gauntlet, &find, 1, version);
+        assert_eq!(printed.contains("secret"), leaks, "{version}: {printed}");
+    }
 }
 
 /// etcd does not start with the second of these flags alone, and shrinking tries that.
@@ -225,6 +257,25 @@ fn a_request_about_the_added_member_spares_one_that_has_joined() {
     assert_eq!(code, 0, "{printed}");
 }
 
+/// A member can end before its removal is answered, so its end is expected from before the request.
+#[test]
+fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
+    let gauntlet = Gauntlet::new();
+    assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
+    for (members, exit, is_expected) in [(3, 0, true), (1, 1, false)] {
+        let lines = [
+            json!({"members": members, "clients": 1, "flags": ["--strict-reconfig-check=false"]}),
+            json!({"call": "Cluster/MemberRemove", "request": {"ID": "$member1"}}),
+        ];
+        write(&gauntlet, "r.jsonl", &lines);
+        let (code, printed) = call(&gauntlet, "hunt --replay r.jsonl --store etcd@3.7.4");
+        assert_eq!(code, exit, "{members} members: {printed}");
+        let run = gauntlet.out.path().join("hunt/replays/latest");
+        let observations = text(&run.join("observations.jsonl"));
+        assert_eq!(observations.contains(r#""how":"removed""#), is_expected);
+    }
+}
+
 #[test]
 fn calls_that_need_an_earlier_one_are_accepted() {
     let gauntlet = Gauntlet::new();
@@ -250,25 +301,6 @@ fn calls_that_need_an_earlier_one_are_accepted() {
         accepted("Cluster/MemberRemove") && accepted("Election/Observe")
     };
     assert!((0..3).any(are_accepted));
-}
-
-/// A member can end before its removal is answered, so its end is expected from before the request.
-#[test]
-fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
-    let gauntlet = Gauntlet::new();
-    assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
-    for (members, exit, is_expected) in [(3, 0, true), (1, 1, false)] {
-        let lines = [
-            json!({"members": members, "clients": 1, "flags": ["--strict-reconfig-check=false"]}),
-            json!({"call": "Cluster/MemberRemove", "request": {"ID": "$member1"}}),
-        ];
-        write(&gauntlet, "r.jsonl", &lines);
-        let (code, printed) = call(&gauntlet, "hunt --replay r.jsonl --store etcd@3.7.4");
-        assert_eq!(code, exit, "{members} members: {printed}");
-        let run = gauntlet.out.path().join("hunt/replays/latest");
-        let observations = text(&run.join("observations.jsonl"));
-        assert_eq!(observations.contains(r#""how":"removed""#), is_expected);
-    }
 }
 
 #[test]

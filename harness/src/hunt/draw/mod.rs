@@ -175,6 +175,7 @@ pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
         Twin::InNestedTxn,
         Twin::Restarted,
         Twin::WithoutRefused,
+        Twin::EmptyFields,
     ];
     let own = own[stream.below(own.len() as u64) as usize].clone();
     let commits = own == Twin::Restarted && stream.below(2) == 0;
