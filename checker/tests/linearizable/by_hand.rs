@@ -400,6 +400,31 @@ fn a_missing_lease_hides_nothing_else() {
 }
 
 #[test]
+fn a_wrong_list_at_a_revision_without_a_put_is_not_taken_for_a_phantom_revision() {
+    let mut base = Builder::default();
+    base.op((0, 10), 1, grant(7, 60), granted(1, 7, 60));
+    base.op((11, 20), 1, put_lease("ka", "1", 7), put_at(2));
+    base.op((21, 30), 1, put("kb", "1"), put_at(3));
+    base.op((31, 40), 1, put("kc", "1"), put_at(4));
+    base.op((41, 0), 1, put("kd", "1"), Unknown);
+    let a = || leased(kv("ka", "1", 2, 2, 1), 7);
+    let (b, c) = (|| kv("kb", "1", 3, 3, 1), || kv("kc", "1", 4, 4, 1));
+    for (write, ends, shown) in [
+        (revoke(7), revoked(5), vec![c(), b()]),
+        (put("ke", "1"), Unknown, vec![a(), b(), c(), b(), c()]),
+    ] {
+        let mut history = base.clone();
+        let until = if matches!(ends, Unknown) { 0 } else { 50 };
+        history.op((42, until), 1, write, ends);
+        history.op((51, 60), 2, list("k"), got(5, &shown));
+        let (found, left) = rest(&history);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(!found[0].contains("phantom"), "{found:?}");
+        assert!(left.order.is_ok(), "{left:?}");
+    }
+}
+
+#[test]
 fn a_renewal_names_no_revision_to_come() {
     let renewed = |revision| {
         Ends::Ok(Response::LeaseKeepAlive {

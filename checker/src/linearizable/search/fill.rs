@@ -2,13 +2,15 @@
 
 use std::rc::Rc;
 
+use hashbrown::HashSet;
+
 use super::super::candidates::{Candidate, Domain};
 use super::super::leases::lease_of;
 use super::super::operation::Role;
 use super::super::revisions::slot;
 use super::conflict::Conflict;
 use super::{Fill, Frame, Mismatch, Search, Undo, Why};
-use crate::history::Bytes;
+use crate::history::{Bytes, Response};
 use crate::linearizable::calls::NEVER;
 use crate::linearizable::candidates::Step;
 use crate::linearizable::operation::Op;
@@ -100,7 +102,7 @@ impl<'a> Search<'a, '_> {
         let domain = self.domain(revision);
         let constant = domain.candidates.len() <= 1 && domain.leases == 0;
         let place = (!constant).then_some(self.frames.len());
-        let mut closest: Option<Mismatch<'a>> = None;
+        let mut closest: Option<(Mismatch<'a>, bool)> = None;
         while let Some(candidate) = frame.candidates.get(frame.next).copied() {
             frame.next += 1;
             match self.try_candidate(revision, candidate, place, &domain) {
@@ -117,7 +119,10 @@ impl<'a> Search<'a, '_> {
                     if let Step::Op(op) = candidate.step {
                         frame.conflict.merge(&self.behind(op, revision));
                     }
-                    closest = closest.filter(is_of_lease_alone).or(Some(mismatch));
+                    if !matches!(closest, Some((_, true))) {
+                        let is_likely = self.is_likely(candidate, &mismatch);
+                        closest = Some((mismatch, is_likely));
+                    }
                 }
             }
         }
@@ -126,8 +131,8 @@ impl<'a> Search<'a, '_> {
         }
         let tried = frame.candidates.len();
         let mismatch = match closest {
-            // The contradiction of a single candidate, or of one that nearly fits, explains more than "nothing fits".
-            Some(mismatch) if tried == 1 || is_of_lease_alone(&mismatch) => mismatch,
+            // The contradiction of a single candidate, or of a likely one, explains more than "nothing fits".
+            Some((mismatch, is_likely)) if tried == 1 || is_likely => mismatch,
             _ => Mismatch {
                 revision,
                 op: None,
@@ -135,6 +140,18 @@ impl<'a> Search<'a, '_> {
             },
         };
         Err(Box::new((mismatch, frame.conflict)))
+    }
+
+    /// Whether the answer that contradicts a candidate is more likely to be wrong than the candidate: it is wrong in a
+    /// lease alone, or in any state, or the candidate is a revocation that was acknowledged at this revision.
+    fn is_likely(&self, candidate: Candidate, mismatch: &Mismatch<'a>) -> bool {
+        let (Some(op), Why::Answer(difference)) = (mismatch.op, &mismatch.why) else {
+            return false;
+        };
+        let all = &self.operations.all;
+        difference.field() == "lease"
+            || all[op].response().is_some_and(has_a_key_twice)
+            || matches!(candidate.step, Step::Op(made) if all[made].role != Role::Maybe)
     }
 
     /// What may fill a gap whatever the state is.
@@ -353,9 +370,12 @@ impl<'a> Search<'a, '_> {
     }
 }
 
-/// Whether an answer shows a key as the replay has it, but for its lease.
-fn is_of_lease_alone(mismatch: &Mismatch<'_>) -> bool {
-    matches!(&mismatch.why, Why::Answer(difference) if difference.field() == "lease")
+fn has_a_key_twice(response: &Response) -> bool {
+    let Response::Range(answer) = response else {
+        return false;
+    };
+    let mut keys = HashSet::new();
+    !answer.kvs.iter().all(|kv| keys.insert(&kv.key))
 }
 
 /// Whether a write's answer differs only in what it shows: its effect is not in doubt.
