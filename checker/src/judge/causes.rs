@@ -1,14 +1,14 @@
 //! Searches the records for the earlier events that a known bug's mark requires.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds as _;
 
 use api::errors;
 
 use crate::history::words::{and, ms};
 use crate::history::{
-    Bytes, Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp,
-    TxnOpResponse, TxnRequest,
+    Bytes, DeleteRequest, Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, PutRequest,
+    Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::model::bounds;
 use crate::run::{Class, Op, OperationId, Run, Watch};
@@ -67,7 +67,7 @@ causes! {
         = out_of_space;
     "corrupt-cluster" "a request was refused for the alarm CORRUPT"
         = corrupt_cluster;
-    "emptied" "the last acknowledged write before the finding deleted all keys that were left"
+    "emptied" "a delete or a revocation left no key, and none was put until a second before the finding"
         = emptied;
     "first-events" "nothing: the finding is about a watch's first events, which have no previous values"
         = first_events;
@@ -291,56 +291,67 @@ fn corrupt_cluster(run: &Run<'_>, _: &Finding, since: u64) -> Option<Done> {
 }
 
 fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Done> {
-    /// Applies an operation to the keys that there are. Says whether it wrote.
-    fn apply(keys: &mut BTreeSet<Bytes>, step: &TxnOp, answer: &TxnOpResponse) -> bool {
-        match (step, answer) {
-            (TxnOp::Put(put), _) => _ = keys.insert(put.key.clone()),
-            (TxnOp::Delete(delete), TxnOpResponse::Delete(answer)) if answer.deleted > 0 => {
-                let span = bounds(&delete.key, &delete.range_end);
-                let gone = span
-                    .into_iter()
-                    .flat_map(|span| keys.range::<Bytes, _>(span));
-                for key in Vec::from_iter(gone.cloned()) {
-                    keys.remove(&key);
-                }
-            }
-            (TxnOp::Txn(txn), TxnOpResponse::Txn(answer)) => {
-                let steps = txn.taken(answer).iter().zip(&answer.responses);
-                return steps
-                    .filter(|(step, answer)| apply(keys, step, answer))
-                    .count()
-                    > 0;
-            }
-            _ => return false,
-        }
-        true
-    }
     let until = finding.at.unwrap_or(u64::MAX);
     let mut done = Vec::from_iter(run.ops.iter().filter(|op| op.latest() < until));
     done.sort_by_key(|op| op.revision());
-    let (mut keys, mut last) = (BTreeSet::new(), None);
+    let (mut keys, mut last) = (Keys::default(), None);
     for op in done {
-        let (step, answer) = match (op.request.clone(), op.response().cloned()) {
-            (Request::Put(put), Some(Response::Put(answer))) => {
-                (TxnOp::Put(put), TxnOpResponse::Put(answer))
+        let had_keys = !keys.0.is_empty();
+        match (op.request, op.response()) {
+            (Request::Put(put), Some(_)) => keys.put(put),
+            (Request::Delete(delete), Some(Response::Delete(answer))) if answer.deleted > 0 => {
+                keys.delete(delete);
             }
-            (Request::Delete(delete), Some(Response::Delete(answer))) => {
-                (TxnOp::Delete(delete), TxnOpResponse::Delete(answer))
-            }
-            (Request::Txn(txn), Some(Response::Txn(answer))) => {
-                (TxnOp::Txn(txn), TxnOpResponse::Txn(answer))
-            }
+            (Request::Txn(txn), Some(Response::Txn(answer))) => keys.txn(txn, answer),
+            (Request::LeaseRevoke { id }, Some(_)) => keys.0.retain(|_, lease| lease != id),
             _ => continue,
-        };
-        if apply(&mut keys, &step, &answer) {
-            last = Some(op);
+        }
+        if keys.0.is_empty() {
+            last = had_keys.then_some(op).or(last);
+        } else if op.call.saturating_add(SECOND_NS) < until {
+            // A member that was killed meanwhile may lack the writes of the last second, and no earlier ones.
+            last = None;
         }
     }
-    let last = last.filter(|op| keys.is_empty() && op.call >= since)?;
+    let last = last.filter(|op| op.call >= since)?;
     Some(Done {
         at: last.call,
         text: format!("a delete of all keys that were left ({})", last.id),
     })
+}
+
+/// The keys that acknowledged writes leave, each with its lease.
+#[derive(Default)]
+struct Keys(BTreeMap<Bytes, i64>);
+
+impl Keys {
+    fn put(&mut self, put: &PutRequest) {
+        let lease = self.0.entry(put.key.clone()).or_default();
+        if !put.ignore_lease {
+            *lease = put.lease;
+        }
+    }
+
+    fn delete(&mut self, delete: &DeleteRequest) {
+        let span = bounds(&delete.key, &delete.range_end).into_iter();
+        let gone = span.flat_map(|span| self.0.range::<Bytes, _>(span));
+        for key in Vec::from_iter(gone.map(|(key, _)| key.clone())) {
+            self.0.remove(&key);
+        }
+    }
+
+    fn txn(&mut self, txn: &TxnRequest, answer: &TxnResponse) {
+        for step in txn.taken(answer).iter().zip(&answer.responses) {
+            match step {
+                (TxnOp::Put(put), _) => self.put(put),
+                (TxnOp::Delete(delete), TxnOpResponse::Delete(answer)) if answer.deleted > 0 => {
+                    self.delete(delete);
+                }
+                (TxnOp::Txn(txn), TxnOpResponse::Txn(answer)) => self.txn(txn, answer),
+                _ => {}
+            }
+        }
+    }
 }
 
 /// The keys that a transaction deletes and puts.

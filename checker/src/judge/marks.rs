@@ -215,16 +215,35 @@ mod tests {
             let request = json!({"op": "delete", "key": from, "range_end": "\u{0}"});
             ("m1", request, json!({"status": "ok", "response": answer}))
         };
+        let leased = |key, revision| {
+            let mut put = put(key, revision);
+            put.1["lease"] = "7".into();
+            put
+        };
+        let revoke = |revision| {
+            let answer = json!({"op": "lease_revoke", "header": header(revision)});
+            let request = json!({"op": "lease_revoke", "id": "7"});
+            ("m1", request, json!({"status": "ok", "response": answer}))
+        };
         for (requests, is_emptied) in [
             (vec![put("a", 2), put("b", 3), delete("a", 4)], true),
             (vec![put("a", 2), put("b", 3), delete("b", 4)], false),
             (vec![put("a", 2), put("b", 4), delete("a", 3)], false),
             (vec![], false),
+            (vec![leased("a", 2), revoke(3)], true),
+            (vec![leased("a", 2), put("a", 3), revoke(3)], false),
+            (vec![put("a", 2), delete("a", 3), put("b", 4)], false),
         ] {
             let mark = json!({"after": "emptied"});
-            let found = by(mark, &run(requests, &[]), &finding("lost", &[]));
+            let mut finding = finding("lost", &[]);
+            finding.at = Some(2_000_000_000);
+            let found = by(mark, &run(requests, &[]), &finding);
             assert_eq!(found.is_some(), is_emptied, "{found:?}");
         }
+        // A member that was killed may lack the last put.
+        let just_put = run(vec![put("a", 2), delete("a", 3), put("b", 4)], &[]);
+        let mark = json!({"after": "emptied"});
+        assert!(by(mark, &just_put, &finding("lost", &[])).is_some());
     }
 
     #[test]
