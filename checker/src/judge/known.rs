@@ -402,11 +402,11 @@ mod tests {
         assert_eq!(first_broken(&checks), Some(Durable));
     }
 
-    #[test]
-    fn a_mark_that_names_the_field_goes_before_one_that_names_what_was_done() {
+    /// The bug that a finding after a kill is put down to: #1 by its kind, or #2 by the kill and one of these kinds.
+    fn issue_after_a_kill(what: &[&str], mut finding: Finding) -> Option<String> {
         let trace = Bug {
             shows: vec![Mark {
-                what: vec!["content".into()],
+                what: what.iter().map(ToString::to_string).collect(),
                 after: vec!["killed".into()],
                 ..Mark::default()
             }],
@@ -416,31 +416,22 @@ mod tests {
             here: Often::Unknown,
             ..by_kind()
         };
-        let mut finding = known();
         finding.facts.after.push("killed".into());
         let checks = vec![check(Linearizable, Holds, vec![finding])];
         let (.., checks) = describe(checks, &[trace, exact]);
-        assert_eq!(checks[0].findings[0].issue.as_deref(), Some("etcd #1"));
+        checks[0].findings[0].issue.clone()
+    }
+
+    #[test]
+    fn a_mark_that_names_the_field_goes_before_one_that_names_what_was_done() {
+        let issue = issue_after_a_kill(&["content"], known());
+        assert_eq!(issue.as_deref(), Some("etcd #1"));
     }
 
     #[test]
     fn a_mark_that_fits_any_finding_gives_way_to_one_that_names_it() {
-        let any = Bug {
-            shows: vec![Mark {
-                after: vec!["killed".into()],
-                ..Mark::default()
-            }],
-            ..bug("etcd #2", Often::Unknown, &[Linearizable])
-        };
-        let exact = Bug {
-            here: Often::Unknown,
-            ..by_kind()
-        };
-        for (mut finding, issue) in [(known(), "etcd #1"), (other(), "etcd #2")] {
-            finding.facts.after.push("killed".into());
-            let checks = vec![check(Linearizable, Holds, vec![finding])];
-            let (.., checks) = describe(checks, &[any.clone(), exact.clone()]);
-            assert_eq!(checks[0].findings[0].issue.as_deref(), Some(issue));
+        for (finding, issue) in [(known(), "etcd #1"), (other(), "etcd #2")] {
+            assert_eq!(issue_after_a_kill(&[], finding).as_deref(), Some(issue));
         }
     }
 
