@@ -1,7 +1,10 @@
 //! Verdicts and findings of single checks, and the judgement of a whole run.
 
+mod finding_kind;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::finding_kind::FindingKind;
 pub use crate::checks::Guarantee;
 use crate::history::{EventKind, is_default};
 use crate::run::OperationId;
@@ -158,11 +161,11 @@ pub struct Facts {
     pub after: Vec<String>,
 }
 
-/// What sort of finding one is, whichever keys, revisions and members it is about.
+/// The classification of a finding, independent of its keys, revisions and members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Kind {
-    /// What is wrong, as `content` or `stale-read`.
+    /// The name of a [`FindingKind`], such as `content`. See [`Kind::new`] and [`Kind::finding_kind`].
     pub what: String,
     /// The kind of request, as `range`.
     #[serde(skip_serializing_if = "is_default")]
@@ -175,7 +178,27 @@ pub struct Kind {
     pub field: String,
 }
 
+impl Kind {
+    /// A classification without a request, options or field.
+    pub fn new(kind: FindingKind) -> Self {
+        Self {
+            what: kind.name().to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// The typed form of `what`; `None` if this version does not know the name.
+    pub fn finding_kind(&self) -> Option<FindingKind> {
+        FindingKind::from_name(&self.what)
+    }
+}
+
 impl Finding {
+    /// The kind of violation; `None` for a remark or a reason for an inconclusive verdict.
+    pub fn finding_kind(&self) -> Option<FindingKind> {
+        self.kind.as_ref()?.finding_kind()
+    }
+
     /// A finding with a title and an argument; the rest is filled in where it is known.
     pub fn new(title: impl Into<String>, explanation: Vec<String>) -> Self {
         Self {

@@ -29,7 +29,7 @@ use super::findings::{Findings, Found};
 use crate::history::words::{Detail, and, answer, count, ms, request, verb};
 use crate::history::{Asked, AuthRequest, Bytes, Outcome, Phase, Purpose, Request, Response};
 use crate::run::{Class, Roster, Run, class_of, error_text};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> Found {
     let roster = run.roster();
@@ -192,7 +192,7 @@ fn disagreement(
         });
     let found = cited(found, member, asked, right);
     match caught_up {
-        true => findings.broken("probe", found),
+        true => findings.broken(FindingKind::Probe, found),
         false => findings.undecided(found),
     }
 }
@@ -283,7 +283,7 @@ fn refused_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings)
                 ];
                 let first = accepted.get(..1).unwrap_or_default();
                 let broken = cited(Finding::new(title, explanation), voter, last, first);
-                findings.broken("login", broken.observed([login.id]));
+                findings.broken(FindingKind::Login, broken.observed([login.id]));
             } else {
                 let why = "This alone proves nothing: it takes a log-in after healing, another voter that serves the same user, and that the member had caught up.";
                 let note = Finding::new(title, vec![why.into()]);
@@ -332,7 +332,7 @@ fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
             );
             let found = cited(Finding::new(title, explanation), member, asked, &right);
             match catch_up(run, member) {
-                CatchUp::Reached { .. } => findings.broken("accounts", found),
+                CatchUp::Reached { .. } => findings.broken(FindingKind::Accounts, found),
                 _ => findings.undecided(found),
             }
         }

@@ -1,6 +1,6 @@
 //! The findings of a check.
 
-use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Kind, Verdict};
+use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict};
 
 /// The findings of a check so far. Proofs come before hindrances, hindrances before remarks.
 #[derive(Default)]
@@ -11,17 +11,16 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Adds a proof that the guarantee was broken. `what` names the way in which it was.
-    pub(super) fn broken(&mut self, what: &str, finding: Finding) {
-        self.broken_in(what, "", finding);
+    /// Adds a violation of the guarantee.
+    pub(super) fn broken(&mut self, kind: FindingKind, finding: Finding) {
+        self.broken_in(kind, "", finding);
     }
 
-    /// The same, with the way in which the field of an answer is wrong.
-    pub(super) fn broken_in(&mut self, what: &str, field: &str, mut finding: Finding) {
+    /// Adds a violation that concerns one field of a response.
+    pub(super) fn broken_in(&mut self, kind: FindingKind, field: &str, mut finding: Finding) {
         finding.kind = Some(Kind {
-            what: what.to_owned(),
             field: field.to_owned(),
-            ..Kind::default()
+            ..Kind::new(kind)
         });
         self.broken.push(finding);
     }
@@ -129,7 +128,7 @@ mod tests {
         for _ in 0..FINDINGS_MAX + 7 {
             findings.remark(Finding::new("remark", vec![]));
         }
-        findings.broken("test", Finding::new("proof", vec![]));
+        findings.broken(FindingKind::Late, Finding::new("proof", vec![]));
         let report = findings
             .found(String::new(), &[])
             .report(Guarantee::Live, "test");

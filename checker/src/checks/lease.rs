@@ -21,7 +21,7 @@ use super::served::Served;
 use crate::history::words::{count, ms};
 use crate::history::{Bytes, Outcome, Request, Response};
 use crate::run::{Class, Op, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> Found {
     let leases = leases(run);
@@ -54,20 +54,32 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
 
     let mut findings = Findings::default();
     alive.sort_by_key(|(_, op)| (op.call, op.id));
-    for (what, renewal) in [("renewed-when-gone", true), ("shown-when-gone", false)] {
+    for (kind, renewal) in [
+        (FindingKind::RenewedWhenGone, true),
+        (FindingKind::ShownWhenGone, false),
+    ] {
         let mut of_kind = alive.iter().filter(|(_, op)| renews(op) == renewal);
         if let Some((gone, op)) = of_kind.next() {
-            findings.broken(what, still_alive(gone, op, of_kind.count()));
+            findings.broken(kind, still_alive(gone, op, of_kind.count()));
         }
     }
     if let Some((renewal, gone)) = early.iter().min_by_key(|(_, gone)| answered(gone)) {
-        findings.broken("ended-early", found_early(renewal, gone, early.len() - 1));
+        findings.broken(
+            FindingKind::EndedEarly,
+            found_early(renewal, gone, early.len() - 1),
+        );
     }
     if let Some((last, op, by)) = late.iter().min_by_key(|(_, op, _)| op.call) {
-        findings.broken("outlived", found_late(last, op, *by, late.len() - 1));
+        findings.broken(
+            FindingKind::Outlived,
+            found_late(last, op, *by, late.len() - 1),
+        );
     }
     if let Some((op, why)) = untrue.iter().min_by_key(|(op, _)| op.call) {
-        findings.broken("untrue-time-left", found_untrue(op, why, untrue.len() - 1));
+        findings.broken(
+            FindingKind::UntrueTimeLeft,
+            found_untrue(op, why, untrue.len() - 1),
+        );
     }
     let holds = format!(
         "{} lived as long as was granted, and no longer; {} for leases that were gone got that response",

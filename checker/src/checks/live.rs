@@ -22,7 +22,7 @@ use crate::history::{
     Request, Response,
 };
 use crate::run::{Class, Run, class_of, error_text};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// The time that a cluster has to serve again after healing.
 const LIMIT_NS: u64 = 30_000_000_000;
@@ -179,21 +179,21 @@ fn serves(
     let is_alarm = matches!(&last.outcome, Outcome::Error { code, message, .. }
         if is_no_space(*code, message) || is_corrupt(*code, message));
     match gone.is_some() || lost || is_alarm {
-        true => findings.broken("unserved", unserved),
-        false => too_slow(run, "unserved", unserved, findings),
+        true => findings.broken(FindingKind::Unserved, unserved),
+        false => too_slow(run, FindingKind::Unserved, unserved, findings),
     }
     served.map(|late| late.until)
 }
 
 /// Adds a finding that the time ran out. Every member needs the others, so one that was starved excuses all.
-fn too_slow(run: &Run<'_>, what: &str, mut finding: Finding, findings: &mut Findings) {
+fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &mut Findings) {
     let mut observations = run.recorded.observations.list.iter();
     let starved = observations.find_map(|record| match record {
         ObservationRecord::Starved { members, .. } => Some(members),
         _ => None,
     });
     let Some(starved) = starved else {
-        return findings.broken(what, finding);
+        return findings.broken(kind, finding);
     };
     finding.title = format!(
         "the machine gave {} too little processor time to judge liveness: {}",
@@ -246,7 +246,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             if behind.is_some_and(|behind| behind + SLACK_NS >= deadline) {
                 let title =
                     format!("{member} caught up only {after} after healing, later than {limit} s");
-                too_slow(run, "late", late(title), findings);
+                too_slow(run, FindingKind::Late, late(title), findings);
             } else {
                 findings.undecided(late(format!(
                     "{member} was seen to have caught up only {after} after healing, and not watched before"
@@ -272,7 +272,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             let behind = behind.observed([observation]).seen(at);
             match unwatched {
                 true => findings.undecided(behind),
-                false => too_slow(run, "behind", behind, findings),
+                false => too_slow(run, FindingKind::Behind, behind, findings),
             }
         }
         CatchUp::Unseen => {

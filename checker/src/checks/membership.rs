@@ -13,7 +13,7 @@ use crate::history::{
     Asked, FaultPhase, FaultRecord, Member, MemberInfo, ObservationRecord, Purpose, Response,
 };
 use crate::run::Run;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 struct Listed<'a> {
     asked: &'a Asked,
@@ -35,14 +35,14 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     for (member, list) in lists.iter().skip(1) {
         if let Some(how) = difference([first, member], [&reference.members, &list.members]) {
             let title = format!("{first} and {member} list different members: {how}");
-            findings.broken("differs", finding(title, &[reference, list]));
+            findings.broken(FindingKind::Differs, finding(title, &[reference, list]));
         }
     }
     if let Some((now, before)) = known(run) {
         for (member, list) in &lists {
-            if let Some((what, how)) = wrong(&list.members, now, &before) {
+            if let Some((kind, how)) = wrong(&list.members, now, &before) {
                 let title = format!("{member} {how}");
-                findings.broken(what, finding(title, &[list]));
+                findings.broken(kind, finding(title, &[list]));
             }
         }
     }
@@ -121,19 +121,19 @@ fn wrong(
     list: &BTreeMap<u64, &Member>,
     now: &[MemberInfo],
     before: &BTreeSet<u64>,
-) -> Option<(&'static str, String)> {
+) -> Option<(FindingKind, String)> {
     for one in now.iter().filter(|one| one.id != 0) {
         match list.get(&one.id) {
             None => {
                 return Some((
-                    "missing",
+                    FindingKind::Missing,
                     format!("does not list {}, which is a member", one.name),
                 ));
             }
             Some(listed) if listed.learner != one.learner => {
                 let (is, listed) = (role(one.learner), role(listed.learner));
                 return Some((
-                    "role",
+                    FindingKind::Role,
                     format!("lists {} as {listed}, and it is {is}", one.name),
                 ));
             }
@@ -142,7 +142,7 @@ fn wrong(
     }
     let gone = list.values().find(|one| before.contains(&one.id))?;
     Some((
-        "removed",
+        FindingKind::Removed,
         format!("lists {}, which was removed", name(gone)),
     ))
 }

@@ -12,7 +12,7 @@ use super::findings::{Findings, Found};
 use crate::history::words::{count, ms, quote};
 use crate::history::{Cause, How, LogLine, Phase, ProcessEvent, ProcessEventKind};
 use crate::run::{Roster, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// A fatal line so long before or after a planned termination belongs to it.
 const SHUTDOWN_NS: u64 = 5_000_000_000;
@@ -45,7 +45,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 findings.remark(crash);
             }
         } else if !was_removed(&roster, &event.member, event.at) {
-            findings.broken("exit", ended(event, &lines));
+            findings.broken(FindingKind::Exit, ended(event, &lines));
         }
     }
     // The processes whose logger has announced a panic: Go's runtime repeats its words, in a line without a stack.
@@ -62,7 +62,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             if line.pid.is_some() && line.line.contains(r#""level":"panic""#) {
                 panicking.push(line.pid);
             }
-            findings.broken("fatal-line", logged(line));
+            findings.broken(FindingKind::FatalLine, logged(line));
         }
     }
     if !stopped {

@@ -17,7 +17,7 @@ use crate::history::{
     MaintenanceRequest, Outcome, Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use crate::run::{Class, Op, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> Found {
     let alarms = Alarms::of(run);
@@ -26,7 +26,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         return Found::NotRun("the store was not out of space in this run");
     }
     let mut judged = 0;
-    let mut wrong: Vec<(&str, Full<'_>, &Op<'_>, usize)> = Vec::new();
+    let mut wrong: Vec<(FindingKind, Full<'_>, &Op<'_>, usize)> = Vec::new();
     for op in &run.ops {
         let what = match &op.outcome {
             Some(Outcome::Ok { response }) => match adds(op.request, response) {
@@ -34,7 +34,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 Some(what) => Some(what),
             },
             Some(Outcome::Error { code, message, .. }) if is_no_space(*code, message) => {
-                frees(op.request).then_some("refused")
+                frees(op.request).then_some(FindingKind::Refused)
             }
             _ => continue,
         };
@@ -70,13 +70,13 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
 }
 
 /// Whether a request that was answered so put data into the store, and by which way.
-fn adds(request: &Request, response: &Response) -> Option<&'static str> {
+fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
     match (request, response) {
-        (Request::Put(_), _) => Some("added"),
-        (Request::LeaseGrant { .. }, _) => Some("lease-granted"),
+        (Request::Put(_), _) => Some(FindingKind::Added),
+        (Request::LeaseGrant { .. }, _) => Some(FindingKind::LeaseGranted),
         (Request::Txn(txn), Response::Txn(answer)) => match puts(txn, answer, 0)? {
-            0 => Some("added"),
-            _ => Some("added-by-nested-txn"),
+            0 => Some(FindingKind::Added),
+            _ => Some(FindingKind::AddedByNestedTxn),
         },
         _ => None,
     }

@@ -13,7 +13,7 @@ use super::findings::{Findings, Found};
 use crate::history::words::{and, count, ms, quote};
 use crate::history::{Bytes, KeyValue, Response, TxnOpResponse, TxnResponse};
 use crate::run::{Class, Op, OperationId, Run, error_text, rule_of};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 const SHOWN_MAX: usize = 5;
 
@@ -60,7 +60,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     values.retain(|(_, traced)| !traced.seen.is_empty());
     for of_one in values.chunk_by(|(_, one), (_, other)| one.op.id == other.op.id) {
         if let Some((value, traced)) = of_one.first() {
-            findings.broken("took-effect", took_effect(value, traced, of_one.len()));
+            findings.broken(
+                FindingKind::TookEffect,
+                took_effect(value, traced, of_one.len()),
+            );
         }
     }
     let figures = [

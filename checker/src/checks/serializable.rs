@@ -13,7 +13,7 @@ use crate::history::words::{count, ms};
 use crate::history::{Request, Response};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> Found {
     let mut changes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
@@ -63,7 +63,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             );
         }
         if let Some((newest, read)) = back.first() {
-            findings.broken("went-back", went_back(newest, read, back.len() - 1));
+            findings.broken(
+                FindingKind::WentBack,
+                went_back(newest, read, back.len() - 1),
+            );
         }
     }
     if reads == 0 {

@@ -10,7 +10,7 @@ use super::members::shift;
 use super::operation::{Op, Role};
 use super::revisions::slot;
 use crate::history::Request;
-use crate::verdict::{self, FINDINGS_MAX, Finding};
+use crate::verdict::{self, FINDINGS_MAX, Finding, FindingKind};
 
 /// Findings of one kind between the same members are reported once, with a count.
 struct Group {
@@ -35,18 +35,18 @@ enum Kind {
 }
 
 impl Kind {
-    fn name(self) -> &'static str {
+    fn finding_kind(self) -> FindingKind {
         match self {
-            Self::FirstRevision => "first-revision",
-            Self::Duplicate => "duplicate-revision",
-            Self::Inversion => "inversion",
-            Self::NotWritten => "not-written",
-            Self::WrongLease => "content",
-            Self::NobodyWrote => "nobody-wrote",
-            Self::Unseen => "lost-write",
-            Self::Pinned => "future-read",
-            Self::StrangePart => "strange-part",
-            Self::Phantom => "phantom-revision",
+            Self::FirstRevision => FindingKind::FirstRevision,
+            Self::Duplicate => FindingKind::DuplicateRevision,
+            Self::Inversion => FindingKind::Inversion,
+            Self::NotWritten => FindingKind::NotWritten,
+            Self::WrongLease => FindingKind::Content,
+            Self::NobodyWrote => FindingKind::NobodyWrote,
+            Self::Unseen => FindingKind::LostWrite,
+            Self::Pinned => FindingKind::FutureRead,
+            Self::StrangePart => FindingKind::StrangePart,
+            Self::Phantom => FindingKind::PhantomRevision,
         }
     }
 }
@@ -127,10 +127,7 @@ fn describe(explainer: &Explainer, mut found: Vec<Group>) -> Vec<Finding> {
 
 impl Statics<'_, '_> {
     fn add(&mut self, kind: Kind, ops: &[Op], word: impl FnOnce(&Explainer) -> Finding) {
-        let named = verdict::Kind {
-            what: kind.name().to_owned(),
-            ..verdict::Kind::default()
-        };
+        let named = verdict::Kind::new(kind.finding_kind());
         self.add_named(kind, ops, named, word);
     }
 
@@ -335,7 +332,7 @@ impl Statics<'_, '_> {
                     } else if !leased {
                         let kind = Kind::WrongLease;
                         let named = self.explainer.kind(
-                            kind.name(),
+                            kind.finding_kind(),
                             shown.op,
                             Some(&kv.key),
                             Some(kv),

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::history::{Bytes, KeyValue};
+use crate::verdict::FindingKind;
 
 /// In what a recorded answer differs from the model's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -32,17 +33,21 @@ pub enum DifferenceKind {
 impl DifferenceKind {
     /// The name, as in files.
     pub fn name(self) -> &'static str {
+        self.finding_kind().name()
+    }
+
+    pub(crate) fn finding_kind(self) -> FindingKind {
         match self {
-            Self::Count => "count",
-            Self::More => "more",
-            Self::Presence => "presence",
-            Self::Content => "content",
-            Self::Order => "order",
-            Self::Previous => "previous",
-            Self::Deleted => "deleted",
-            Self::Refusal => "refusal",
-            Self::Branch => "branch",
-            Self::Shape => "shape",
+            Self::Count => FindingKind::Count,
+            Self::More => FindingKind::More,
+            Self::Presence => FindingKind::Presence,
+            Self::Content => FindingKind::Content,
+            Self::Order => FindingKind::Order,
+            Self::Previous => FindingKind::Previous,
+            Self::Deleted => FindingKind::Deleted,
+            Self::Refusal => FindingKind::Refusal,
+            Self::Branch => FindingKind::Branch,
+            Self::Shape => FindingKind::Shape,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Anomalies as data.
 
 use super::Model;
+use crate::verdict::FindingKind;
 
 /// Why one transaction comes before another in every serial order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -144,32 +145,36 @@ pub struct Names<'a> {
 impl Anomaly {
     /// The name in the field, for example `G1a` or `G-single-realtime`.
     pub fn name(&self) -> &'static str {
+        self.finding_kind().name()
+    }
+
+    pub(super) fn finding_kind(&self) -> FindingKind {
         match self {
-            Self::Internal { .. } => "internal",
-            Self::DuplicateElements { .. } => "duplicate-elements",
-            Self::UnwrittenRead { .. } => "unwritten-read",
-            Self::AbortedRead { .. } => "G1a",
-            Self::IntermediateRead { .. } => "G1b",
-            Self::OutOfOrder { .. } => "out-of-order",
-            Self::DirtyUpdate { .. } => "dirty-update",
-            Self::IncompatibleOrder { .. } => "incompatible-order",
-            Self::LostUpdate { .. } => "lost-update",
+            Self::Internal { .. } => FindingKind::Internal,
+            Self::DuplicateElements { .. } => FindingKind::DuplicateElements,
+            Self::UnwrittenRead { .. } => FindingKind::UnwrittenRead,
+            Self::AbortedRead { .. } => FindingKind::G1a,
+            Self::IntermediateRead { .. } => FindingKind::G1b,
+            Self::OutOfOrder { .. } => FindingKind::OutOfOrder,
+            Self::DirtyUpdate { .. } => FindingKind::DirtyUpdate,
+            Self::IncompatibleOrder { .. } => FindingKind::IncompatibleOrder,
+            Self::LostUpdate { .. } => FindingKind::LostUpdate,
             Self::Cycle { kind, ordering, .. } => match (kind, ordering) {
-                (CycleKind::G0, Ordering::None) => "G0",
-                (CycleKind::G0, Ordering::Process) => "G0-process",
-                (CycleKind::G0, Ordering::RealTime) => "G0-realtime",
-                (CycleKind::G1c, Ordering::None) => "G1c",
-                (CycleKind::G1c, Ordering::Process) => "G1c-process",
-                (CycleKind::G1c, Ordering::RealTime) => "G1c-realtime",
-                (CycleKind::GSingle, Ordering::None) => "G-single",
-                (CycleKind::GSingle, Ordering::Process) => "G-single-process",
-                (CycleKind::GSingle, Ordering::RealTime) => "G-single-realtime",
-                (CycleKind::GNonadjacent, Ordering::None) => "G-nonadjacent",
-                (CycleKind::GNonadjacent, Ordering::Process) => "G-nonadjacent-process",
-                (CycleKind::GNonadjacent, Ordering::RealTime) => "G-nonadjacent-realtime",
-                (CycleKind::G2Item, Ordering::None) => "G2-item",
-                (CycleKind::G2Item, Ordering::Process) => "G2-item-process",
-                (CycleKind::G2Item, Ordering::RealTime) => "G2-item-realtime",
+                (CycleKind::G0, Ordering::None) => FindingKind::G0,
+                (CycleKind::G0, Ordering::Process) => FindingKind::G0Process,
+                (CycleKind::G0, Ordering::RealTime) => FindingKind::G0Realtime,
+                (CycleKind::G1c, Ordering::None) => FindingKind::G1c,
+                (CycleKind::G1c, Ordering::Process) => FindingKind::G1cProcess,
+                (CycleKind::G1c, Ordering::RealTime) => FindingKind::G1cRealtime,
+                (CycleKind::GSingle, Ordering::None) => FindingKind::GSingle,
+                (CycleKind::GSingle, Ordering::Process) => FindingKind::GSingleProcess,
+                (CycleKind::GSingle, Ordering::RealTime) => FindingKind::GSingleRealtime,
+                (CycleKind::GNonadjacent, Ordering::None) => FindingKind::GNonadjacent,
+                (CycleKind::GNonadjacent, Ordering::Process) => FindingKind::GNonadjacentProcess,
+                (CycleKind::GNonadjacent, Ordering::RealTime) => FindingKind::GNonadjacentRealtime,
+                (CycleKind::G2Item, Ordering::None) => FindingKind::G2Item,
+                (CycleKind::G2Item, Ordering::Process) => FindingKind::G2ItemProcess,
+                (CycleKind::G2Item, Ordering::RealTime) => FindingKind::G2ItemRealtime,
             },
         }
     }

@@ -117,9 +117,8 @@ fn finding(projection: &Projection<'_>, anomaly: &Anomaly) -> Finding {
         keys: keys.into_iter().map(|key| (names.key)(key)).collect(),
         at: ends.map(|t| t.ret.unwrap_or(t.call)).max(),
         kind: Some(Kind {
-            what: anomaly.name().to_owned(),
             request: "txn".to_owned(),
-            ..Kind::default()
+            ..Kind::new(anomaly.finding_kind())
         }),
         ..Finding::default()
     }

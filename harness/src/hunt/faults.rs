@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use checker::history::Response;
-use checker::verdict::{Guarantee, Kind};
+use checker::verdict::{FindingKind, Guarantee, Kind};
 use futures_util::future::join;
 use serde_json::json;
 
@@ -229,10 +229,7 @@ impl Playing<'_> {
         let is_late = !serves && !misled && waits.starved().is_empty();
         if is_late && cluster.is_running(member).await && cluster.has_quorum().await {
             let title = format!("{member} does not serve after a restart");
-            let kind = Kind {
-                what: "unserved".to_owned(),
-                ..Kind::default()
-            };
+            let kind = Kind::new(FindingKind::Unserved);
             self.saw(Guarantee::Live, kind, title, Vec::new());
         }
         Ok(())

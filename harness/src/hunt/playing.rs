@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::Phase;
-use checker::verdict::{Finding, Guarantee, Kind};
+use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -301,13 +301,13 @@ impl<'a> Playing<'a> {
             self.shared.over.store(true, Ordering::Relaxed);
             return Ok(());
         }
-        let (what, title) = match serve {
+        let (kind, title) = match serve {
             true => (
-                "hangs",
+                FindingKind::Hangs,
                 format!("{call} is not answered, though members serve"),
             ),
             false => (
-                "unserved",
+                FindingKind::Unserved,
                 format!("nothing is answered any more after {call}"),
             ),
         };
@@ -318,9 +318,8 @@ impl<'a> Playing<'a> {
         }
         if running {
             let kind = Kind {
-                what: what.to_owned(),
                 request: call.clone(),
-                ..Kind::default()
+                ..Kind::new(kind)
             };
             self.saw(Guarantee::Live, kind, title, Vec::new());
         }
@@ -430,16 +429,15 @@ impl<'a> Playing<'a> {
                 let text: String = value.to_string().chars().take(300).collect();
                 format!("{who}: {text}")
             });
+            let kind = match *call {
+                "KV/Range" => FindingKind::Revision,
+                "Maintenance/HashKV" => FindingKind::Hash,
+                _ => FindingKind::State,
+            };
             let kind = Kind {
-                what: match *call {
-                    "KV/Range" => "revision",
-                    "Maintenance/HashKV" => "hash",
-                    _ => "state",
-                }
-                .to_owned(),
                 request: (*call).to_owned(),
                 field: field.clone(),
-                ..Kind::default()
+                ..Kind::new(kind)
             };
             self.saw(broken, kind, title, lines.collect());
         }

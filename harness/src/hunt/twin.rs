@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use checker::verdict::{Finding, Guarantee, Kind};
+use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use serde_json::{Value, json};
 
 use super::sequence::{Fault, Line, Sequence, Setup, Twin};
@@ -22,7 +22,7 @@ pub(crate) enum Answer {
 pub(crate) type Answers = BTreeMap<usize, Answer>;
 
 /// The kind of a finding that two stores answer differently.
-pub(crate) const STORES_DIFFER: &str = "other-store";
+pub(crate) const STORES_DIFFER: &str = FindingKind::OtherStore.name();
 
 /// Restarts of a twin at most: each takes as long as a hundred requests.
 const RESTARTS_MAX: usize = 6;
@@ -140,12 +140,12 @@ impl Twin {
         one: &Value,
         other: &Value,
     ) -> (Guarantee, Finding) {
-        let (guarantee, what) = match self {
-            Self::InTxn | Self::InNestedTxn => (Guarantee::Linearizable, "in-txn"),
-            Self::Restarted => (Guarantee::Durable, "restarted"),
-            Self::WithoutRefused => (Guarantee::RefusedHasNoEffect, "without-refused"),
-            Self::EmptyFields => (Guarantee::Linearizable, "empty-fields"),
-            Self::Store(_) => (Guarantee::Converges, STORES_DIFFER),
+        let (guarantee, kind) = match self {
+            Self::InTxn | Self::InNestedTxn => (Guarantee::Linearizable, FindingKind::InTxn),
+            Self::Restarted => (Guarantee::Durable, FindingKind::Restarted),
+            Self::WithoutRefused => (Guarantee::RefusedHasNoEffect, FindingKind::WithoutRefused),
+            Self::EmptyFields => (Guarantee::Linearizable, FindingKind::EmptyFields),
+            Self::Store(_) => (Guarantee::Converges, FindingKind::OtherStore),
         };
         let (call, when) = (&line.call, self.describe());
         let explanation = vec![
@@ -156,7 +156,6 @@ impl Twin {
         let title = format!("{call} is answered differently {when}: {field}");
         let mut finding = Finding::new(title, explanation);
         finding.kind = Some(Kind {
-            what: what.into(),
             request: call.clone(),
             // Whichever field of the answer differs, the cause is in how the request was decoded.
             field: if *self == Self::EmptyFields {
@@ -164,7 +163,7 @@ impl Twin {
             } else {
                 field
             },
-            ..Kind::default()
+            ..Kind::new(kind)
         });
         (guarantee, finding)
     }

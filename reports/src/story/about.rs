@@ -3,7 +3,7 @@
 use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, How, ProcessEvent, ProcessEventKind};
 use checker::run::Class;
-use checker::verdict::{CheckReport, Finding, Guarantee, Verdict};
+use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Verdict};
 use scenarios::bugs;
 use scenarios::plan::about;
 
@@ -186,21 +186,22 @@ fn lost(recorded: &Recorded<'_>) -> Option<String> {
     let (keys, is) = (count(facts.keys, "key"), |one, many| {
         verb(facts.keys, one, many)
     });
-    Some(match first.kind.as_ref()?.what.as_str() {
+    Some(match first.finding_kind()? {
         _ if facts.keys == 0 => return None,
-        "lost" => {
+        FindingKind::Lost => {
             let (writes, are) = (facts.writes, verb(facts.writes, "is", "are"));
             let writes = count(writes, "acknowledged write");
             format!("{writes} of {keys} {are} gone on {members}.")
         }
-        "undeleted" => {
+        FindingKind::Undeleted => {
             let keys = count(facts.keys, "deleted key");
             format!("{keys} {} back on {members}.", is("is", "are"))
         }
-        _ => {
+        FindingKind::FromNowhere => {
             let has = is("has", "have");
             format!("{keys} on {members} {has} a value that no request can have written.")
         }
+        _ => return None,
     })
 }
 

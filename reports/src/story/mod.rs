@@ -21,7 +21,7 @@ mod sentence;
 use std::collections::BTreeMap;
 
 use checker::history::{Asked, LogLine, Response};
-use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
+use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
 
@@ -171,11 +171,7 @@ fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<S
 
 /// Since when the members in the wrong differ from the others, by whatever knows it first.
 fn since(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<u64> {
-    if finding
-        .kind
-        .as_ref()
-        .is_some_and(|kind| kind.what == "exit")
-    {
+    if finding.finding_kind() == Some(FindingKind::Exit) {
         return finding.at;
     }
     let checks = &recorded.report.judgement.checks;

@@ -8,7 +8,7 @@ use checker::history::{
     Purpose, PutRequest, PutResponse, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use checker::run::Op;
-use checker::verdict::{Finding, Guarantee};
+use checker::verdict::{Finding, FindingKind, Guarantee};
 use serde::{Deserialize, Serialize};
 
 use crate::recorded::Recorded;
@@ -293,13 +293,17 @@ fn answered(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
 fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Option<Proof> {
     let ops = finding.cited().filter_map(|id| recorded.run.op(id));
     let ops: Vec<_> = ops.take(REQUESTS_MAX).collect();
-    let (what, field) = match &finding.kind {
-        Some(kind) => (kind.what.as_str(), kind.field.as_str()),
-        None => ("", ""),
-    };
+    let kind = finding.finding_kind();
+    let field = finding.kind.as_ref().map_or("", |kind| &kind.field);
     let order = matches!(
-        what,
-        "duplicate-revision" | "inversion" | "phantom-revision" | "first-revision" | "went-back"
+        kind,
+        Some(
+            FindingKind::DuplicateRevision
+                | FindingKind::Inversion
+                | FindingKind::PhantomRevision
+                | FindingKind::FirstRevision
+                | FindingKind::WentBack
+        )
     );
     // The key that all of them are about: others only happen to be in the same requests.
     let shared = finding
@@ -324,7 +328,7 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
             "Traffic had ended 30 s before, yet the last answer was:"
         }
         Guarantee::Live => "Every fault was healed 30 s before, yet the last answer was:",
-        Guarantee::Quota if what != "refused" => {
+        Guarantee::Quota if kind != Some(FindingKind::Refused) => {
             "While the store is out of space, nothing may be added, yet:"
         }
         Guarantee::Membership => "Who is a member is agreed on like any write. In the end:",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use checker::history::words::{and, printable, verb};
 use checker::history::{self, AuthRequest, EventKind, ProcessEventKind, Purpose};
 use checker::run::Op;
-use checker::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
+use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 
 use super::proof::user_of;
 use crate::capital;
@@ -49,46 +49,61 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     Some((check, check.findings.first()?))
 }
 
-/// In what way a guarantee was broken.
-fn what(finding: &Finding) -> &str {
-    finding.kind.as_ref().map_or("", |kind| &kind.what)
+/// Describes a violation in one sentence. A kind without a sentence of its own uses the finding's title.
+pub(super) fn broken(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> String {
+    finding
+        .finding_kind()
+        .and_then(|kind| {
+            of_object(check.guarantee, finding, kind)
+                .or_else(|| of_kind(recorded, check, finding, kind))
+        })
+        .unwrap_or_else(|| capital(&printable(&finding.title)) + ".")
 }
 
-/// The sentence of a guarantee that was broken.
-pub(super) fn broken(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> String {
-    let what = what(finding);
-    if let Some(sentence) = of_object(check.guarantee, finding, what) {
-        return sentence;
-    }
-    let sentence = match check.guarantee {
+fn of_kind(
+    recorded: &Recorded<'_>,
+    check: &CheckReport,
+    finding: &Finding,
+    kind: FindingKind,
+) -> Option<String> {
+    match check.guarantee {
         Guarantee::ProcessStaysUp => ended(recorded, finding),
         Guarantee::Live => not_back(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),
         Guarantee::Converges => differ(recorded, check, finding),
-        Guarantee::Durable => lost(finding, what),
-        Guarantee::Linearizable => answers(recorded, finding, what),
+        Guarantee::Durable => lost(finding, kind),
+        Guarantee::Linearizable => answers(recorded, finding, kind),
         Guarantee::RefusedHasNoEffect => refused(finding),
         // Verdicts before format 1.6 do not say what is missing.
         Guarantee::Watch if finding.facts.watch.is_empty() => None,
-        Guarantee::Watch => Some(watch(check, finding, what)),
+        Guarantee::Watch => watch(check, finding, kind),
         Guarantee::Serializable => {
             one(finding).map(|member| format!("{member} went back to older data while it ran."))
         }
-        Guarantee::Lease => Some(match what {
-            "renewed-when-gone" => "A lease was renewed after it had been revoked.".into(),
-            "ended-early" => "A lease ended before its time was over.".into(),
-            "outlived" => "A lease that nobody renewed did not end.".into(),
-            "untrue-time-left" => "A member reported an impossible TTL for a lease.".into(),
-            _ => "A lease is shown as alive after it was revoked.".into(),
-        }),
-        Guarantee::Quota => Some(match what {
-            "refused" => "Out of space, the store refused what adds nothing.".into(),
-            _ => "Out of space, the store took more data.".into(),
-        }),
-        // The finding's title says it.
-        _ => None,
-    };
-    sentence.unwrap_or_else(|| capital(&printable(&finding.title)) + ".")
+        Guarantee::Lease | Guarantee::Quota => Some(
+            match kind {
+                FindingKind::RenewedWhenGone => "A lease was renewed after it had been revoked.",
+                FindingKind::ShownWhenGone => "A lease is shown as alive after it was revoked.",
+                FindingKind::EndedEarly => "A lease ended before its time was over.",
+                FindingKind::Outlived => "A lease that nobody renewed did not end.",
+                FindingKind::UntrueTimeLeft => "A member reported an impossible TTL for a lease.",
+                FindingKind::Refused => "Out of space, the store refused what adds nothing.",
+                FindingKind::Added | FindingKind::AddedByNestedTxn | FindingKind::LeaseGranted => {
+                    "Out of space, the store took more data."
+                }
+                _ => return None,
+            }
+            .into(),
+        ),
+        Guarantee::Permitted | Guarantee::Membership => None,
+    }
+}
+
+/// Whether the finding is of one of these kinds.
+fn is_any_of(finding: &Finding, kinds: &[FindingKind]) -> bool {
+    finding
+        .finding_kind()
+        .is_some_and(|kind| kinds.contains(&kind))
 }
 
 /// The one member that a finding is about.
@@ -114,12 +129,15 @@ fn ended(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
 
 /// Who does not serve again after all faults are healed.
 fn not_back(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String> {
-    let of = |kinds: &[&str]| {
-        let is_it = |one: &&Finding| kinds.contains(&what(one));
+    let of = |kinds: &[FindingKind]| {
+        let is_it = |finding: &&Finding| is_any_of(finding, kinds);
         let findings = check.findings.iter().filter(is_it);
         BTreeSet::from_iter(findings.flat_map(|one| &one.members))
     };
-    let (silent, late) = (of(&["unserved"]), of(&["late", "behind"]));
+    let (silent, late) = (
+        of(&[FindingKind::Unserved]),
+        of(&[FindingKind::Late, FindingKind::Behind]),
+    );
     let (names, one, many) = match silent.is_empty() {
         true => (late, "has not caught up", "have not caught up"),
         false => (silent, "does not serve again", "do not serve again"),
@@ -182,9 +200,14 @@ pub(super) fn others(recorded: &Recorded<'_>, odd: &[String]) -> String {
 }
 
 fn differ(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Option<String> {
-    let has = |kinds: &[&str]| check.findings.iter().any(|one| kinds.contains(&what(one)));
+    let has = |kinds: &[FindingKind]| {
+        check
+            .findings
+            .iter()
+            .any(|finding| is_any_of(finding, kinds))
+    };
     let others = others(recorded, &finding.odd);
-    let data = has(&["revision", "content"]);
+    let data = has(&[FindingKind::Revision, FindingKind::Content]);
     if finding.odd.is_empty() {
         return data.then(|| format!("{others} have different data."));
     }
@@ -193,33 +216,33 @@ fn differ(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Op
     let (has_one, is) = (verb("has", "have"), verb("is", "are"));
     Some(match data {
         true => format!("{odd} {has_one} different data from {others}."),
-        false if has(&["hash"]) => {
+        false if has(&[FindingKind::Hash]) => {
             format!("{odd} {has_one} another hash than {others}, though the same keys and values.")
         }
-        false if has(&["compaction"]) => {
+        false if has(&[FindingKind::Compaction]) => {
             format!("{odd} {is} not compacted as far as {others}.")
         }
         false => return None,
     })
 }
 
-fn lost(finding: &Finding, what: &str) -> Option<String> {
+fn lost(finding: &Finding, kind: FindingKind) -> Option<String> {
     let odd = and(&finding.odd);
     let has = verb(finding.odd.len(), "has", "have");
-    Some(match (what, finding.odd.len(), finding.keys.len()) {
-        ("lost", 0, 1) => "An acknowledged write is lost.".into(),
-        ("lost", 0, _) => "Acknowledged writes are lost.".into(),
-        ("lost", ..) => format!("{odd} {has} lost acknowledged writes."),
-        ("undeleted", 0, 1) => "A deleted key is back.".into(),
-        ("undeleted", 0, _) => "Deleted keys are back.".into(),
-        ("undeleted", ..) => format!("Deleted keys are back on {odd}."),
-        ("from-nowhere", 0, _) => "Keys hold values that nobody wrote.".into(),
-        ("from-nowhere", 1, _) => format!("{odd} holds a value that nobody wrote."),
+    Some(match (kind, finding.odd.len(), finding.keys.len()) {
+        (FindingKind::Lost, 0, 1) => "An acknowledged write is lost.".into(),
+        (FindingKind::Lost, 0, _) => "Acknowledged writes are lost.".into(),
+        (FindingKind::Lost, ..) => format!("{odd} {has} lost acknowledged writes."),
+        (FindingKind::Undeleted, 0, 1) => "A deleted key is back.".into(),
+        (FindingKind::Undeleted, 0, _) => "Deleted keys are back.".into(),
+        (FindingKind::Undeleted, ..) => format!("Deleted keys are back on {odd}."),
+        (FindingKind::FromNowhere, 0, _) => "Keys hold values that nobody wrote.".into(),
+        (FindingKind::FromNowhere, 1, _) => format!("{odd} holds a value that nobody wrote."),
         _ => return None,
     })
 }
 
-fn answers(recorded: &Recorded<'_>, finding: &Finding, what: &str) -> Option<String> {
+fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Option<String> {
     if !finding.odd.is_empty() {
         let others = others(recorded, &finding.odd);
         return Some(format!(
@@ -235,17 +258,19 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, what: &str) -> Option<Str
     let last = last.and_then(|id| recorded.run.op(id));
     let reads = |op: &Op<'_>| matches!(op.request, history::Request::Range(_));
     let field = finding.kind.as_ref().map_or("", |kind| kind.field.as_str());
-    Some(match what {
-        "duplicate-revision" => "Two different writes made the same revision.".into(),
-        "inversion" if last.is_some_and(reads) => {
+    Some(match kind {
+        FindingKind::DuplicateRevision => "Two different writes made the same revision.".into(),
+        FindingKind::Inversion if last.is_some_and(reads) => {
             "A read missed a write that was acknowledged before.".into()
         }
-        "inversion" => "The revision went back.".into(),
-        "not-written" | "lost-write" => "An acknowledged write is not seen.".into(),
-        "nobody-wrote" => "A read shows a value that nobody wrote.".into(),
-        "phantom-revision" => "The revision rose though nobody wrote.".into(),
-        "previous" => "An answer shows a wrong previous value.".into(),
-        "content" if field == "lease" => "Answers name the wrong lease.".into(),
+        FindingKind::Inversion => "The revision went back.".into(),
+        FindingKind::NotWritten | FindingKind::LostWrite => {
+            "An acknowledged write is not seen.".into()
+        }
+        FindingKind::NobodyWrote => "A read shows a value that nobody wrote.".into(),
+        FindingKind::PhantomRevision => "The revision rose though nobody wrote.".into(),
+        FindingKind::Previous => "An answer shows a wrong previous value.".into(),
+        FindingKind::Content if field == "lease" => "Answers name the wrong lease.".into(),
         _ => return None,
     })
 }
@@ -260,69 +285,76 @@ fn refused(finding: &Finding) -> Option<String> {
 }
 
 /// How watches went wrong; where, if it was on one member alone.
-fn watch(check: &CheckReport, finding: &Finding, what: &str) -> String {
+fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<String> {
     let alike = check.findings.iter().filter(|one| one.kind == finding.kind);
     let members = BTreeSet::from_iter(alike.clone().flat_map(|one| &one.members));
     let place = match (members.len(), members.first()) {
         (1, Some(only)) => format!(" on {only}"),
         _ => String::new(),
     };
-    let did = match what {
-        "filtered" => "got events that nobody had asked for",
-        "ordered" => "got events out of order",
-        "unique" => "got events twice",
-        "atomic" => "got the events of one revision in pieces",
-        "bookmarkable" => "received progress ahead of the events",
-        "prompt" => "received nothing for seconds",
-        "prev-kv" => "got a wrong previous value",
-        "is-create" => "received wrong marks of which keys are new",
-        "reliable" if finding.facts.missing.is_none() => "got events that never happened",
-        _ => "silently missed events",
+    let did = match kind {
+        FindingKind::Filtered => "got events that nobody had asked for",
+        FindingKind::Ordered => "got events out of order",
+        FindingKind::Unique => "got events twice",
+        FindingKind::Atomic => "got the events of one revision in pieces",
+        FindingKind::Bookmarkable => "received progress ahead of the events",
+        FindingKind::Prompt => "received nothing for seconds",
+        FindingKind::PrevKv => "got a wrong previous value",
+        FindingKind::IsCreate => "received wrong marks of which keys are new",
+        FindingKind::Reliable if finding.facts.missing.is_none() => {
+            "got events that never happened"
+        }
+        FindingKind::Reliable | FindingKind::Resumable => "silently missed events",
+        _ => return None,
     };
-    match alike.count() {
+    Some(match alike.count() {
         1 => format!("A watch{place} {}.", did.replace("were ", "was ")),
         _ => format!("Watches{place} {did}."),
-    }
+    })
 }
 
 /// The sentence of a guarantee that was broken about an object of Kubernetes', for those who run that on the store.
-fn of_object(guarantee: Guarantee, finding: &Finding, what: &str) -> Option<String> {
+fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Option<String> {
     let key = finding.keys.first()?;
     let object = object(key)?;
     let missing = finding.facts.missing;
-    Some(match (guarantee, what) {
+    Some(match (guarantee, kind) {
         (Guarantee::Watch, _) if missing == Some(EventKind::Delete) => {
             format!("A controller's cache keeps {object} for ever, though it was deleted.")
         }
         (Guarantee::Watch, _) if missing == Some(EventKind::Put) => {
             format!("A controller's cache misses {object} as it was written, without an error.")
         }
-        (Guarantee::Watch, "bookmarkable") => {
+        (Guarantee::Watch, FindingKind::Bookmarkable) => {
             format!(
                 "A controller's cache takes itself for up to date, and lacks a change of {object}."
             )
         }
-        (Guarantee::Watch, "ordered" | "unique") => {
+        (Guarantee::Watch, FindingKind::Ordered | FindingKind::Unique) => {
             format!("A controller's cache goes back to an older {object}.")
         }
-        (Guarantee::Watch, "prompt") => {
+        (Guarantee::Watch, FindingKind::Prompt) => {
             format!("Controllers hear nothing of {object} for seconds.")
         }
-        (Guarantee::Linearizable, "duplicate-revision") => match finding.keys.get(1) {
+        (Guarantee::Linearizable, FindingKind::DuplicateRevision) => match finding.keys.get(1) {
             Some(other) => {
                 let (object, other) = (capital(&object), self::object(other)?);
                 format!("{object} and {other} got the same resourceVersion.")
             }
             None => format!("Two changes of {object} got the same resourceVersion."),
         },
-        (Guarantee::Linearizable, "lost-write") => {
+        (Guarantee::Linearizable, FindingKind::LostWrite) => {
             format!("An answer shows an older {object} than was acknowledged before.")
         }
-        (Guarantee::Linearizable, "presence") if finding.facts.missing.is_some() => {
+        (Guarantee::Linearizable, FindingKind::Presence) if finding.facts.missing.is_some() => {
             format!("An answer lacks {object}, which was there by then.")
         }
-        (Guarantee::Durable, "lost") => format!("An acknowledged change of {object} is lost."),
-        (Guarantee::Durable, "undeleted") => format!("A deleted object is back: {object}."),
+        (Guarantee::Durable, FindingKind::Lost) => {
+            format!("An acknowledged change of {object} is lost.")
+        }
+        (Guarantee::Durable, FindingKind::Undeleted) => {
+            format!("A deleted object is back: {object}.")
+        }
         _ => return None,
     })
 }
@@ -371,12 +403,18 @@ mod tests {
         let key = "/registry/pods/default/3";
         let mut finding = Finding::default();
         finding.facts.missing = Some(EventKind::Delete);
-        assert_eq!(of_object(Guarantee::Watch, &finding, "reliable"), None);
+        assert_eq!(
+            of_object(Guarantee::Watch, &finding, FindingKind::Reliable),
+            None
+        );
         finding.keys = vec![key.into()];
         assert_eq!(
-            of_object(Guarantee::Watch, &finding, "reliable").as_deref(),
+            of_object(Guarantee::Watch, &finding, FindingKind::Reliable).as_deref(),
             Some("A controller's cache keeps pod default/3 for ever, though it was deleted.")
         );
-        assert_eq!(of_object(Guarantee::Lease, &finding, "outlived"), None);
+        assert_eq!(
+            of_object(Guarantee::Lease, &finding, FindingKind::Outlived),
+            None
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! The key spaces, field for field.
 
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 use std::collections::BTreeSet;
 
 use crate::checks::at_rest::{Content, Contents, Quiet, describe};
@@ -126,7 +126,7 @@ fn different(
         .observed([one.asked.id, other.asked.id])
         .of_revisions(&Vec::from_iter(revisions))
         .seen(one.asked.until.max(other.asked.until));
-    findings.broken("content", odd);
+    findings.broken(FindingKind::Content, odd);
 }
 
 /// True if the content was read at the revision at which its member had come to rest.
@@ -174,6 +174,6 @@ fn own_reads(contents: &Contents<'_>, findings: &mut Findings) {
                 ))
                 .of_key(key);
         }
-        findings.broken("own-content", odd);
+        findings.broken(FindingKind::OwnContent, odd);
     }
 }

@@ -1,6 +1,6 @@
 //! Hashes and compacted revisions.
 
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::errors::is_future_revision;
@@ -107,7 +107,10 @@ fn compacted(quiet: &Quiet<'_>, last: &BTreeMap<&str, Hash<'_>>, findings: &mut 
             );
             let odd = Finding::new(title, Vec::new()).by_rule(rule);
             let odd = cited(camps.accused(odd, &names), &camps);
-            findings.broken("compaction", odd.of_revisions(&[revision, other]));
+            findings.broken(
+                FindingKind::Compaction,
+                odd.of_revisions(&[revision, other]),
+            );
         }
     }
 }
@@ -172,7 +175,7 @@ fn different(
         _ => false,
     };
     if confirmed || compact <= 0 || lasted(one, other, all) {
-        findings.broken("hash", odd);
+        findings.broken(FindingKind::Hash, odd);
     } else {
         odd.title = format!("{}, which an unfinished compaction can explain", odd.title);
         findings.undecided(odd.because(

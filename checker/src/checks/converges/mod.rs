@@ -18,7 +18,7 @@ use super::findings::{Findings, Found};
 use crate::history::words::{and, count, ms, verb};
 use crate::history::{Phase, Purpose, Response};
 use crate::run::Run;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// What is added where members stand against as many others.
 const TIE: &str =
@@ -119,7 +119,7 @@ fn revisions(quiet: &Quiet<'_>, findings: &mut Findings) {
                 true => "behind",
                 false => "ahead",
             };
-            findings.broken_in("revision", side, odd_revision(*applied, &odd));
+            findings.broken_in(FindingKind::Revision, side, odd_revision(*applied, &odd));
         }
     }
     if quiet.groups.len() > 1 {
@@ -176,7 +176,7 @@ fn downgrades(quiet: &Quiet<'_>, findings: &mut Findings) {
             .about(&Vec::from_iter(all().map(|settled| settled.member)))
             .observed(all().map(|settled| settled.observation))
             .seen(all().map(|settled| settled.at).max().unwrap_or_default());
-        findings.broken("downgrade", odd);
+        findings.broken(FindingKind::Downgrade, odd);
     }
 }
 

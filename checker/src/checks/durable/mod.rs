@@ -24,7 +24,7 @@ use super::findings::{Findings, Found};
 use crate::history::Bytes;
 use crate::history::words::{and, count, ms, quote, verb};
 use crate::run::{Class, Op, OperationId, Run, error_text};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 const SAMPLES_MAX: usize = 5;
 
@@ -83,7 +83,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     for (members, losses) in by_loss.into_values() {
-        for kind in [LOST, UNDELETED, FROM_NOWHERE] {
+        for kind in [
+            FindingKind::Lost,
+            FindingKind::Undeleted,
+            FindingKind::FromNowhere,
+        ] {
             let of_kind: Vec<_> = losses.iter().filter(|loss| loss.kind() == kind).collect();
             if !of_kind.is_empty() {
                 let mut found = report(kind, &members, &of_kind);
@@ -146,16 +150,12 @@ enum How<'c, 'a> {
     FromNowhere(Option<&'c Op<'a>>),
 }
 
-const LOST: &str = "lost";
-const UNDELETED: &str = "undeleted";
-const FROM_NOWHERE: &str = "from-nowhere";
-
 impl Loss<'_, '_> {
-    fn kind(&self) -> &'static str {
+    fn kind(&self) -> FindingKind {
         match self.how {
-            How::Lost(..) => LOST,
-            How::Undeleted(_) => UNDELETED,
-            How::FromNowhere(_) => FROM_NOWHERE,
+            How::Lost(..) => FindingKind::Lost,
+            How::Undeleted(_) => FindingKind::Undeleted,
+            How::FromNowhere(_) => FindingKind::FromNowhere,
         }
     }
 
@@ -228,19 +228,19 @@ fn lost<'c, 'a>(
     Some((last(gone.collect()).or_else(undone)?, Some(latest)))
 }
 
-fn report(kind: &str, members: &[&str], losses: &[&Loss<'_, '_>]) -> Finding {
+fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Finding {
     let names = and(members);
     let first = losses.first();
     let key = first.map_or_else(String::new, |loss| loss.key.to_string());
     let writes = losses.iter().map(|loss| loss.writes()).sum();
     let title = match kind {
-        LOST => format!(
+        FindingKind::Lost => format!(
             "{} of {} {} gone on {names}, first on {key}: what is there now is older, and nothing removed them",
             count(writes, "acknowledged write"),
             count(losses.len(), "key"),
             verb(writes, "is", "are"),
         ),
-        UNDELETED => format!(
+        FindingKind::Undeleted => format!(
             "{} {} back on {names}, first {key}, after an acknowledged delete and with no write since",
             count(losses.len(), "deleted key"),
             verb(losses.len(), "is", "are"),
@@ -273,7 +273,7 @@ fn report(kind: &str, members: &[&str], losses: &[&Loss<'_, '_>]) -> Finding {
     }
     found.at = first.map(|loss| loss.content.asked.until);
     found.by_rule(match kind {
-        LOST | UNDELETED => "An answered request took effect before its answer, and one that was sent later takes effect later: so the older state cannot be the last.",
+        FindingKind::Lost | FindingKind::Undeleted => "An answered request took effect before its answer, and one that was sent later takes effect later: so the older state cannot be the last.",
         _ => "Every request of clients and harness is recorded before it is sent; failed ones count as possible writers unless the failure proves that they had no effect.",
     })
 }

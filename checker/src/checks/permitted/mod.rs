@@ -21,7 +21,7 @@ use crate::history::words::{Detail, count, ms, range};
 use crate::history::{Access, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// What was done for a client and should not have been.
 struct Breach<'a> {
@@ -36,11 +36,11 @@ const LEASES_MAX: usize = 200;
 
 /// The first breach of each kind, and how many there are.
 #[derive(Default)]
-struct Breaches<'a>(BTreeMap<&'static str, (Breach<'a>, usize)>);
+struct Breaches<'a>(BTreeMap<FindingKind, (Breach<'a>, usize)>);
 
 impl<'a> Breaches<'a> {
     fn add(&mut self, breach: Breach<'a>) {
-        let (_, times) = self.0.entry(breach.what()).or_insert((breach, 0));
+        let (_, times) = self.0.entry(breach.kind()).or_insert((breach, 0));
         *times += 1;
     }
 }
@@ -128,8 +128,8 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     let mut findings = Findings::default();
-    for (what, finding) in passwords::wrong_log_ins(run, &roles) {
-        findings.broken(what, finding);
+    for (kind, finding) in passwords::wrong_log_ins(run, &roles) {
+        findings.broken(kind, finding);
     }
     if judged == 0 && !findings.is_broken() {
         return Found::NotRun("no client was answered while auth was on for certain");
@@ -170,8 +170,8 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
     let mut found: Vec<_> = breaches.0.into_iter().collect();
     found.sort_by_key(|(_, (breach, _))| breach.at);
-    for (what, (breach, times)) in found {
-        findings.broken(what, breach.describe(&roles, times - 1));
+    for (kind, (breach, times)) in found {
+        findings.broken(kind, breach.describe(&roles, times - 1));
     }
     let holds = format!(
         "{} showed and changed only what roles allow",
@@ -230,32 +230,32 @@ impl Breach<'_> {
         !puts.is_empty() && puts.iter().all(known)
     }
 
-    /// What distinguishes one kind from another, and so known bugs by their kind.
-    fn what(&self) -> &'static str {
+    /// Classifies the breach by the way in which the permission check was bypassed.
+    fn kind(&self) -> FindingKind {
         let Some(need) = &self.need else {
             let nests = |op: &TxnOp| matches!(op, TxnOp::Txn(_));
             return match self.op.request {
                 Request::Txn(txn) if txn.success.iter().chain(&txn.failure).any(nests) => {
-                    "nested-txn"
+                    FindingKind::NestedTxn
                 }
-                _ => "unguarded",
+                _ => FindingKind::Unguarded,
             };
         };
         match (need.way, need.access, self.op.request) {
-            (Way::Plain, Access::Write, _) => "written",
-            (Way::Plain, ..) => "read",
-            (Way::Nested, ..) => "nested-txn",
-            (Way::Previous, ..) => "previous-value-in-txn",
-            (Way::NestedPrevious, ..) => "previous-value-in-nested-txn",
-            (Way::LeaseKeys, ..) => "lease-keys",
-            (Way::Lease, _, Request::LeaseRevoke { .. }) => "lease-revoked",
-            (Way::Lease, ..) => "unguarded",
+            (Way::Plain, Access::Write, _) => FindingKind::Written,
+            (Way::Plain, ..) => FindingKind::Read,
+            (Way::Nested, ..) => FindingKind::NestedTxn,
+            (Way::Previous, ..) => FindingKind::PreviousValueInTxn,
+            (Way::NestedPrevious, ..) => FindingKind::PreviousValueInNestedTxn,
+            (Way::LeaseKeys, ..) => FindingKind::LeaseKeys,
+            (Way::Lease, _, Request::LeaseRevoke { .. }) => FindingKind::LeaseRevoked,
+            (Way::Lease, ..) => FindingKind::Unguarded,
             (Way::Watch, _, Request::Watch(WatchRequest { range_end, .. }))
                 if range_end.as_slice() == [0] =>
             {
-                "watched-to-the-end"
+                FindingKind::WatchedToTheEnd
             }
-            (Way::Watch, ..) => "watched",
+            (Way::Watch, ..) => FindingKind::Watched,
         }
     }
 

@@ -12,7 +12,7 @@ use super::roles::Roles;
 use crate::history::words::ms;
 use crate::history::{AuthRequest, ErrorOrigin, Outcome, Request};
 use crate::run::{Class, Op, Run};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// A request that sets a user's password, or deletes the user.
 struct Change<'a> {
@@ -80,7 +80,7 @@ fn users<'a>(run: &'a Run<'a>) -> HashMap<&'a str, User<'a>> {
 
 /// The first log-in that was accepted with an earlier password, and the first that was refused with the current one,
 /// by their kind.
-pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<&'static str, Finding> {
+pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<FindingKind, Finding> {
     let users = users(run);
     let mut wrong: BTreeMap<_, Finding> = BTreeMap::new();
     for op in &run.ops {
@@ -102,14 +102,16 @@ pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<&'stat
         let is_earlier = change.password.is_some()
             && !is_current
             && since.is_some_and(|since| *since < change.op.call);
-        let (what, did) = match op.outcome {
-            Some(Outcome::Ok { .. }) if is_earlier => ("earlier-password", "accepted an earlier"),
+        let (kind, did) = match op.outcome {
+            Some(Outcome::Ok { .. }) if is_earlier => {
+                (FindingKind::EarlierPassword, "accepted an earlier")
+            }
             Some(Outcome::Error {
                 code,
                 message,
                 origin: ErrorOrigin::Server,
             }) if is_current && is_auth_failed(*code, message) => {
-                ("password-refused", "refused the current")
+                (FindingKind::PasswordRefused, "refused the current")
             }
             _ => continue,
         };
@@ -131,7 +133,7 @@ pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<&'stat
                 .about(&[member])
                 .seen(at)
         };
-        let found = wrong.entry(what).and_modify(|found| found.more += 1);
+        let found = wrong.entry(kind).and_modify(|found| found.more += 1);
         found.or_insert_with(first);
     }
     wrong

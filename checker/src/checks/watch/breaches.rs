@@ -7,7 +7,7 @@ use super::truth::Fact;
 use crate::history::words::quote;
 use crate::history::{Event, EventKind};
 use crate::run::{OperationId, Watch};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 /// A guarantee of a watch, by the name that etcd's documentation or robustness test gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,18 +26,18 @@ pub(super) enum Property {
 }
 
 impl Property {
-    pub(super) fn name(self) -> &'static str {
+    pub(super) fn kind(self) -> FindingKind {
         match self {
-            Self::Filtered => "filtered",
-            Self::Ordered => "ordered",
-            Self::Unique => "unique",
-            Self::Atomic => "atomic",
-            Self::Bookmarkable => "bookmarkable",
-            Self::Resumable => "resumable",
-            Self::Reliable => "reliable",
-            Self::PrevKv => "prev-kv",
-            Self::IsCreate => "is-create",
-            Self::Prompt => "prompt",
+            Self::Filtered => FindingKind::Filtered,
+            Self::Ordered => FindingKind::Ordered,
+            Self::Unique => FindingKind::Unique,
+            Self::Atomic => FindingKind::Atomic,
+            Self::Bookmarkable => FindingKind::Bookmarkable,
+            Self::Resumable => FindingKind::Resumable,
+            Self::Reliable => FindingKind::Reliable,
+            Self::PrevKv => FindingKind::PrevKv,
+            Self::IsCreate => FindingKind::IsCreate,
+            Self::Prompt => FindingKind::Prompt,
         }
     }
 
@@ -105,7 +105,7 @@ impl Breaches {
             .map(move |(property, (mut found, more))| {
                 let cited = std::mem::take(&mut found.operations);
                 found.facts.watch = std::mem::take(&mut found.title);
-                found.title = format!("{}: {name} {}", property.name(), found.facts.watch);
+                found.title = format!("{}: {name} {}", property.kind(), found.facts.watch);
                 let mut found = match found.facts.rule {
                     None => found.by_rule(property.statement()),
                     Some(_) => found.because(property.statement()),

@@ -61,7 +61,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         missing(watch, &mut delivered, &truth);
         prompt(watch, &mut delivered, (&truth, &reached), &serving);
         for (property, found) in delivered.breaches.findings(watch) {
-            findings.broken(property.name(), found);
+            findings.broken(property.kind(), found);
         }
     }
     if let Some(first) = lost.first() {

@@ -10,7 +10,7 @@ use crate::history::{
 };
 use crate::linearizable::operation::Op;
 use crate::model::bounds;
-use crate::verdict::Kind;
+use crate::verdict::{FindingKind, Kind};
 
 impl Explainer<'_, '_> {
     /// The kind of what is wrong with an operation; `key` and `field` say where it shows, if that
@@ -18,7 +18,7 @@ impl Explainer<'_, '_> {
     /// that the key is in.
     pub(in super::super) fn kind(
         &self,
-        what: &str,
+        kind: FindingKind,
         op: Op,
         key: Option<&Bytes>,
         wrong: Option<&KeyValue>,
@@ -59,10 +59,10 @@ impl Explainer<'_, '_> {
             (other, _) => (other.kind(), Vec::new()),
         };
         Kind {
-            what: what.to_owned(),
             request: request.to_owned(),
             options: options.into_iter().map(str::to_owned).collect(),
             field: field.to_owned(),
+            ..Kind::new(kind)
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{Explainer, push_once, what};
 use crate::history::{Bytes, EventKind};
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Refusal, Side};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, FindingKind};
 
 impl Explainer<'_, '_> {
     /// An answer that is none of etcd's making.
@@ -22,15 +22,17 @@ impl Explainer<'_, '_> {
 
     /// Why compactions, and errors that speak of revisions, have no place.
     pub(in super::super) fn conflict(&self, conflict: Conflict) -> Finding {
-        let (what, accused) = match conflict {
-            Conflict::RealTime { later, .. } => ("real-time", later),
-            Conflict::ReadBelowCompaction { read, .. } => ("read-compacted", read),
-            Conflict::CompactionOfFuture { compaction, .. } => ("future-compaction", compaction),
-            Conflict::CompactedTwice { second, .. } => ("compacted-twice", second),
-            Conflict::NeverCompacted { error, .. } => ("never-compacted", error),
+        let (kind, accused) = match conflict {
+            Conflict::RealTime { later, .. } => (FindingKind::RealTime, later),
+            Conflict::ReadBelowCompaction { read, .. } => (FindingKind::ReadCompacted, read),
+            Conflict::CompactionOfFuture { compaction, .. } => {
+                (FindingKind::FutureCompaction, compaction)
+            }
+            Conflict::CompactedTwice { second, .. } => (FindingKind::CompactedTwice, second),
+            Conflict::NeverCompacted { error, .. } => (FindingKind::NeverCompacted, error),
         };
         let mut finding = self.describe(conflict);
-        finding.kind = Some(self.kind(what, accused, None, None, ""));
+        finding.kind = Some(self.kind(kind, accused, None, None, ""));
         finding
     }
 
@@ -142,23 +144,25 @@ impl Explainer<'_, '_> {
             ),
             (None, _) | (_, Why::Unfilled { .. }) => self.unfilled(revision, why),
         };
-        let (what, key, field) = match why {
+        let (kind, key, field) = match why {
             Why::Answer(difference) => {
-                let what = difference.kind.name();
-                (what, difference.key.as_ref(), difference.field())
+                let kind = difference.kind.finding_kind();
+                (kind, difference.key.as_ref(), difference.field())
             }
-            Why::Overwrites(shown) => ("lost-write", Some(&shown.kv.key), ""),
-            Why::Refused(_) => ("wrong-success", None, ""),
-            Why::NoEffect => ("no-effect", None, ""),
-            Why::Effect => ("no-revision", None, ""),
-            Why::OneTooMany { .. } | Why::Unfilled { .. } => ("phantom-revision", None, ""),
+            Why::Overwrites(shown) => (FindingKind::LostWrite, Some(&shown.kv.key), ""),
+            Why::Refused(_) => (FindingKind::WrongSuccess, None, ""),
+            Why::NoEffect => (FindingKind::NoEffect, None, ""),
+            Why::Effect => (FindingKind::NoRevision, None, ""),
+            Why::OneTooMany { .. } | Why::Unfilled { .. } => {
+                (FindingKind::PhantomRevision, None, "")
+            }
         };
         let accused = op.unwrap_or_else(|| self.must_exist(revision).2);
         let wrong = match why {
             Why::Answer(difference) => difference.answered.key_value(),
             _ => None,
         };
-        finding.kind = Some(self.kind(what, accused, key, wrong, field));
+        finding.kind = Some(self.kind(kind, accused, key, wrong, field));
         if choices > 0 {
             finding.explanation.push(format!(
                 "Every other assignment of the writes with unknown result to the revisions without \

@@ -1,0 +1,210 @@
+//! The table of finding kinds.
+
+use std::fmt;
+
+/// Defines [`FindingKind`]. A row is a variant, its name in files, and its meaning.
+macro_rules! finding_kinds {
+    ($($variant:ident $name:literal $meaning:literal;)+) => {
+        /// The way in which a guarantee is violated. Files store its name as [`Kind::what`](super::Kind::what).
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum FindingKind { $(#[doc = $meaning] $variant,)+ }
+
+        impl FindingKind {
+            /// Every kind, grouped by guarantee.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            /// The name in verdicts and signatures.
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name),+ }
+            }
+
+            /// The meaning, in one line.
+            pub fn meaning(self) -> &'static str {
+                match self { $(Self::$variant => $meaning),+ }
+            }
+
+            /// Looks up a kind by name. A file from a newer version may contain unknown names.
+            #[deny(unreachable_patterns)]
+            pub fn from_name(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)+
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+// Names are part of the file formats. docs/bug-format.md has a row for each kind.
+finding_kinds! {
+    // Linearizability: contradictions between responses.
+    FirstRevision "first-revision" "a write reports revision 1, which is the empty store's";
+    DuplicateRevision "duplicate-revision" "two different writes report the same revision";
+    Inversion "inversion" "a request reports a lower revision than one that completed before it was sent";
+    NotWritten "not-written" "a response shows a key-value that the write at its revision did not write";
+    NobodyWrote "nobody-wrote" "a response shows a value that no request wrote";
+    LostWrite "lost-write" "a response shows a key without a write that was acknowledged at an earlier revision";
+    FutureRead "future-read" "a read at a revision beyond the store's succeeded";
+    StrangePart "strange-part" "part of a transaction's response reports a revision that does not fit the transaction's";
+    PhantomRevision "phantom-revision" "a revision exists that no request can have created";
+    RealTime "real-time" "the order that compactions and revision errors require contradicts real time";
+    ReadCompacted "read-compacted" "a read at a compacted revision succeeded";
+    FutureCompaction "future-compaction" "a compaction at a future revision succeeded";
+    CompactedTwice "compacted-twice" "two compactions at the same revision succeeded";
+    NeverCompacted "never-compacted" "a request was rejected as compacted, but no such compaction can have been applied";
+
+    // Linearizability: responses that differ from the model's.
+    Count "count" "a range reports the wrong number of keys";
+    More "more" "a range reports wrongly whether its limit left keys out";
+    Presence "presence" "a response lacks a key that exists, or shows a key that does not";
+    Content "content" "a key has the wrong value, revision, version or lease, or differs between members";
+    Order "order" "a range returns keys in the wrong order";
+    Previous "previous" "a put or delete returns the wrong previous key-value";
+    Deleted "deleted" "a delete reports the wrong number of keys";
+    Refusal "refusal" "a request failed that had to succeed, or the reverse";
+    Branch "branch" "a transaction took the wrong branch";
+    Shape "shape" "a response belongs to a different kind of request";
+    WrongSuccess "wrong-success" "a request succeeded that had to be rejected";
+    NoEffect "no-effect" "a request created a revision without changing a key";
+    NoRevision "no-revision" "a lease with keys was revoked without creating a revision";
+
+    // Linearizability: transaction anomalies, named as in Elle.
+    Internal "internal" "a transaction's read contradicts its own earlier reads or writes";
+    DuplicateElements "duplicate-elements" "a list contains an element twice";
+    UnwrittenRead "unwritten-read" "a list contains an element that no transaction appended";
+    G1a "G1a" "a transaction read the write of a failed transaction";
+    G1b "G1b" "a transaction read an intermediate state of another transaction";
+    OutOfOrder "out-of-order" "a list has one transaction's elements in the wrong order";
+    DirtyUpdate "dirty-update" "a committed write builds on the write of a failed transaction";
+    IncompatibleOrder "incompatible-order" "two reads of a list disagree on the order of its elements";
+    LostUpdate "lost-update" "two transactions read the same version of a key and both updated it";
+    G0 "G0" "a cycle of write-write dependencies";
+    G0Process "G0-process" "`G0` that needs the order of one client's requests";
+    G0Realtime "G0-realtime" "`G0` that needs real-time order";
+    G1c "G1c" "a cycle of write-write and write-read dependencies";
+    G1cProcess "G1c-process" "`G1c` that needs the order of one client's requests";
+    G1cRealtime "G1c-realtime" "`G1c` that needs real-time order";
+    GSingle "G-single" "a dependency cycle with exactly one read-write dependency";
+    GSingleProcess "G-single-process" "`G-single` that needs the order of one client's requests";
+    GSingleRealtime "G-single-realtime" "`G-single` that needs real-time order";
+    GNonadjacent "G-nonadjacent" "a dependency cycle with several read-write dependencies, none adjacent";
+    GNonadjacentProcess "G-nonadjacent-process" "`G-nonadjacent` that needs the order of one client's requests";
+    GNonadjacentRealtime "G-nonadjacent-realtime" "`G-nonadjacent` that needs real-time order";
+    G2Item "G2-item" "a dependency cycle with adjacent read-write dependencies";
+    G2ItemProcess "G2-item-process" "`G2-item` that needs the order of one client's requests";
+    G2ItemRealtime "G2-item-realtime" "`G2-item` that needs real-time order";
+
+    // Durability.
+    Lost "lost" "an acknowledged write is missing from the final state";
+    Undeleted "undeleted" "a key is back after an acknowledged delete";
+    FromNowhere "from-nowhere" "the final state has a value that no request can have written";
+
+    // Convergence.
+    Revision "revision" "members are at different revisions (field `ahead`, `behind` or `apart`); in a hunt, their keys differ or change at a restart";
+    OwnContent "own-content" "a member's serializable and linearizable reads differ at one revision";
+    Hash "hash" "members report different hashes; in a hunt also a hash that changes at a restart";
+    Compaction "compaction" "members are compacted to different revisions";
+    Downgrade "downgrade" "members disagree on the downgrade in progress";
+
+    // Watches.
+    Filtered "filtered" "a watch delivered an event outside its keys, event types or revisions";
+    Ordered "ordered" "a watch delivered events out of revision order";
+    Unique "unique" "a watch delivered an event twice";
+    Atomic "atomic" "a watch split the events of one revision across responses";
+    Bookmarkable "bookmarkable" "a progress notification came before an event that it covers";
+    Resumable "resumable" "a watch that starts in the past skipped its first events";
+    Reliable "reliable" "a watch skipped an event, or delivered one that never happened";
+    PrevKv "prev-kv" "an event has a wrong or missing previous key-value";
+    IsCreate "is-create" "an event's version or create revision is wrong about whether it created the key";
+    Prompt "prompt" "a member that serves other requests delayed a watch for seconds";
+
+    // Serializable reads.
+    WentBack "went-back" "a running member returned older data than it had returned before";
+
+    // Leases.
+    RenewedWhenGone "renewed-when-gone" "a revoked or expired lease was renewed";
+    ShownWhenGone "shown-when-gone" "a revoked or expired lease was reported as alive";
+    EndedEarly "ended-early" "a lease expired before its TTL had passed";
+    Outlived "outlived" "a lease that was not renewed did not expire";
+    UntrueTimeLeft "untrue-time-left" "a member reported an impossible remaining TTL";
+
+    // Permissions.
+    Unguarded "unguarded" "a request succeeded without a login, or used a lease with keys that the user may not access";
+    Read "read" "a user read a key without permission";
+    Written "written" "a user wrote a key without permission";
+    NestedTxn "nested-txn" "a nested transaction bypassed a permission check";
+    PreviousValueInTxn "previous-value-in-txn" "a transaction returned a previous value that the user may not read";
+    PreviousValueInNestedTxn "previous-value-in-nested-txn" "a nested transaction returned a previous value that the user may not read";
+    LeaseKeys "lease-keys" "a lease listed keys that the user may not read";
+    LeaseRevoked "lease-revoked" "a user revoked a lease with keys that the user may not write";
+    Watched "watched" "a watch delivered a key that the user may not read";
+    WatchedToTheEnd "watched-to-the-end" "an open-ended watch delivered a key that the user may not read";
+    EarlierPassword "earlier-password" "a login with a replaced password succeeded";
+    PasswordRefused "password-refused" "a login with the current password was rejected";
+
+    // Rejected requests.
+    TookEffect "took-effect" "a rejected write took effect";
+
+    // Consistency of auth.
+    Probe "probe" "a member allows or denies a request contrary to the user's permissions";
+    Login "login" "a member rejects a login that other members accept";
+    Accounts "accounts" "members list different users or roles";
+
+    // Membership.
+    Differs "differs" "members return different member lists";
+    Missing "missing" "a member list lacks a member";
+    Role "role" "a member list shows a learner as a voter, or the reverse";
+    Removed "removed" "a member list shows a removed member";
+
+    // Quota.
+    Added "added" "a put succeeded while the store was out of space";
+    AddedByNestedTxn "added-by-nested-txn" "a put in a nested transaction succeeded while the store was out of space";
+    LeaseGranted "lease-granted" "a lease was granted while the store was out of space";
+    Refused "refused" "a request that adds no data was rejected for lack of space";
+
+    // Processes.
+    Exit "exit" "a member exited or crashed, and no fault caused it";
+    FatalLine "fatal-line" "a member logged a panic, a fatal error or a data race";
+
+    // Liveness.
+    Unserved "unserved" "a member does not serve requests after all faults are healed";
+    Late "late" "a member caught up too late after all faults were healed";
+    Behind "behind" "a member did not catch up after all faults were healed";
+
+    // Hunts only.
+    Hangs "hangs" "a request gets no response although the members serve other requests";
+    State "state" "leases, users, roles, alarms or member lists differ between members, or change at a restart";
+    InTxn "in-txn" "a request gets a different response inside a transaction";
+    Restarted "restarted" "a request gets a different response if members restart before it";
+    WithoutRefused "without-refused" "a request gets a different response if earlier rejected requests are left out";
+    EmptyFields "empty-fields" "a request gets a different response if its empty fields are encoded explicitly";
+    OtherStore "other-store" "a request gets different responses from two stores";
+}
+
+impl fmt::Display for FindingKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_lists_every_kind_and_no_other() {
+        let manual = include_str!("../../../docs/bug-format.md");
+        let (_, section) = manual.split_once("\n## Kinds of finding\n").unwrap();
+        let listed: Vec<_> = section
+            .lines()
+            .take_while(|line| !line.starts_with("## "))
+            .filter(|line| line.starts_with("| `"))
+            .collect();
+        for kind in FindingKind::ALL {
+            let row = format!("| `{kind}` | {} |", kind.meaning());
+            assert!(listed.contains(&row.as_str()), "add this row: {row}");
+        }
+        assert_eq!(listed.len(), FindingKind::ALL.len());
+    }
+}
