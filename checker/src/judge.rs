@@ -272,6 +272,7 @@ mod tests {
             rest: None,
             findings: Vec::new(),
             findings_omitted: 0,
+            coverage: Default::default(),
             figures: Vec::new(),
         }
     }

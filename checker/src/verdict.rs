@@ -1,9 +1,11 @@
 //! Verdicts and findings of single checks, and the judgement of a whole run.
 
+mod coverage;
 mod finding_kind;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::coverage::{Cases, Coverage};
 pub use self::finding_kind::FindingKind;
 pub use crate::checks::Guarantee;
 use crate::history::{EventKind, is_default};
@@ -76,6 +78,9 @@ pub struct CheckReport {
     /// Findings left out because there were more.
     #[serde(default)]
     pub findings_omitted: u64,
+    /// What was judged, and what was not.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub coverage: Coverage,
     /// Figures about the check, name and value: operations, configurations, windows.
     #[serde(default)]
     pub figures: Vec<(String, u64)>,

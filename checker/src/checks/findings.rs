@@ -90,6 +90,7 @@ impl Found {
             rest: None,
             findings: Vec::new(),
             findings_omitted: 0,
+            coverage: Default::default(),
             figures: Vec::new(),
         };
         match self {

@@ -314,6 +314,7 @@ mod tests {
             rest: Some(rest),
             findings,
             findings_omitted: 0,
+            coverage: Default::default(),
             figures: Vec::new(),
         }
     }

@@ -143,6 +143,7 @@ mod tests {
                 rest: None,
                 findings: found.iter().map(finding).collect(),
                 findings_omitted: 0,
+                coverage: Default::default(),
                 figures: Vec::new(),
             }],
             new: found.iter().filter(|(.., issue)| issue.is_none()).count() as u64,

@@ -239,6 +239,7 @@ pub fn report(
         rest: left.as_ref().map(Rest::verdict),
         findings,
         findings_omitted: findings_omitted as u64,
+        coverage: Default::default(),
         figures: vec![
             ("operations".to_owned(), operations),
             ("revisions".to_owned(), revisions),

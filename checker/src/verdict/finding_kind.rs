@@ -60,6 +60,7 @@ finding_kinds! {
     Presence "presence" "a response lacks a key that exists, or shows a key that does not";
     Content "content" "a key has the wrong value, revision, version or lease, or differs between members";
     Order "order" "a range returns keys in the wrong order";
+    LimitBeforeSort "limit-before-sort" "a sorted range applied its limit first and returned the wrong keys";
     Previous "previous" "a put or delete returns the wrong previous key-value";
     Deleted "deleted" "a delete reports the wrong number of keys";
     Refusal "refusal" "a request failed that had to succeed, or the reverse";
@@ -118,6 +119,9 @@ finding_kinds! {
     PrevKv "prev-kv" "an event has a wrong or missing previous key-value";
     IsCreate "is-create" "an event's version or create revision is wrong about whether it created the key";
     Prompt "prompt" "a member that serves other requests delayed a watch for seconds";
+    CanceledTwice "canceled-twice" "a watch was canceled again after its cancellation (field `compact_revision` if both were for compaction)";
+    AfterCancel "after-cancel" "a watch received events or progress after its cancellation";
+    UnknownWatch "unknown-watch" "a stream delivered a response for a watch that it does not have";
 
     // Serializable reads.
     WentBack "went-back" "a running member returned older data than it had returned before";

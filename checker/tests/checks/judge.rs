@@ -17,6 +17,7 @@ fn check(guarantee: Guarantee, verdict: Verdict) -> CheckReport {
         rest: None,
         findings: vec![],
         findings_omitted: 0,
+        coverage: Default::default(),
         figures: vec![],
     }
 }

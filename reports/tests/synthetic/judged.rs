@@ -68,6 +68,7 @@ fn check(
         rest: None,
         findings,
         findings_omitted: 0,
+        coverage: Default::default(),
         figures: vec![("operations".into(), history.len() as u64 / 2)],
     };
     let open = |why: &str| {

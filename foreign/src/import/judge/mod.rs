@@ -228,6 +228,7 @@ fn report(verdict: Verdict, engine: &str, summary: String) -> CheckReport {
         rest: None,
         findings: Vec::new(),
         findings_omitted: 0,
+        coverage: Default::default(),
         figures: Vec::new(),
     }
 }

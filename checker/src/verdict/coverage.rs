@@ -1,0 +1,67 @@
+//! What a check judged in a run, and what it could not judge.
+
+use serde::{Deserialize, Serialize};
+
+use crate::history::is_default;
+
+/// The cases that a check judged, and the cases that it left out. Empty in verdicts of format 1.7 and older.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Coverage {
+    #[serde(skip_serializing_if = "is_default")]
+    pub judged: Vec<Cases>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub not_judged: Vec<Cases>,
+}
+
+/// A number of cases of one kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cases {
+    pub count: u64,
+    /// What is counted, as a singular noun whose plural ends in `s`: `lease`.
+    pub what: String,
+    /// Why the cases were not judged; empty for judged cases.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub why: String,
+}
+
+impl Coverage {
+    /// Counts cases that were judged.
+    pub fn add_judged(&mut self, count: usize, what: &str) {
+        add(&mut self.judged, count, what, "");
+    }
+
+    /// Counts cases that were not judged.
+    pub fn add_not_judged(&mut self, count: usize, what: &str, why: &str) {
+        add(&mut self.not_judged, count, what, why);
+    }
+
+    /// Appends the cases that were not judged to a check's summary.
+    pub(crate) fn qualify(&self, summary: String) -> String {
+        if self.not_judged.is_empty() {
+            return summary;
+        }
+        let describe = |Cases { count, what, why }: &Cases| {
+            let plural = if *count == 1 { "" } else { "s" };
+            format!("{count} {what}{plural} ({why})")
+        };
+        let cases: Vec<_> = self.not_judged.iter().map(describe).collect();
+        format!("{summary}; not judged: {}", cases.join(", "))
+    }
+}
+
+fn add(list: &mut Vec<Cases>, count: usize, what: &str, why: &str) {
+    if count == 0 {
+        return;
+    }
+    let count = count as u64;
+    let mut known = list.iter_mut();
+    match known.find(|cases| cases.what == what && cases.why == why) {
+        Some(cases) => cases.count += count,
+        None => list.push(Cases {
+            count,
+            what: what.to_owned(),
+            why: why.to_owned(),
+        }),
+    }
+}
