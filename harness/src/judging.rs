@@ -54,6 +54,15 @@ pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, St
     Ok((judgement, story))
 }
 
+/// Counts the faults of a run that met client requests.
+pub(crate) fn fault_exposure(dir: &Path) -> anyhow::Result<reports::FaultExposure> {
+    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    Ok(reports::FaultExposure::of(&Run::of(
+        &recorded,
+        about(&plan),
+    )))
+}
+
 /// How long an order is looked for of the requests of a hunt's session.
 const HUNT_STEPS_MAX: u64 = 300_000;
 

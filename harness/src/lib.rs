@@ -19,6 +19,7 @@ pub mod capabilities;
 pub mod cli;
 pub mod clock;
 pub mod cluster;
+mod conclusion;
 mod console;
 mod excerpt;
 mod free_space;

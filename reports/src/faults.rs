@@ -1,7 +1,8 @@
 //! Steps of the nemesis as spans of time.
 
-use checker::history::{FaultPhase, FaultRecord};
-use scenarios::plan::about;
+use checker::history::{FaultPhase, FaultRecord, Phase};
+use checker::run::Run;
+use scenarios::plan::{About, about};
 
 /// One step, from its beginning to where its effect ends.
 #[derive(Clone, Debug)]
@@ -124,6 +125,58 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
     }
 }
 
+/// The overlap of a run's faults and its clients' requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FaultExposure {
+    /// Faults during which a request was in flight.
+    pub faults: usize,
+    /// Requests that were in flight during a fault. An open watch is in flight.
+    pub requests: usize,
+}
+
+impl FaultExposure {
+    pub fn of(run: &Run<'_>) -> Self {
+        let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
+        let requests = run.traffic().iter();
+        // A request without a recorded end proves no more than that it was sent.
+        let requests = requests.map(|op| (op.call, op.ret.unwrap_or(op.call)));
+        Self::between(
+            &spans(&run.recorded.faults.list, healed),
+            requests.collect(),
+        )
+    }
+
+    fn between(spans: &[FaultSpan<'_>], requests: Vec<Interval>) -> Self {
+        // A step that follows another, such as a restart, ends a fault and is not one itself.
+        let is_fault = |row: &About| !row.quiet && row.after.is_none();
+        let disturbing = spans.iter().filter(|span| {
+            span.state == FaultState::Done && about(span.action).is_some_and(is_fault)
+        });
+        let faults: Vec<_> = disturbing.map(|span| (span.from, span.until)).collect();
+        Self {
+            faults: count_overlapping(&faults, requests.clone()),
+            requests: count_overlapping(&requests, faults),
+        }
+    }
+}
+
+/// A start and an end, in nanoseconds since the start of the run.
+type Interval = (u64, u64);
+
+/// Counts the `intervals` that overlap at least one of `others`.
+fn count_overlapping(intervals: &[Interval], mut others: Vec<Interval>) -> usize {
+    others.sort_unstable();
+    // Each end becomes the latest end so far, so that one look-up decides.
+    for index in 1..others.len() {
+        others[index].1 = others[index].1.max(others[index - 1].1);
+    }
+    let overlaps = |(start, end): &&Interval| {
+        let started = others.partition_point(|other| other.0 <= *end);
+        started > 0 && others[started - 1].1 >= *start
+    };
+    intervals.iter().filter(overlaps).count()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,6 +206,28 @@ mod tests {
             (10, Some(11), 50)
         );
         assert_eq!((spans[1].from, spans[1].until), (50, 51));
+    }
+
+    #[test]
+    fn only_requests_in_flight_during_a_fault_meet_it() {
+        let steps = [
+            (100, "sleep"),
+            (200, "kill"),
+            (300, "restart"),
+            (900, "pause"),
+        ];
+        let records = steps.iter().enumerate().flat_map(|(step, (at, action))| {
+            [(*at, FaultPhase::Begin), (at + 10, FaultPhase::End)]
+                .map(|(at, phase)| fault(step, at, action, phase))
+        });
+        let records: Vec<_> = records.collect();
+        let exposure = |requests: &[Interval]| {
+            let found = FaultExposure::between(&spans(&records, 1_000), requests.to_vec());
+            (found.faults, found.requests)
+        };
+        assert_eq!(exposure(&[(90, 150), (400, 800)]), (0, 0));
+        assert_eq!(exposure(&[(90, 150), (250, 260), (190, 205)]), (1, 2));
+        assert_eq!(exposure(&[(0, 950), (1, 2)]), (2, 1));
     }
 
     #[test]

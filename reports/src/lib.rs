@@ -33,8 +33,9 @@ mod text;
 mod witness;
 
 pub use carried::{plan_in, shown_in, verdict_in};
-pub use clock::moment;
+pub use clock::{grouped, moment};
 pub use commands::{quoted, typed};
+pub use faults::FaultExposure;
 pub use page::{PAGE_BYTES_MAX, html};
 pub use story::{Bug, Part, Proof, Request, Story, store_of};
 pub use text::{Text, wrap};

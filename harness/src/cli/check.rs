@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 
 use checker::history::words::printable;
 use checker::history::{Folder, text_of};
-use checker::verdict::{Exit, Judgement};
+use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
 use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
 
 use super::{KnownBugs, check_file as file, run_directory, usage};
 use crate::archive::Archive;
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, out_painted, outln};
 use crate::judging;
 
@@ -59,7 +60,7 @@ pub(super) struct ReportArgs {
     dir: PathBuf,
 }
 
-pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Exit> {
+pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     if !args.path.exists() {
         let path = args.path.display();
@@ -113,7 +114,12 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Exit> {
             outln!("{line}");
         }
     }
-    Ok(Exit::of(judgement.exit))
+    let checks = &judgement.checks;
+    let judged = checks
+        .iter()
+        .filter(|check| check.verdict != Verdict::NotRun);
+    let guarantees = Coverage::some_of(judged.count(), checks.len(), "guarantee(s)");
+    Ok(Conclusion::new(Exit::of(judgement.exit), guarantees).json(args.json))
 }
 
 /// What an archive may hold that can be judged.
@@ -167,7 +173,7 @@ fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
     lines
 }
 
-pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Exit> {
+pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Conclusion> {
     let dir = run_directory(&args.dir)?;
     let judgement = match judging::read_verdict(&dir) {
         Ok(judgement) => judgement,
@@ -175,5 +181,5 @@ pub(super) fn report(args: &ReportArgs) -> anyhow::Result<Exit> {
     };
     judging::write_report(&dir, &judgement)?;
     outln!("{}", dir.join("report.html").display());
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }

@@ -14,6 +14,7 @@ use foreign::import::{Format, History, OF_JEPSEN, judge, read_from, read_path};
 
 use super::{runtime, usage};
 use crate::archive::Archive;
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, outln};
 use crate::signals;
 
@@ -70,7 +71,7 @@ pub(super) fn check(
     archive: Option<&Archive>,
     args: &Args,
     json: bool,
-) -> anyhow::Result<Exit> {
+) -> anyhow::Result<Conclusion> {
     let limit = args.timeout.unwrap_or(Duration::MAX);
     let stop = Arc::new(AtomicBool::new(limit.is_zero()));
     let (runtime, is_over) = (runtime()?, stop.clone());
@@ -112,11 +113,14 @@ pub(super) fn check(
             judged: judge(&history, &options).map_err(|e| usage(e.to_string()))?,
         }
     };
-    match json {
-        true => outln!("{}", object(path, &read)),
-        false => out(format_args!("{}", text(path, &read))),
+    let operations = Coverage::some(read.operations, "operation(s)");
+    let conclusion = Conclusion::new(read.judged.exit(), operations).json(json);
+    if json {
+        outln!("{}", object(path, &read, conclusion.exit()));
+    } else {
+        out(format_args!("{}", text(path, &read)));
     }
-    Ok(read.judged.exit())
+    Ok(conclusion)
 }
 
 /// A file that was read and judged.
@@ -159,7 +163,7 @@ fn in_archive(
     read.map_err(|error| usage(error.to_string()))
 }
 
-fn object(path: &Path, read: &Read) -> serde_json::Value {
+fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
     let judged = &read.judged;
     serde_json::json!({
         "build": crate::BUILD,
@@ -169,7 +173,7 @@ fn object(path: &Path, read: &Read) -> serde_json::Value {
         "operations": read.operations,
         "cut": read.cut,
         "verdict": judged.verdict(),
-        "exit": judged.exit().code(),
+        "exit": exit.code(),
         "harness_fault": judged.fault,
         "checks": judged.checks().collect::<Vec<_>>(),
         // The first of them, as the first release had it: docs/compatibility.md.

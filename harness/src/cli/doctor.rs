@@ -12,6 +12,7 @@ use nix::sys::resource::{Resource, getrlimit};
 
 use super::runtime;
 use crate::capabilities::Capability;
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
 use crate::install::{self, Source};
 use crate::launcher::launcher;
@@ -26,7 +27,7 @@ pub(super) struct Args {
 /// Something tried on this machine: its name, the result, and what to do where it does not work.
 type Finding = (&'static str, Result<String, String>, &'static str);
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let launcher = launcher();
     let tried = |result: anyhow::Result<String>| result.map_err(|error| format!("{error:#}"));
     let mut findings: Vec<Finding> = vec![
@@ -95,10 +96,15 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let (all, works) = (findings.len(), findings.iter().filter(|one| one.1.is_ok()));
     let works = works.count();
     outln!("{works} of {all} work on this machine");
-    Ok(match works == all {
-        true => Exit::Holds,
-        false => Exit::NothingRan,
-    })
+    let exit = if works == all {
+        Exit::Holds
+    } else {
+        Exit::NothingRan
+    };
+    Ok(Conclusion::new(
+        exit,
+        Coverage::some(all, "prerequisite(s)"),
+    ))
 }
 
 /// What each source says, by its name for `--from`. All are asked at once: some wait for a server.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use checker::verdict::Exit;
 use clap::Subcommand;
 use semver::Version;
 
+use crate::conclusion::Conclusion;
 use crate::console::{errln, outln};
 use crate::install::{self, Installable, Source, Wanted};
 
@@ -42,7 +42,7 @@ pub(super) enum Verb {
     },
 }
 
-pub(super) fn main(verb: Verb) -> anyhow::Result<Exit> {
+pub(super) fn main(verb: Verb) -> anyhow::Result<Conclusion> {
     let mut options = install::Options::from_env()?;
     match verb {
         Verb::Install { versions, from } => {
@@ -71,7 +71,7 @@ pub(super) fn main(verb: Verb) -> anyhow::Result<Exit> {
         }
         Verb::Path { version } => outln!("{}", install::path(&version, &options)?.display()),
     }
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }
 
 /// Versions by branch and source, with their last numbers in one text: `.0, .7 to .12`.

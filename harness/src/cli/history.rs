@@ -5,7 +5,6 @@ use std::io::BufWriter;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use checker::verdict::Exit;
 use clap::Subcommand;
 use foreign::Error;
 use foreign::export::{jepsen_edn, own_jsonl};
@@ -13,6 +12,7 @@ use foreign::import::{Format, read_path};
 
 use super::usage;
 use crate::BUILD;
+use crate::conclusion::Conclusion;
 use crate::console::outln;
 
 const EXAMPLES: &str = "\
@@ -44,7 +44,7 @@ pub(super) struct ConvertArgs {
     to: Format,
 }
 
-pub(super) fn main(verb: &Verb) -> anyhow::Result<Exit> {
+pub(super) fn main(verb: &Verb) -> anyhow::Result<Conclusion> {
     let Verb::Convert(args) = verb;
     let (to, output) = (args.to, args.output.display());
     if args.output.exists() {
@@ -83,5 +83,5 @@ pub(super) fn main(verb: &Verb) -> anyhow::Result<Exit> {
     if let Some(cut) = history.cut() {
         outln!("  cut short, as its source: {cut}");
     }
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }

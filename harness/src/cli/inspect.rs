@@ -8,6 +8,7 @@ use reports::inspection::Verdict;
 use semver::Version;
 
 use super::{runtime, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, outln};
 use crate::inspect::{Access, entry, inspect, inspect_running};
 use crate::run_dir::write_whole;
@@ -66,12 +67,12 @@ pub(super) struct Args {
     html: Option<PathBuf>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let wrong = |error: datadir::Error| usage(error.to_string());
     if let Some(index) = args.entry {
         let text = entry(&args.files, index).map_err(wrong)?;
         outln!("{text}");
-        return Ok(Exit::Holds);
+        return Ok(Conclusion::DONE);
     }
     if let Some(to) = &args.salvage {
         return salvage(&args.files, to);
@@ -90,11 +91,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         true => outln!("{}", serde_json::to_string(&found)?),
         false => out(format_args!("{}", found.text(args.keys))),
     }
-    Ok(match found.verdict {
+    let exit = match found.verdict {
         Verdict::Same => Exit::Holds,
         Verdict::Differ | Verdict::Damaged => Exit::Violated,
         Verdict::Unknown => Exit::Inconclusive,
-    })
+    };
+    let members = Coverage::some(found.members.len(), "member(s)");
+    Ok(Conclusion::new(exit, members).json(args.json))
 }
 
 impl Args {
@@ -113,7 +116,7 @@ impl Args {
     }
 }
 
-fn salvage(files: &[PathBuf], to: &Path) -> anyhow::Result<Exit> {
+fn salvage(files: &[PathBuf], to: &Path) -> anyhow::Result<Conclusion> {
     let [file] = files else {
         return Err(usage("--salvage takes the files of one member"));
     };
@@ -124,7 +127,8 @@ fn salvage(files: &[PathBuf], to: &Path) -> anyhow::Result<Exit> {
     outln!("{to} has {} revisions of keys.", saved.revisions);
     if saved.damages == 0 {
         outln!("Nothing is missing. Restore it: etcdutl snapshot restore {to} --data-dir NEW");
-        return Ok(Exit::Holds);
+        let revisions = Coverage::any(saved.revisions, "revision(s)");
+        return Ok(Conclusion::new(Exit::Holds, Coverage::some(1, "database(s)")).and(revisions));
     }
     outln!(
         "{} places could not be read, and what was there is missing:",
@@ -134,5 +138,5 @@ fn salvage(files: &[PathBuf], to: &Path) -> anyhow::Result<Exit> {
     outln!(
         "Look whether your keys are there before you restore it: etcdutl snapshot restore {to} --data-dir NEW"
     );
-    Ok(Exit::Violated)
+    Ok(Conclusion::failure(Exit::Violated))
 }

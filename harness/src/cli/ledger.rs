@@ -14,6 +14,7 @@ use super::journal::Journal;
 use super::odds::Count;
 use super::{KnownBugs, resolve, usage};
 use crate::BUILD;
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, outln};
 use crate::install;
 use crate::run_dir::write_whole;
@@ -64,7 +65,7 @@ struct Row {
 /// Outcomes of runs, by scenario and release: rows of several bugs may share them.
 type Runs = BTreeMap<(String, String), Vec<Outcome>>;
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     let chosen = chosen(&args.bug)?;
     made(&args.out)?;
@@ -122,7 +123,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     write_whole(&args.page, page.text.as_bytes())?;
     let (count, wrong, path) = (rows.len(), page.wrong, args.page.display());
     outln!("{count} rows, {wrong} not as recorded; {path}");
-    Ok(page.exit)
+    let decided = rows.iter().filter(|row| {
+        let runs = runs.get(&row.cell());
+        runs.is_some_and(|runs| as_recorded(row, runs).is_some())
+    });
+    let coverage = Coverage::all_of(decided.count(), count, "row(s)");
+    Ok(Conclusion::new(page.exit, coverage))
 }
 
 fn note(runs: &mut Runs, outcome: Outcome) {

@@ -1,10 +1,10 @@
 //! `gauntlet list`.
 
-use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use reports::wrap;
 use scenarios::bugs::{self, Bug, Severity};
 
+use crate::conclusion::Conclusion;
 use crate::console::outln;
 
 #[derive(Debug, ClapArgs)]
@@ -15,12 +15,12 @@ pub(super) struct Args {
     bugs: bool,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     match args.bugs {
         true => list_bugs(),
         false => list_scenarios(),
     }
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }
 
 fn list_scenarios() {

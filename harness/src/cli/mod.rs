@@ -43,6 +43,7 @@ use failpoints::ports::PortError;
 use scenarios::Scenario;
 
 use crate::cluster::MemberEnded;
+use crate::conclusion::Conclusion;
 use crate::console::{causes, errln};
 use crate::install::InstallError;
 use crate::run::Interrupted;
@@ -258,7 +259,7 @@ fn run_verb(verb: Verb) -> ExitCode {
         Verb::Doctor(args) => doctor::main(&args),
         Verb::Store { args } => return store::run(args),
     };
-    exit_code(result.unwrap_or_else(|error| {
+    exit_code(result.map(Conclusion::report).unwrap_or_else(|error| {
         errln!("gauntlet: {}", causes(&error));
         exit_of(&error)
     }))

@@ -2,8 +2,6 @@
 
 use std::net::SocketAddr;
 
-use checker::verdict::Exit;
-
 pub(super) const EXAMPLES: &str = "\
 Examples:
   gauntlet model defrag-crash                      with each of its bugs, and without
@@ -32,7 +30,7 @@ pub(super) struct Args {
 }
 
 #[cfg(not(feature = "models"))]
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<crate::conclusion::Conclusion> {
     let Args { name, .. } = args;
     Err(super::usage(format!(
         "this gauntlet was built without its models, so it cannot check {name}; build it with them: cargo install --path harness --features models"
@@ -47,13 +45,15 @@ mod with_models {
     use std::net::Ipv4Addr;
     use std::time::Instant;
 
-    use scenarios::models::{Bug, Protocol};
+    use checker::verdict::Exit;
+    use scenarios::models::{Bug, Checked, Protocol};
 
-    use super::{Args, Exit, SocketAddr};
+    use super::{Args, SocketAddr};
     use crate::cli::usage;
+    use crate::conclusion::{Conclusion, Coverage};
     use crate::console::outln;
 
-    pub(in crate::cli) fn main(args: &Args) -> anyhow::Result<Exit> {
+    pub(in crate::cli) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         let protocol = protocol(&args.name)?;
         let bug = args.bug.map(|issue| bug(protocol, issue)).transpose()?;
         outln!("{}: {}", protocol.name(), protocol.title());
@@ -70,16 +70,17 @@ mod with_models {
                 outln!("  Explorer at http://{address}/ until Ctrl-C");
             });
             let cannot = |error| usage(format!("cannot serve the Explorer at {address}: {error}"));
-            return served.map(|()| Exit::Holds).map_err(cannot);
+            return served.map(|()| Conclusion::DONE).map_err(cannot);
         }
-        let holds = if args.bug.is_some() || args.fixed {
-            check(protocol, bug)
+        let holds = |checked: &Checked| checked.counterexamples.is_empty();
+        let (passed, checked) = if args.bug.is_some() || args.fixed {
+            let checked = check(protocol, bug);
+            (holds(&checked), checked)
         } else {
-            let bugs = protocol.bugs().iter();
-            let missed = bugs.fold(0, |missed, bug| {
-                missed + usize::from(check(protocol, Some(bug)))
-            });
-            let as_expected = check(protocol, None) && missed == 0;
+            let with_bugs = protocol.bugs().iter().map(|bug| check(protocol, Some(bug)));
+            let missed = with_bugs.filter(holds).count();
+            let fixed = check(protocol, None);
+            let as_expected = holds(&fixed) && missed == 0;
             let verb = if as_expected { "As" } else { "Not as" };
             let should = if as_expected {
                 "breaks"
@@ -87,9 +88,15 @@ mod with_models {
                 "should break"
             };
             outln!("\n{verb} expected: every bug {should} a property, and the fixed design none.");
-            as_expected
+            (as_expected, fixed)
         };
-        Ok(if holds { Exit::Holds } else { Exit::Violated })
+        let exit = match (passed, checked.unreached.is_empty()) {
+            (false, _) => Exit::Violated,
+            (true, false) => Exit::Inconclusive,
+            (true, true) => Exit::Holds,
+        };
+        let states = Coverage::some(checked.states, "state(s)");
+        Ok(Conclusion::new(exit, states))
     }
 
     fn protocol(name: &str) -> anyhow::Result<Protocol> {
@@ -122,8 +129,8 @@ mod with_models {
         })
     }
 
-    /// Prints what is found in every state, and says whether all properties hold.
-    fn check(protocol: Protocol, bug: Option<&'static Bug>) -> bool {
+    /// Checks every state of the model, and prints the result.
+    fn check(protocol: Protocol, bug: Option<&'static Bug>) -> Checked {
         outln!("\n{}", title(bug));
         let begun = Instant::now();
         let checked = protocol.check(bug);
@@ -152,6 +159,6 @@ mod with_models {
         let holds = checked.counterexamples.is_empty();
         let visited = if holds { ", which are all" } else { " visited" };
         outln!("  {states} states{visited}, at most {depth} steps from the start, {seconds:.2} s");
-        holds
+        checked
     }
 }

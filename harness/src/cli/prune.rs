@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use checker::verdict::{Exit, Verdict};
+use checker::verdict::Verdict;
 use clap::Args as ClapArgs;
 
 use super::usage;
+use crate::conclusion::Conclusion;
 use crate::console::outln;
 use crate::judging::read_verdict;
 use crate::run_dir;
@@ -54,7 +55,7 @@ fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "that is too large".into())
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if !args.out.is_dir() {
         let out = args.out.display();
         return Err(usage(format!("--out {out} is no directory")));
@@ -85,7 +86,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     }
     let (all, freed, left) = (runs.len(), freed >> 20, total >> 20);
     outln!("deleted {count} of {all} runs, the oldest first: {freed} MiB freed, {left} MiB left");
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }
 
 /// Directories in a directory, links left out.

@@ -11,6 +11,7 @@ use super::KnownBugs;
 use super::campaign::{Jobs, Outcome, run};
 use super::odds::Count;
 use super::rerun::{Again, is_reproduced, leave};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
 use crate::progress::Progress;
 
@@ -51,10 +52,10 @@ pub(super) fn command(dir: &Path, plan: &Plan) -> String {
     )
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     let Some((ready, before)) = args.again.ready()? else {
-        return Ok(Exit::NothingRan);
+        return Ok(Conclusion::failure(Exit::NothingRan));
     };
     let (mut seen, mut strongest) = (Count::default(), Exit::Holds);
     let found = std::cell::Cell::new(false);
@@ -81,11 +82,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         "{} reproduced in {shown} of {runs} attempts: with 95 % confidence, in {low:.0} to {high:.0} % of all",
         with_broken(&before)
     );
-    Ok(match (shown, strongest) {
+    let exit = match (shown, strongest) {
         (1.., _) => Exit::Holds,
         (0, Exit::Holds) => Exit::Violated,
         (0, other) => other,
-    })
+    };
+    Ok(Conclusion::new(exit, Coverage::some(runs, "attempt(s)")))
 }
 
 /// Its verdict, and the guarantees that it broke.

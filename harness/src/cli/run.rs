@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::campaign::{Cell, Jobs, Outcome, drawn_seed, made, median, run};
 use super::{KnownBugs, resolve};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out, out_painted, outln};
 use crate::judging;
 use crate::progress::Progress;
@@ -158,7 +159,7 @@ struct Next {
     held: Option<watch::Receiver<&'static str>>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let began = SystemTime::now();
     signals::heed();
     args.known.read()?;
@@ -232,8 +233,19 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         out(format_args!("{}", tally(&outcomes)));
     }
     end?;
+    Ok(conclude(&outcomes, args.all_runs()).json(args.json))
+}
+
+fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
     let exits = outcomes.iter().map(Outcome::exit);
-    Ok(exits.reduce(Exit::merge).unwrap_or(Exit::NothingRan))
+    let exit = exits.fold(Exit::Holds, Exit::merge);
+    let judged = outcomes.iter().filter(|outcome| outcome.is_decided());
+    let runs = Coverage::all_of(judged.count() as u64, requested_runs, "run(s)");
+    let requests: u64 = outcomes.iter().map(|outcome| outcome.ops).sum();
+    let steps: u64 = outcomes.iter().map(|outcome| outcome.faults).sum();
+    Conclusion::new(exit, runs)
+        .and(Coverage::any(requests, "request(s)"))
+        .and(Coverage::any(steps, "completed step(s)"))
 }
 
 impl Args {

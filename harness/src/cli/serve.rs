@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use checker::verdict::Exit;
 use tokio::net::TcpListener;
 
 use super::{runtime, usage};
+use crate::conclusion::Conclusion;
 use crate::console::outln;
 use crate::serve::{Shelf, serve};
 
@@ -29,7 +29,7 @@ pub(super) struct Args {
     port: u16,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (dir, port) = (args.dir.display(), args.port);
     if !args.dir.is_dir() {
         return Err(usage(format!(

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use checker::verdict::Exit;
 use clap::Command;
 use clap_complete::Shell;
 
 use super::usage;
+use crate::conclusion::Conclusion;
 use crate::console::out;
 
 #[derive(Debug, clap::Args)]
@@ -21,16 +21,16 @@ pub(super) struct Man {
     dir: PathBuf,
 }
 
-pub(super) fn completions(args: &Completions, command: &mut Command) -> anyhow::Result<Exit> {
+pub(super) fn completions(args: &Completions, command: &mut Command) -> anyhow::Result<Conclusion> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, command, "gauntlet", &mut script);
     out(format_args!("{}", String::from_utf8(script)?));
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }
 
-pub(super) fn man(args: &Man, command: Command) -> anyhow::Result<Exit> {
+pub(super) fn man(args: &Man, command: Command) -> anyhow::Result<Conclusion> {
     std::fs::create_dir_all(&args.dir)
         .and_then(|()| clap_mangen::generate_to(command, &args.dir))
         .map_err(|error| usage(format!("{}: {error}", args.dir.display())))?;
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }

@@ -15,6 +15,7 @@ use super::odds::{Count, Rate, SURE};
 use super::rerun::{Again, is_reproduced};
 use super::run::duration;
 use super::{KnownBugs, reproduce, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
 use crate::judging;
 use crate::progress::Progress;
@@ -113,10 +114,10 @@ impl Lab<'_> {
     }
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     let Some((mut ready, before)) = args.again.ready()? else {
-        return Ok(Exit::NothingRan);
+        return Ok(Conclusion::failure(Exit::NothingRan));
     };
     let verdict_text = reproduce::with_broken(&before);
     if before.verdict != Some(Verdict::Violated) {
@@ -144,7 +145,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         Ok(seen) if seen.shown > 0 => seen,
         Ok(Count { runs, .. }) => {
             outln!("{verdict_text} did not come back in {runs} runs: there is nothing to go by");
-            return Ok(Exit::Violated);
+            return Ok(Conclusion::failure(Exit::Violated));
         }
         Err(early) => {
             let up = || Ok("the time is up, give more by --for".to_owned());
@@ -156,7 +157,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
                 }
                 None => outln!("{why}: {verdict_text} had not reproduced, and nothing is saved"),
             }
-            return Ok(Exit::Inconclusive);
+            return Ok(Conclusion::failure(Exit::Inconclusive));
         }
     };
     outln!("{}: {verdict_text} in {original}", size(&plan));
@@ -196,7 +197,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         }
     };
     keep(&run, &least, &out)?;
-    Ok(exit)
+    let reproduced = "run(s) of the original plan that reproduced the violation";
+    let coverage = Coverage::some(original.shown, reproduced);
+    Ok(Conclusion::new(exit, coverage))
 }
 
 /// Moves a run to where run directories go, and names it with its plan.

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use checker::verdict::Exit;
 use failpoints::symbol::{Function, ResultUse, Symbols};
 use serde::Serialize;
 
 use super::{resolve, usage};
+use crate::conclusion::Conclusion;
 use crate::console::{out, outln};
 use crate::install::Store;
 
@@ -67,7 +67,7 @@ struct Match {
     reads: Vec<String>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if args.pattern.is_empty() {
         return Err(usage(
             "PATTERN is empty: give the end of a function's name, or * for all of them",
@@ -95,7 +95,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     } else {
         out(format_args!("{}", text(&listing)));
     }
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }
 
 /// A path is taken as it is: any Go binary will do, not only a store's.

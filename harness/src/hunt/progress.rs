@@ -22,6 +22,8 @@ pub(crate) struct Progress {
     /// How long it is to go on in all, and went on, in seconds.
     time_s: f64,
     spent_s: f64,
+    /// The value of `--for`, in seconds. Absent in files of 6a309f8, in which it equals `time_s`.
+    requested_s: Option<f64>,
     finished: bool,
     first_seed: u64,
     sessions: u64,
@@ -75,7 +77,13 @@ impl Progress {
             ..Self::default()
         });
         state.builds = builds;
-        state.time_s = time.as_secs_f64();
+        let requested_s = time.as_secs_f64();
+        if requested_s != state.requested_s.unwrap_or(state.time_s) {
+            // A new limit that is already used up would test nothing, so it counts from now.
+            let is_used_up = requested_s <= state.spent_s;
+            state.time_s = requested_s + if is_used_up { state.spent_s } else { 0.0 };
+        }
+        state.requested_s = Some(requested_s);
         state.before_s = state.spent_s;
         (state.path, state.began) = (path, Some(Instant::now()));
         state.save()?;
@@ -109,6 +117,17 @@ impl Progress {
     /// How long it is to go on.
     pub(crate) fn left(&self) -> Duration {
         Duration::from_secs_f64((self.time_s - self.before_s).max(0.0))
+    }
+
+    /// The time spent and the time requested, over all resumptions.
+    pub(crate) fn times(&self) -> (Duration, Duration) {
+        let duration = |seconds| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
+        (duration(self.spent_s), duration(self.time_s))
+    }
+
+    /// The same as text: `7s of 8h`.
+    pub(crate) fn time_used(&self) -> String {
+        format!("{} of {}", time(self.spent_s), time(self.time_s))
     }
 
     /// How many sessions have begun.
@@ -195,5 +214,24 @@ mod tests {
         again.finish().unwrap();
         assert_eq!(open("a").left().as_secs(), 60);
         assert_eq!(open("b").sessions, 0);
+    }
+
+    #[test]
+    fn a_shorter_limit_that_is_used_up_counts_from_the_resumption() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |seconds| {
+            let time = Duration::from_secs(seconds);
+            Progress::open(dir.path(), &[], String::new(), time, None, 7).unwrap()
+        };
+        let stop_after = |mut progress: Progress, seconds| {
+            progress.before_s += seconds;
+            progress.save().unwrap();
+        };
+        let left = |progress: &Progress| progress.left().as_secs_f64().round();
+        stop_after(open(3_600), 100.0);
+        let shorter = open(60);
+        assert_eq!(left(&shorter), 60.0);
+        stop_after(shorter, 20.0);
+        assert!((30.0..=40.0).contains(&left(&open(60))));
     }
 }

@@ -115,6 +115,58 @@ fn a_planted_bug_is_found_shrunk_and_shown_again() {
 }
 
 #[test]
+fn a_hunt_that_is_stopped_early_is_inconclusive() {
+    let gauntlet = Gauntlet::new();
+    let hunt = "hunt --store embedded --by requests --jobs 1 --seed 5 --allow-known --for";
+    let mut command = gauntlet.command(&Vec::from_iter(hunt.split(' ').chain(["3h"])));
+    let child = command.stdout(Stdio::piped()).spawn().unwrap();
+    let tested = || {
+        let progress = std::fs::read(gauntlet.out.path().join("hunt/hunt.json")).ok()?;
+        serde_json::from_slice::<Value>(&progress).ok()?["tested"].as_u64()
+    };
+    let began = Instant::now();
+    while tested() < Some(1) && began.elapsed() < Duration::from_secs(120) {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let pid = nix::unistd::Pid::from_raw(child.id().cast_signed());
+    nix::sys::signal::kill(pid, nix::sys::signal::SIGTERM).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(2), "{printed}");
+    assert!(printed.contains("SIGTERM: stopped after"), "{printed}");
+    assert!(printed.contains(" of 3h"), "{printed}");
+    assert!(!printed.contains("was found"), "{printed}");
+
+    // A shorter limit that is already used up still hunts.
+    let before = tested();
+    let (code, printed) = call(&gauntlet, &format!("{hunt} 200ms"));
+    assert_eq!(code, 0, "{printed}");
+    assert!(printed.contains("Covered: "), "{printed}");
+    assert!(tested() > before, "{printed}");
+}
+
+#[test]
+fn known_bugs_are_allowed_and_shrunk_only_on_request() {
+    let gauntlet = Gauntlet::new();
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        json!({"call": "KV/Put", "request": {"key": "Yg=="}}),
+        json!({"call": "Lease/LeaseGrant", "request": {"ID": "9", "TTL": "300"}}),
+        json!({"call": "KV/Put", "request": {"key": "Yw==", "lease": "9"}}),
+        json!({"call": "KV/Range", "request": {"key": "Yw==", "keysOnly": true}}),
+    ];
+    write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
+    write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
+    let hunt = "hunt --store etcd@3.7.4 --for 1s --jobs 1 --by requests --seed 1";
+    for (flag, exit) in [("", 5), (" --allow-known", 0)] {
+        let (code, printed) = call(&gauntlet, &format!("{hunt}{flag}"));
+        assert_eq!(code, exit, "{printed}");
+        assert!(printed.contains("#22209"), "{printed}");
+        assert!(printed.contains("not shrunk"), "{printed}");
+    }
+}
+
+#[test]
 fn two_stores_that_answer_differently_are_a_find() {
     let gauntlet = Gauntlet::new();
     let put = json!({"success": [{"requestPut": {"key": "YQ=="}}]});
@@ -157,7 +209,7 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
     write(&gauntlet, "hunt/finds/old/requests.jsonl", &lines);
     write(&gauntlet, "hunt/finds/old/find.json", &[earlier_find()]);
     assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
-    let hunt = "hunt --store etcd@3.7.4 --for 30s --jobs 1";
+    let hunt = "hunt --store etcd@3.7.4 --for 30s --jobs 1 --shrink-known";
     let find = hunt_until(&gauntlet, hunt, |find| find["known"] == "etcd #22209");
 
     let printed = script_prints(&gauntlet, &find, 0, "3.7.4");

@@ -70,6 +70,13 @@ fn how_a_command_ended_and_what_the_store_did_are_two_things() {
     let (code, printed) = test(&[&["sh", "-c", fails, "sh"], &client[..]].concat());
     assert_eq!(code, Some(6), "{printed}");
 
+    // All requests come before the first fault.
+    let output = gauntlet.call(&[&["test", "--after", "1h", "--"], &client[..]].concat());
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(2), "{printed}");
+    assert!(printed.contains("No request met a fault"), "{printed}");
+    assert!(!printed.contains('✓'), "{printed}");
+
     let (code, printed) = test(&["true"]);
     assert_eq!(code, Some(4), "{printed}");
     assert!(printed.contains("asked this cluster nothing"), "{printed}");

@@ -14,6 +14,7 @@ use semver::{Prerelease, Version};
 use serde::Serialize;
 
 use super::{KnownBugs, resolve, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, outln};
 use crate::install::Store;
 use proof::{Proof, prove};
@@ -87,10 +88,12 @@ struct Row {
     proof: Option<Proof>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     let mut exit = Exit::Holds;
-    for (version, spec) in versions(args)? {
+    let versions = versions(args)?;
+    let releases = Coverage::some(versions.len(), "release(s)");
+    for (version, spec) in versions {
         let mut audit = Audit::of(&version);
         if args.prove && !audit.bugs.is_empty() {
             let (subject, out) = (resolve(&spec, &[])?, args.out.join("audit"));
@@ -102,7 +105,8 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         }
         exit = exit.merge(audit.exit(&version));
     }
-    Ok(exit)
+    let listed = Coverage::some(bugs::record().len(), "known bug(s)");
+    Ok(Conclusion::new(exit, releases).and(listed).json(args.json))
 }
 
 /// The releases that are meant, each with the store that runs it.

@@ -16,6 +16,7 @@ use super::campaign::{Cell, Outcome, made};
 use super::hunt::replay;
 use super::odds::Count;
 use super::usage;
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, outln};
 use crate::hunt::sequence::Sequence;
 use crate::install::{self, InstallError, Options, Wanted};
@@ -89,7 +90,7 @@ impl Test {
     }
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let test = Test::named(&args.scenario)?;
     let options = Options::from_env()?;
     let older = args.from.release(&options)?;
@@ -104,7 +105,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         true => outln!("{}", serde_json::to_string(&answer)?),
         false => outln!("{}", answer.text()),
     }
-    Ok(Exit::of(answer.exit))
+    let releases = &answer.releases;
+    let tested = releases.iter().filter(|look| look.passed_over.is_none());
+    let coverage = Coverage::some_of(tested.count(), releases.len(), "release(s) tried");
+    Ok(Conclusion::new(Exit::of(answer.exit), coverage).json(args.json))
 }
 
 fn bisect(

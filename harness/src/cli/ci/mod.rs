@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
-use checker::verdict::Exit;
 use clap::ValueEnum;
 use reports::suite::{self, Control, Suite, github};
 use scenarios::Scenario;
@@ -17,6 +16,7 @@ use super::campaign::{Jobs, drawn_seed, made};
 use super::run::duration;
 use super::shard::Shard;
 use super::{KnownBugs, hunt, resolve};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, outln};
 use crate::run_dir::write_whole;
 use crate::signals;
@@ -83,7 +83,7 @@ pub(super) struct Args {
     known: KnownBugs,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (began, start) = (SystemTime::now(), Instant::now());
     signals::heed();
     args.known.read()?;
@@ -139,12 +139,17 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         finished.finds = hunt::hunt(&hunt)?.new;
     }
     finished.took_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let exit = finished.exit_code(args.strict);
-    finished.exit = exit.code();
+    let cells = &finished.cells;
+    let ran = cells
+        .iter()
+        .filter(|cell| cell.outcome != suite::Outcome::NotRun);
+    let scenarios = Coverage::some_of(ran.count(), cells.len(), "scenario(s)");
+    let conclusion = Conclusion::new(finished.exit_code(args.strict), scenarios);
+    finished.exit = conclusion.exit().code();
     write(&finished, &args.out)?;
     let place = args.out.display().to_string();
     out(format_args!("{}", suite::text(&finished, &place)));
-    Ok(exit)
+    Ok(conclusion)
 }
 
 /// Writes what pipelines pick up.

@@ -12,6 +12,7 @@ use scenarios::Scenario;
 
 use super::campaign::{Cell, Jobs, drawn_seed, made, run, tidy};
 use super::{KnownBugs, resolve, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out};
 use crate::install::{self, Block, Store};
 use crate::run_dir::write_whole;
@@ -55,7 +56,7 @@ pub(super) struct Args {
     known: KnownBugs,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (began, start) = (SystemTime::now(), Instant::now());
     args.known.read()?;
     let mut scenarios = super::scenarios(&args.scenarios)?;
@@ -71,7 +72,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     let symbols = Symbols::open(&subject.program.binary)?;
     let linked = symbols.names().map(str::to_owned).collect();
     let mut tally = Tally::new(&scenarios, linked);
-    let exit = measure(args, &scenarios, &subject, &out_dir, &mut tally)?;
+    let conclusion = measure(args, &scenarios, &subject, &out_dir, &mut tally)?;
     tidy(&out_dir, &scenarios);
     let name = args.store.replace('@', " ").replace("+cover", "");
     let coverage = tally.describe(&name, began, start.elapsed());
@@ -80,7 +81,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     write_whole(&args.out.join("coverage.html"), html(&coverage).as_bytes())?;
     let place = args.out.display().to_string();
     out(format_args!("{}", text(&coverage, &place)));
-    Ok(exit)
+    Ok(conclusion)
 }
 
 /// The build of a release that writes what it reached.
@@ -103,7 +104,7 @@ fn measure(
     subject: &Subject,
     out: &Path,
     tally: &mut Tally,
-) -> anyhow::Result<Exit> {
+) -> anyhow::Result<Conclusion> {
     let first = args.seed.unwrap_or_else(drawn_seed);
     let runs = (0..args.runs).flat_map(|number| {
         (0..scenarios.len()).map(move |place| (place, first.wrapping_add(number)))
@@ -113,7 +114,8 @@ fn measure(
         let blocks = outcome.dir.as_deref().map(reached).transpose()?;
         anyhow::Ok((outcome, blocks))
     };
-    let (mut exit, mut left) = (Exit::NothingRan, args.runs * scenarios.len() as u64);
+    let total = args.runs * scenarios.len() as u64;
+    let (mut exit, mut measured, mut left) = (Exit::Holds, 0, total);
     run(
         args.jobs,
         out,
@@ -124,11 +126,7 @@ fn measure(
             let name = &scenarios[place].name;
             if let Some(blocks) = &blocks {
                 tally.add(place, blocks);
-                exit = if exit == Exit::NothingRan {
-                    Exit::Holds
-                } else {
-                    exit
-                };
+                measured += 1;
                 errln!("gauntlet: {name} is measured, {left} runs left");
             } else {
                 tally.did_not_run(place, run.why.as_deref().unwrap_or("it has no verdict"));
@@ -148,7 +146,8 @@ fn measure(
             Ok(None)
         },
     )?;
-    Ok(exit)
+    let runs = Coverage::some_of(measured, total, "run(s)");
+    Ok(Conclusion::new(exit, runs))
 }
 
 /// What the members of a run reached.

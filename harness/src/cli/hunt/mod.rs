@@ -24,6 +24,7 @@ use self::schedule::{Done, Hunt, Work};
 use super::campaign::{Jobs, made, run};
 use super::shard::Shard;
 use super::{planting, resolve, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{causes, errln, outln};
 use crate::hunt::find::Find;
 use crate::hunt::finds::{Finds, by_cause};
@@ -41,7 +42,8 @@ Examples:
 Each cause that is found has a directory of its own under hunt/finds, with a page for an issue. The same command goes
 on with a hunt that was stopped.
 
-Exit codes: 0 nothing was found, 5 known bugs alone, 1 something new, 4 nothing was tested.";
+Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested, 5 only known bugs
+(0 with --allow-known).";
 
 /// How long another hunt may take to leave the directory.
 const CLAIM_LIMIT: Duration = Duration::from_secs(3);
@@ -86,6 +88,12 @@ pub(super) struct Args {
     /// List the finds that are in the directory, instead, one for each cause: they may be of several machines.
     #[arg(long, conflicts_with_all = ["store", "replay"])]
     list: bool,
+    /// Exit with 0 instead of 5 if all findings are known bugs.
+    #[arg(long)]
+    allow_known: bool,
+    /// Also shrink and repeat findings that are known bugs. By default, that time goes to the search.
+    #[arg(long)]
+    shrink_known: bool,
     #[command(flatten)]
     known: super::KnownBugs,
 }
@@ -121,25 +129,36 @@ impl Args {
             upload,
             replay: None,
             list: false,
+            allow_known: true,
+            shrink_known: false,
             known: super::KnownBugs { known: None },
+        }
+    }
+
+    /// Applies `--allow-known`.
+    fn allowing_known(&self, exit: Exit) -> Exit {
+        if self.allow_known && exit == Exit::Known {
+            Exit::Holds
+        } else {
+            exit
         }
     }
 }
 
 /// The result of a hunt.
 pub(super) struct Summary {
-    pub(super) exit: Exit,
+    pub(super) conclusion: Conclusion,
     /// The finds that no known bug explains, a line each.
     pub(super) new: Vec<String>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     signals::heed();
     bugs::change(args.known.known.as_deref(), &args.forget)?;
     match &args.replay {
         Some(file) => replay::main(args, file),
-        None if args.list => list(&args.out),
-        None => Ok(hunt(args)?.exit),
+        None if args.list => list(args),
+        None => Ok(hunt(args)?.conclusion),
     }
 }
 
@@ -186,22 +205,39 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
     if earlier > 0 {
         outln!("Finds of earlier hunts that this one did not see: {earlier}");
     }
-    let exit = exit_of(&finds).unwrap_or(hunt.exit_without_finds());
-    match result {
-        Ok(()) => hunt.progress.finish()?,
-        Err(error) if error.is::<Interrupted>() => {}
-        Err(error) if exit == Exit::Violated => errln!("gauntlet: {}", causes(&error)),
-        Err(error) => return Err(error),
+    let exit = args.allowing_known(exit_of(&finds));
+    // A sweep can complete before the time is up.
+    let is_complete = result.is_ok() && !hunt.has_given_up();
+    if is_complete {
+        hunt.progress.finish()?;
     }
-    match exit {
-        Exit::Holds => outln!("Nothing was found."),
-        Exit::NothingRan => outln!("Nothing was tested."),
-        _ => {}
+    let (spent, requested) = hunt.progress.times();
+    let time = Coverage::time(spent, if is_complete { spent } else { requested });
+    let tested = Coverage::some(hunt.progress.tested, "session(s)");
+    let mut conclusion = Conclusion::new(exit, tested).and(time);
+    match result {
+        Ok(()) if is_complete => {}
+        Ok(()) => outln!("Gave up: too many sessions in a row tested nothing."),
+        Err(error) => match error.downcast_ref() {
+            Some(Interrupted { signal, .. }) => {
+                let stopped = hunt.progress.time_used();
+                outln!("{signal}: stopped after {stopped}. Run the same command to resume.");
+                if conclusion.exit() == Exit::NothingRan {
+                    conclusion = Conclusion::failure(Exit::Inconclusive);
+                }
+            }
+            None if exit == Exit::Violated => errln!("gauntlet: {}", causes(&error)),
+            None => return Err(error),
+        },
+    }
+    if conclusion.exit() == Exit::Holds {
+        let kind = if finds.is_empty() { "" } else { " new" };
+        outln!("Nothing{kind} was found.");
     }
     let _ = std::fs::remove_dir_all(sessions);
     let new = finds.into_iter().filter(|find| find.known.is_none());
     Ok(Summary {
-        exit,
+        conclusion,
         new: new.map(|find| find.title).collect(),
     })
 }
@@ -224,9 +260,12 @@ fn claim(out: &Path) -> anyhow::Result<File> {
     }
 }
 
-fn exit_of(finds: &[Find]) -> Option<Exit> {
-    let is_new = finds.iter().any(|find| find.known.is_none());
-    (!finds.is_empty()).then_some(if is_new { Exit::Violated } else { Exit::Known })
+fn exit_of(finds: &[Find]) -> Exit {
+    let exits = finds.iter().map(|find| match find.known {
+        Some(_) => Exit::Known,
+        None => Exit::Violated,
+    });
+    exits.fold(Exit::Holds, Exit::merge)
 }
 
 /// One for each store, with run directories in `out`.
@@ -257,11 +296,19 @@ fn players(args: &Args, out: &Path) -> anyhow::Result<Vec<Player>> {
     subjects.into_iter().map(player).collect()
 }
 
-fn list(out: &Path) -> anyhow::Result<Exit> {
+fn list(args: &Args) -> anyhow::Result<Conclusion> {
+    let out = &args.out;
     let finds = Finds::open(out.join("finds"))
         .map_err(|error| usage(format!("--out: {}", causes(&error))))?;
     let finds = by_cause(finds.all());
     outln!("Finds in {}, by cause: {}", out.display(), finds.len());
     print::finds(&finds, out, usize::MAX);
-    Ok(exit_of(&finds).unwrap_or(Exit::Holds))
+    if finds.is_empty() {
+        return Ok(Conclusion::DONE);
+    }
+    let exit = args.allowing_known(exit_of(&finds));
+    Ok(Conclusion::new(
+        exit,
+        Coverage::some(finds.len(), "finding(s)"),
+    ))
 }

@@ -67,6 +67,7 @@ pub(super) fn finds(finds: &[Find], out: &Path, most: usize) {
     for find in finds.iter().take(most) {
         let rate = match find.tried.first() {
             Some(tried) if tried.shown > 0 => format!("in {} of {} tries", tried.shown, tried.runs),
+            _ if find.pending && find.known.is_some() => "not shrunk".into(),
             _ if find.pending => "not tried again yet".into(),
             _ => "not reproduced".into(),
         };

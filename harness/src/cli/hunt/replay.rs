@@ -8,6 +8,7 @@ use checker::verdict::{Exit, Verdict};
 use super::{Args, players};
 use crate::cli::campaign::Outcome;
 use crate::cli::{exit_of, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{causes, out_painted, outln};
 use crate::hunt::by_design;
 use crate::hunt::sequence::Sequence;
@@ -42,7 +43,7 @@ fn verdict(played: &Played) -> (Verdict, Exit) {
     }
 }
 
-pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     let sequence = read(file)?;
     let player = &players(args, &args.out.join("replays"))?[0];
     let other = sequence.setup.other_store();
@@ -69,7 +70,8 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Exit> {
             "The members' data could not be compared: the cluster stopped, or took too long to respond.\n\n  Report     {report}"
         ),
     }
-    Ok(exit)
+    let lines = Coverage::some_of(played.sent.lines.len(), sequence.lines.len(), "line(s)");
+    Ok(Conclusion::new(args.allowing_known(exit), lines))
 }
 
 /// As [`Cell::run`](crate::cli::campaign::Cell::run), for requests.

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checker::verdict::Exit;
-
 use super::finish::finish;
 use super::shares::Shares;
 use super::worker::{self, Avoided, Shown, show};
@@ -222,17 +220,13 @@ impl<'a> Hunt<'a> {
         })
     }
 
-    /// The exit code where nothing was found.
-    pub(super) fn exit_without_finds(&self) -> Exit {
-        match self.progress.tested {
-            0 => Exit::NothingRan,
-            _ if self.vain >= VAIN_MAX => Exit::Inconclusive,
-            _ => Exit::Holds,
-        }
+    /// Whether the hunt ends early because too many sessions in a row tested nothing.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.vain >= VAIN_MAX
     }
 
     pub(super) fn next(&mut self) -> Option<Work> {
-        let is_over = Instant::now() >= self.end || self.vain >= VAIN_MAX;
+        let is_over = Instant::now() >= self.end || self.has_given_up();
         match self.next_finish(is_over) {
             None if !is_over => self.replays.pop().or_else(|| self.next_session()),
             finish => finish,
@@ -245,7 +239,7 @@ impl<'a> Hunt<'a> {
         let busy = self.finishing.len();
         let is_due = |find: &Find| match find.known {
             None => busy < FINISHING_MAX || find.sign.is_crash() && busy == FINISHING_MAX,
-            Some(_) if is_over => false,
+            Some(_) if is_over || !self.args.shrink_known => false,
             Some(_) if ends_sessions(find) => busy < FINISHING_MAX,
             Some(_) => busy == 0 && self.began.elapsed() > OTHERS_FIRST,
         };

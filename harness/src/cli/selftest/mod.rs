@@ -11,6 +11,7 @@ use store::bugs::Bug;
 
 use super::campaign::{Cell, Jobs, Outcome, made, median, run};
 use super::usage;
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
 use crate::progress::spinner;
 use crate::run::Interrupted;
@@ -96,7 +97,7 @@ struct Row {
     worst: Option<Exit>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let library = scenarios::library();
     for name in &args.scenario {
         if !library.iter().any(|one| one.name == *name) {
@@ -156,13 +157,20 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     }
 
     let exits = rows.iter().map(|row| Exit::of(row.exit));
-    let exit = exits.reduce(Exit::merge).unwrap_or(Exit::NothingRan);
+    let exit = exits.fold(Exit::Holds, Exit::merge);
+    let decided = rows
+        .iter()
+        .filter(|row| ["ok", "missed"].contains(&row.result));
+    let runs: u64 = rows.iter().map(|row| row.runs).sum();
+    let conclusion = Conclusion::new(exit, Coverage::all_of(decided.count(), all, "row(s)"))
+        .and(Coverage::some(runs, "run(s)"))
+        .json(args.json);
     let results = serde_json::json!({
         "build": crate::BUILD,
         "quick": args.quick,
         "first_seed": args.seed.to_string(),
         "rows": rows,
-        "exit": exit.code(),
+        "exit": conclusion.exit().code(),
     });
     let path = args.out.join("selftest.json");
     write_whole(&path, &serde_json::to_vec_pretty(&results)?)?;
@@ -175,7 +183,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
         let right = rows.iter().filter(|row| row.result == "ok").count();
         outln!("{right} of {all} as expected; {}", path.display());
     }
-    Ok(exit)
+    Ok(conclusion)
 }
 
 impl Args {

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,9 +9,10 @@ use checker::history::Phase;
 use failpoints::process::{ExitStatus, SpawnSpec, Spawner};
 use scenarios::plan::{Plan, StepPhase};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 
 use crate::admin::Admin;
-use crate::nemesis::{Nemesis, Tally};
+use crate::nemesis::Nemesis;
 use crate::progress::Progress;
 use crate::run::{Driven, RunOptions, come_to_rest, record};
 use crate::tap::{Conduct, Tap};
@@ -49,7 +49,6 @@ pub(super) struct ClientOutcome {
     pub(super) conduct: Conduct,
     /// Why the history has only a beginning.
     pub(super) unrecorded: Option<&'static str>,
-    pub(super) faults: Tally,
 }
 
 pub(super) async fn drive(
@@ -78,7 +77,7 @@ async fn phases(
     admin.recorder().note(note).await?;
     wind_down::enter(admin, Phase::Setup).await?;
     let nemesis = Nemesis::new(plan, admin.clone(), Gate::default());
-    let (mut faults, ()) = tokio::try_join!(
+    tokio::try_join!(
         nemesis.walk(plan, StepPhase::Setup, Instant::now(), |_| ()),
         setup::set_up(admin, plan)
     )?;
@@ -87,22 +86,20 @@ async fn phases(
 
     let began = Instant::now();
     let end = began + Duration::from_millis(plan.traffic.time_ms);
-    let mut walk = pin!(async {
+    let client_exited = Notify::new();
+    let client = async {
+        let status = ask(driver, options, admin).await?;
+        nemesis.end_rounds();
+        client_exited.notify_one();
+        anyhow::Ok((status, began.elapsed()))
+    };
+    // The round under way is completed, so that the store is judged on whole rounds.
+    let faults = async {
         let calm = driver.calm().filter(|_| !plan.steps.is_empty());
-        tokio::time::sleep(calm.unwrap_or_default()).await;
+        let _ = tokio::time::timeout(calm.unwrap_or_default(), client_exited.notified()).await;
         nemesis.walk(plan, StepPhase::Traffic, end, |_| ()).await
-    });
-    let mut asked = pin!(ask(driver, options, admin));
-    let (status, walked) = tokio::select! {
-        status = &mut asked => (status?, None),
-        walked = &mut walk => (asked.await?, Some(walked?)),
     };
-    let took = began.elapsed();
-    nemesis.end_rounds();
-    faults += match walked {
-        Some(walked) => walked,
-        None => walk.await?,
-    };
+    let ((status, took), _) = tokio::try_join!(client, faults)?;
     tokio::time::sleep(LAST_WORDS).await;
     nemesis.disarm_all().await?;
     match tap.ended() {
@@ -115,7 +112,6 @@ async fn phases(
         took,
         conduct: tap.conduct(),
         unrecorded: tap.ended(),
-        faults,
     })
 }
 

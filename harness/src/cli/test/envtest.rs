@@ -7,17 +7,17 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::Context as _;
-use checker::verdict::Exit;
 
 use super::drive::Driver;
 use super::{Args, Tested};
 use crate::cli::campaign::drawn_seed;
 use crate::cli::{resolve, usage};
+use crate::conclusion::Conclusion;
 use crate::console::outln;
 use crate::{install, signals};
 
 /// Writes the program, and prints where it is.
-pub(super) fn write(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn write(args: &Args) -> anyhow::Result<Conclusion> {
     resolve(&args.store, &[])?;
     let dir = install::Options::from_env()?.cache.join("envtest");
     fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -31,11 +31,11 @@ pub(super) fn write(args: &Args) -> anyhow::Result<Exit> {
     fs::write(&program, format!("#!/bin/sh\nexec {command} \"$@\"\n"))?;
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
     outln!("{}", program.display());
-    Ok(Exit::Holds)
+    Ok(Conclusion::DONE)
 }
 
 /// Acts as an etcd for its parent process, until it is asked to end.
-pub(super) fn serve(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn serve(args: &Args) -> anyhow::Result<Conclusion> {
     // Envtest looks for a flag in the help first.
     if let [only] = args.command.as_slice()
         && ["--help", "-h", "--version"].contains(&only.as_str())
@@ -53,7 +53,7 @@ pub(super) fn serve(args: &Args) -> anyhow::Result<Exit> {
     let ready = args.ready(seed)?;
     let tested = Tested::of(&ready.plan, &ready.options, &driver)?;
     tested.log();
-    Ok(tested.exit(args.strict))
+    Ok(tested.conclude(tested.exit(args.strict)))
 }
 
 /// Where etcd's flags want clients served.

@@ -9,13 +9,14 @@ use std::time::Duration;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use failpoints::process::ExitStatus;
-use reports::Story;
+use reports::{FaultExposure, Story};
 use scenarios::plan::Plan;
 
 use self::drive::{ClientOutcome, Driver, drive};
 use super::campaign::{Cell, Ready, drawn_seed, made};
 use super::run::duration;
 use super::{resolve, usage};
+use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out_painted, outln};
 use crate::progress::Progress;
 use crate::run::{RunOptions, put_away, runtime};
@@ -33,7 +34,7 @@ It finds the cluster by ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS or {endpoints}. Its re
 are not changed. Values are recorded as hashes.
 
 Exit codes: 0 it passed and every guarantee holds, 6 it failed though they hold, 1 and 5 the store violated
-one, 2 undecided, 4 it asked the store nothing.";
+one, 2 inconclusive (for example, no request met a fault), 4 it sent no requests.";
 
 /// Requests and observations that are shown.
 const SHOWN: usize = 5;
@@ -79,7 +80,7 @@ pub(super) struct Args {
     command: Vec<String>,
 }
 
-pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if args.envtest {
         return envtest::write(args);
     }
@@ -111,20 +112,17 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Exit> {
     if calm.client.status != ExitStatus::Code(0) {
         outln!("  It fails on a cluster that nothing happens to: no fault was injected.");
         calm.report(args, seed);
-        return Ok(calm.exit(args.strict));
+        return Ok(Conclusion::failure(calm.exit(args.strict)));
     }
     let tested = Tested::of(plan, options, &driver)?;
-    outln!(
-        "  disturbed    {}; {} steps of faults",
-        tested.words(),
-        tested.client.faults.done
-    );
-    tested.report(args, seed);
-    if tested.client.faults.done == 0 {
-        outln!("  It ended before the first fault: nothing is known of how it bears one.");
-        return Ok(Exit::Inconclusive.merge(tested.exit(args.strict)));
+    let met_fault = tested.exposure.requests;
+    outln!("  disturbed    {}; {met_fault} met a fault", tested.words());
+    // The store may have violated a guarantee in the first run only.
+    if matches!(calm.judged, Exit::Violated | Exit::Known) {
+        calm.report(args, seed);
     }
-    Ok(calm.exit(false).merge(tested.exit(args.strict)))
+    tested.report(args, seed);
+    Ok(tested.conclude(calm.exit(false).merge(tested.exit(args.strict))))
 }
 
 impl Args {
@@ -178,6 +176,9 @@ struct Tested {
     dir: PathBuf,
     judged: Exit,
     story: Story,
+    /// Whether the plan has steps, which the undisturbed run does not.
+    has_steps: bool,
+    exposure: FaultExposure,
 }
 
 impl Tested {
@@ -188,6 +189,8 @@ impl Tested {
         let (judgement, story) = judging::judge_and_write(&driven.dir, true)?;
         put_away(&driven.dir, options, judgement.verdict)?;
         Ok(Self {
+            has_steps: !plan.steps.is_empty(),
+            exposure: judging::fault_exposure(&driven.dir)?,
             client: driven.result,
             dir: driven.dir,
             judged: Exit::of(judgement.exit),
@@ -222,6 +225,14 @@ impl Tested {
         }
     }
 
+    /// A pass needs requests that met a fault.
+    fn conclude(&self, exit: Exit) -> Conclusion {
+        let FaultExposure { faults, requests } = self.exposure;
+        Conclusion::new(exit, Coverage::some(self.asked(), "request(s)"))
+            .and(Coverage::some(requests, "request(s) during a fault"))
+            .and(Coverage::any(faults, "fault(s) with a request in flight"))
+    }
+
     fn report(&self, args: &Args, seed: u64) {
         let conduct = &self.client.conduct;
         if self.asked() == 0 {
@@ -246,6 +257,12 @@ impl Tested {
             outln!("  Not all was recorded: {why}.");
         }
         let report = self.dir.join("report.html").display().to_string();
+        if self.has_steps && self.exposure.requests == 0 && self.judged == Exit::Holds {
+            outln!(
+                "? No request met a fault. Keep your command sending requests for longer, or lower --after."
+            );
+            return outln!("\n  Report     {report}");
+        }
         out_painted(&reports::terminal_text(
             &self.story,
             &report,
