@@ -22,6 +22,7 @@ pub mod cluster;
 mod conclusion;
 mod console;
 mod excerpt;
+mod failure_cause;
 mod free_space;
 mod hunt;
 mod inspect;

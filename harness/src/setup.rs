@@ -18,12 +18,13 @@ const PRELOADED_AT_ONCE: usize = 64;
 /// How long members may take to serve for the first time.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
+/// How often starting members are checked for an exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Waits for every member, makes the keys, users, roles and permissions that the plan wants.
 /// Fails when the cluster does not come up, or refuses any of it.
 pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    for member in admin.cluster().names().await {
-        admin.wait_ready(&member, START_LIMIT).await?;
-    }
+    wait_for_members(admin).await?;
     if !lacks(plan, Feature::Membership) {
         admin.learn_members(START_LIMIT).await?;
     }
@@ -70,6 +71,31 @@ pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         .await?;
     }
     change(AuthRequest::Enable).await
+}
+
+/// Waits until every member serves. Fails as soon as any has exited, since the others may be waiting for it.
+async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
+    let members = admin.cluster().names().await;
+    let all_ready = async {
+        for member in &members {
+            admin.wait_ready(member, START_LIMIT).await?;
+        }
+        Ok(())
+    };
+    let first_exit = async {
+        loop {
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+            for member in &members {
+                if let Some(exit) = admin.cluster().unexpected_end(member).await {
+                    return exit;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        ready = all_ready => ready,
+        exit = first_exit => Err(exit.into()),
+    }
 }
 
 /// The change that lets a role use a prefix so.

@@ -9,6 +9,8 @@ mod support;
 mod armed;
 #[path = "real/bad_input.rs"]
 mod bad_input;
+#[path = "real/builds.rs"]
+mod builds;
 #[path = "real/ci.rs"]
 mod ci;
 #[path = "real/cluster.rs"]

@@ -48,7 +48,7 @@ pub fn typed(plan: &Plan) -> String {
     };
     let mut words = vec!["gauntlet", "run", scenario];
     if !plan.store.spec.is_empty() {
-        words.extend(["--store", &plan.store.spec]);
+        words.extend(["--store", &plan.tested_store().spec]);
     }
     if let Some(planted) = &plan.planted {
         words.extend(["--bug", &planted.issue]);

@@ -26,6 +26,9 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
             &format!("   {requests} requests, {:.1} s", story.took as f64 / 1e9),
         );
         text.end();
+        if !story.about.is_empty() {
+            text.paragraph("  ", &story.about);
+        }
         return text;
     }
     write_story(&mut text, story);

@@ -4,6 +4,7 @@ use failpoints::disk::Metadata;
 use serde::{Deserialize, Serialize};
 
 use crate::Overrides;
+use crate::avoid::VERIFY;
 use crate::draw::{Draw, MS, SECOND, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
@@ -41,8 +42,8 @@ pub struct ClusterPlan {
     /// Further flags of every member.
     #[serde(default)]
     pub flags: Vec<String>,
-    /// Environment of every member, each `NAME=value`: of the Go runtime, say, since a member is
-    /// configured by flags.
+    /// Environment of every member, each `NAME=value`: variables of the Go runtime, and those of etcd that have no
+    /// flag.
     #[serde(default)]
     pub env: Vec<String>,
 }
@@ -77,14 +78,20 @@ pub(crate) fn members(members: u32) -> Result<(), String> {
     }
 }
 
-/// Whether this may stand in every member's environment. A member is configured by its flags alone.
+/// The variables of etcd that do not correspond to a flag.
+pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD_UNSUPPORTED_ARCH"];
+
+/// Validates an entry of the members' environment. What a flag can configure must be passed as a flag.
 fn variable(variable: &str) -> Result<(), String> {
     match variable.split_once('=') {
         None | Some(("", _)) => Err(format!(
             "{variable:?} is no variable; allowed: for example \"GOGC=off\""
         )),
-        Some((name, _)) if name.starts_with("ETCD_") => {
-            Err(format!("{name:?} configures the member; use cluster.flags"))
+        Some((name, _)) if name.starts_with("ETCD_") && !ETCD_VARIABLES.contains(&name) => {
+            Err(format!(
+                "{name:?} configures the member; use cluster.flags. Allowed here: {}",
+                ETCD_VARIABLES.join(", ")
+            ))
         }
         Some(_) => Ok(()),
     }

@@ -2,7 +2,9 @@
 
 use semver::Version;
 
+use crate::cluster::ETCD_VARIABLES;
 use crate::plan::{Action, Plan, PlantedBy};
+use crate::releases::{PREVIOUS, UNDER_TEST};
 
 /// Variables that only set how Go's runtime works.
 const RUNTIME: [&str; 2] = ["GOGC", "GOMAXPROCS"];
@@ -20,7 +22,7 @@ impl Plan {
         let stores = stores.filter(|store| !is_release(store));
         let variables = self.cluster.env.iter().filter(|variable| {
             let name = variable.split('=').next().unwrap_or_default();
-            !RUNTIME.contains(&name) || !is_tame(variable)
+            !(RUNTIME.contains(&name) || ETCD_VARIABLES.contains(&name)) || !is_tame(variable)
         });
         let flags = self.flags().filter(|flag| !is_tame(flag));
         let mut texts: Vec<_> = stores
@@ -54,7 +56,8 @@ impl Plan {
 fn is_release(store: &str) -> bool {
     let version = store.strip_prefix("etcd@");
     let version = version.map(|version| version.strip_prefix('v').unwrap_or(version));
-    store == "embedded" || version.is_some_and(|version| Version::parse(version).is_ok())
+    ["embedded", UNDER_TEST, PREVIOUS].contains(&store)
+        || version.is_some_and(|version| Version::parse(version).is_ok())
 }
 
 /// Without a slash, a dot and a colon a text names no path beyond the directory that a member is

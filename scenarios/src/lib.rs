@@ -52,6 +52,7 @@
 //! scenario file needs no new name: a plan is reproduced from its own text, not from its seed.
 #![forbid(unsafe_code)]
 
+mod avoid;
 pub mod bugs;
 mod check;
 mod cluster;
@@ -82,6 +83,7 @@ mod traffic;
 #[doc = include_str!("../../docs/scenarios.md")]
 pub mod format {}
 
+pub use avoid::Trigger;
 pub use compose::compose;
 pub use error::{Error, Problem};
 pub use expect::{Comparison, Subject, expectation};

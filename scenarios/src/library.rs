@@ -56,6 +56,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "lease-revoked",
         "lease-negative",
         "list-stream",
+        "keys-only",
         "reads-given-up",
         "force-new-cluster",
         "force-new-learner",

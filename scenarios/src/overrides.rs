@@ -9,7 +9,7 @@ use crate::scenario::Overrides;
 use crate::stores::flags;
 
 /// Paths that say what the plan is, rather than what it does.
-const FIXED: [&str; 11] = [
+const FIXED: [&str; 12] = [
     "major",
     "minor",
     "build",
@@ -18,6 +18,7 @@ const FIXED: [&str; 11] = [
     "seed",
     "seed_scheme",
     "store",
+    "under_test",
     "drawn",
     "typed",
     "issue",

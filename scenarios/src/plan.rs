@@ -23,7 +23,7 @@ pub use crate::traffic::{
 /// The major version of `plan.toml`. A newer major is refused.
 pub const PLAN_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const PLAN_MINOR: u32 = 6;
+pub const PLAN_MINOR: u32 = 7;
 /// How seeds become plans. A change of any draw changes this name, so that an old seed is never
 /// silently read as another plan.
 pub const SEED_SCHEME: &str = "chacha20-named-streams-1";
@@ -47,7 +47,7 @@ pub struct Plan {
     pub seed: String,
     /// [`SEED_SCHEME`] of the build that drew it.
     pub seed_scheme: String,
-    /// The store it was drawn for; filled in by the harness before the run.
+    /// The store that members start on; filled in by the harness before the run.
     pub store: StorePin,
     /// What was typed after `gauntlet run`, word for word: the scenario, and flags that change the plan. The
     /// store, the bug and the seed are left out. Empty where it was drawn for another command.
@@ -74,6 +74,9 @@ pub struct Plan {
     /// Further binaries, which steps swap members to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub swaps: Vec<StorePin>,
+    /// The spec of the store under test, if members start on another release and are upgraded to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub under_test: Option<String>,
     /// The nemesis's steps, in order.
     #[serde(default)]
     pub steps: Vec<Step>,

@@ -207,6 +207,7 @@ impl Drawn {
             traffic,
             planted: None,
             swaps: Vec::new(),
+            under_test: None,
             steps,
             expect,
         };

@@ -8,7 +8,99 @@ use crate::stores::pin::{StoreKind, StorePin};
 /// The first release with a way back to the one before.
 const FIRST_WITH_DOWNGRADE: (u64, u64) = (3, 6);
 
+/// In `releases` and in steps: the store under test. A plan that uses it starts on [`PREVIOUS`].
+pub(crate) const UNDER_TEST: &str = "store";
+
+/// In `releases` and in steps: the minor release before the store under test.
+pub(crate) const PREVIOUS: &str = "previous";
+
+/// The release that stands for each minor release in upgrades and downgrades.
+static BASELINES: [Version; 4] = [
+    Version::new(3, 4, 23),
+    Version::new(3, 5, 37),
+    Version::new(3, 6, 17),
+    Version::new(3, 7, 4),
+];
+
 impl Plan {
+    /// Replaces `store` and `previous` in the steps, and returns the spec of the store that members start on. The error
+    /// is the reason to skip the scenario.
+    ///
+    /// If the store has no previous release, or cannot be downgraded as the plan requires, the plan starts on the
+    /// store and goes to the next minor release instead.
+    pub fn bind_releases(&mut self, tested: &StorePin) -> Result<String, String> {
+        let mut uses = |name: &str| self.step_stores().any(|store| store == name);
+        let upgrades = uses(UNDER_TEST);
+        if !upgrades && !uses(PREVIOUS) {
+            return Ok(tested.spec.clone());
+        }
+        let Some(release) = tested.release() else {
+            return Err("upgrades and downgrades need a release or build of etcd".into());
+        };
+        let baseline = |minor: Option<u64>| {
+            let mut baselines = BASELINES.iter();
+            let found = baselines.find(|it| (it.major, Some(it.minor)) == (release.major, minor));
+            found.map(|baseline| format!("etcd@{baseline}"))
+        };
+        let mut steps = self.steps.iter();
+        let downgrades = steps.any(|step| matches!(step.action, Action::Downgrade { .. }));
+        let too_old = downgrades && (release.major, release.minor) < FIRST_WITH_DOWNGRADE;
+        let previous = baseline(release.minor.checked_sub(1));
+        let (older, newer) = match (previous, baseline(release.minor.checked_add(1))) {
+            (Some(previous), _) if !(too_old && upgrades) => (previous, tested.spec.clone()),
+            (_, Some(next)) if upgrades => (tested.spec.clone(), next),
+            _ => {
+                return Err(format!(
+                    "no minor release before {release} is known; pass the older release as --store and the newer one as --releases"
+                ));
+            }
+        };
+        self.replace_step_store(UNDER_TEST, &newer);
+        self.replace_step_store(PREVIOUS, &older);
+        if !upgrades || older == tested.spec {
+            return Ok(tested.spec.clone());
+        }
+        self.under_test = Some(newer);
+        Ok(older)
+    }
+
+    /// The store under test: the one that members start on, unless they are upgraded to it.
+    pub fn tested_store(&self) -> &StorePin {
+        let swapped = self.steps.iter().find_map(|step| match &step.action {
+            Action::Swap { store, .. } if self.under_test.as_ref() == Some(store) => {
+                self.swaps.iter().find(|pin| pin.spec == *store)
+            }
+            _ => None,
+        });
+        swapped.unwrap_or(&self.store)
+    }
+
+    /// Makes the plan test another store. The caller has to pin it.
+    pub fn replace_tested_store(&mut self, spec: &str) {
+        match self.under_test.take() {
+            Some(old) => {
+                self.replace_step_store(&old, spec);
+                self.under_test = Some(spec.to_owned());
+            }
+            None => spec.clone_into(&mut self.store.spec),
+        }
+    }
+
+    fn replace_step_store(&mut self, old: &str, new: &str) {
+        for store in self.step_stores().filter(|store| *store == old) {
+            new.clone_into(store);
+        }
+    }
+
+    /// The stores that steps name.
+    fn step_stores(&mut self) -> impl Iterator<Item = &mut String> {
+        let steps = self.steps.iter_mut();
+        steps.filter_map(|step| match &mut step.action {
+            Action::Swap { store, .. } | Action::Downgrade { store } => Some(store),
+            _ => None,
+        })
+    }
+
     /// The releases of etcd that members run, in the order of the run; none of other stores.
     pub fn releases(&self) -> Vec<Version> {
         let swapped = self.steps.iter().filter_map(|step| match &step.action {
@@ -77,6 +169,53 @@ mod tests {
         plan.store = pin(from);
         plan.swaps = to.iter().map(|version| pin(version)).collect();
         plan
+    }
+
+    /// The specs of the stores that members run, in order, when a built-in scenario tests `./etcd`.
+    fn path(scenario: &str, version: &str, kind: StoreKind) -> Result<String, String> {
+        let tested = StorePin {
+            spec: "./etcd".into(),
+            version: version.into(),
+            kind,
+            ..StorePin::default()
+        };
+        let mut plan = plan(&find(scenario).unwrap(), 1, &Overrides::default()).unwrap();
+        let mut path = vec![plan.bind_releases(&tested)?];
+        assert_eq!(plan.under_test.is_some(), path[0] != tested.spec);
+        path.extend(plan.step_stores().map(|store| store.clone()));
+        path.dedup();
+        Ok(path.join(" "))
+    }
+
+    #[test]
+    fn upgrades_lead_from_the_previous_minor_release_to_the_store_under_test() {
+        let etcd = |scenario, version| path(scenario, version, StoreKind::Etcd);
+        for scenario in ["upgrade", "upgrade-log", "upgrade-replace"] {
+            assert_eq!(
+                etcd(scenario, "3.8.0-alpha.0").unwrap(),
+                "etcd@3.7.4 ./etcd"
+            );
+            assert_eq!(etcd(scenario, "3.6.2").unwrap(), "etcd@3.5.37 ./etcd");
+            assert_eq!(etcd(scenario, "3.4.30").unwrap(), "./etcd etcd@3.5.37");
+        }
+        let downgrade = |version| etcd("downgrade", version).unwrap();
+        assert_eq!(downgrade("3.7.1"), "etcd@3.6.17 ./etcd etcd@3.6.17");
+        assert_eq!(downgrade("3.5.16"), "./etcd etcd@3.6.17 ./etcd");
+        assert_eq!(etcd("steady", "3.7.1").unwrap(), "./etcd");
+        assert!(etcd("upgrade", "4.2.0").unwrap_err().contains("--releases"));
+        assert!(path("upgrade", "3.5.16", StoreKind::Embedded).is_err());
+    }
+
+    #[test]
+    fn the_store_under_test_is_stored_and_can_be_replaced() {
+        let mut plan = through("upgrade", "3.6.17", &["3.7.4"]);
+        assert_eq!(plan.tested_store().version, "3.6.17");
+        plan.under_test = Some("etcd@3.7.4".into());
+        let mut plan = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
+        assert_eq!(plan.tested_store().version, "3.7.4");
+        plan.replace_tested_store("./etcd");
+        assert_eq!(plan.store.spec, "etcd@3.6.17");
+        assert_eq!(plan.needs_consent(), ["./etcd"]);
     }
 
     #[test]

@@ -24,6 +24,15 @@ pub struct Scenario {
     pub text: String,
 }
 
+impl Scenario {
+    /// Whether the file sets this field of `[cluster]`, instead of leaving it to gauntlet.
+    pub fn states_cluster_field(&self, field: &str) -> bool {
+        let file = toml::from_str::<toml::Table>(&self.text).unwrap_or_default();
+        let cluster = file.get("cluster");
+        cluster.is_some_and(|cluster| cluster.get(field).is_some())
+    }
+}
+
 /// Changes to a scenario's plan. Draws stay what they are without the change: the same seed with
 /// another `time_ms` gives the same faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -31,6 +31,7 @@ impl Plan {
             traffic,
             planted,
             swaps,
+            under_test,
             steps,
             expect,
         } = self;
@@ -62,6 +63,9 @@ impl Plan {
         }
         if !swaps.is_empty() {
             list(&mut text, "swaps", swaps);
+        }
+        if let Some(spec) = under_test {
+            line(&mut text, "under_test", spec);
         }
         if !rounds.is_empty() {
             line(&mut text, "rounds", rounds);
@@ -156,6 +160,7 @@ impl Plan {
             watch_ms,
             watches_max,
             range_limit,
+            lease_free_digits,
         } = profile;
         text.push_str("\n[traffic.profile]\n");
         line(&mut text, "name", name);
@@ -165,6 +170,9 @@ impl Plan {
         line(&mut text, "watch_ms", watch_ms);
         line(&mut text, "watches_max", watches_max);
         line(&mut text, "range_limit", range_limit);
+        if let Some(digits) = lease_free_digits {
+            line(&mut text, "lease_free_digits", digits);
+        }
         text.push_str("\n[traffic.profile.weights]\n");
         for (operation, weight) in weights.entries() {
             line(&mut text, operation.name(), &weight);

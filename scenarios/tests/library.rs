@@ -217,7 +217,7 @@ fn releases_break_what_they_were_seen_to_break() {
         ),
         (
             "3.7.4",
-            "compact-rewrite corrupt-alarm flipped-bit force-new-cluster lease-revoked",
+            "compact-rewrite corrupt-alarm flipped-bit force-new-cluster keys-only lease-revoked",
         ),
     ] {
         for scenario in library() {

@@ -59,6 +59,9 @@ const MISTAKES: [&str; 21] = [
     "panic: internal error: entered unreachable code",
 ];
 
+/// The fatal line of etcd's assertions on its data directory.
+const VERIFICATION_FAILED: &str = r#""msg":"Verification failed""#;
+
 /// Whether these words are of a mistake in the program: a nil pointer, an index out of range.
 fn is_mistake(says: impl Fn(&str) -> bool) -> bool {
     !says("[signal SIGBUS") && MISTAKES.into_iter().any(says)
@@ -73,10 +76,16 @@ impl How {
     fn fits(self, says: impl Fn(&str) -> bool) -> bool {
         match self {
             Self::Killed => false,
-            Self::Stopped => true,
+            // etcd verifies its files during a graceful shutdown if its assertions are enabled.
+            Self::Stopped => !says(VERIFICATION_FAILED),
             Self::Removed | Self::Failed | Self::Damaged => !is_mistake(says),
             // What etcd's `ValidateClusterAndAssignIDs` says, and who calls it.
-            Self::Unheard => says("member count is unequal") || says("validating peerURLs"),
+            // With assertions enabled, etcd exits before it logs that, because it has no WAL to verify yet.
+            Self::Unheard => {
+                says("member count is unequal")
+                    || says("validating peerURLs")
+                    || says(VERIFICATION_FAILED) && says("member/wal: no such file")
+            }
             Self::Panicked => says("failpoint panic"),
         }
     }
@@ -160,6 +169,15 @@ mod tests {
             causes: (1..).zip(causes).map(cause).collect(),
             last_lines: vec![says.into()],
         }
+    }
+
+    #[test]
+    fn a_failed_verification_is_explained_only_by_a_failed_join() {
+        let line =
+            |error| format!(r#"{{"level":"fatal",{VERIFICATION_FAILED},"error":"{error}"}}"#);
+        let index = line("backend.ConsistentIndex (9) must be <= WAL.HardState.commit (8)");
+        assert!(!How::Stopped.explains(&index) && !How::Unheard.explains(&index));
+        assert!(How::Unheard.explains(&line("open data/member/wal: no such file or directory")));
     }
 
     #[test]

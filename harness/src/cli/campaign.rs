@@ -8,6 +8,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use checker::judge::Shown;
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use reports::Story;
@@ -21,7 +22,7 @@ use super::planting::plant;
 use super::{exit_of, resolve, runtime, usage};
 use crate::capabilities;
 use crate::cluster::{Program, Unfit, check_faults};
-use crate::console::causes;
+use crate::console::{causes, errln};
 use crate::launcher::launcher;
 use crate::progress::Progress;
 use crate::run::{Interrupted, RunOptions, RunSummary, run as run_plan};
@@ -67,24 +68,65 @@ impl<'a> Cell<'a> {
         let mut plan = self.plan()?;
         plan.build = crate::BUILD.into();
         plan.store = self.subject.pin.clone();
-        let (swaps, lacking) = pin_swaps(&mut plan)?;
+        let start = match plan.bind_releases(&self.subject.pin) {
+            Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),
+            Ok(spec) => resolve_release(&spec, self.subject)?,
+            Err(why) => {
+                let program = self.subject.program.clone();
+                let mut ready = Ready::new(plan, program, BTreeMap::new(), self.out)?;
+                ready.missing.insert(0, why);
+                return Ok(ready);
+            }
+        };
+        plan.store = start.pin;
+        let (swaps, lacking) = pin_swaps(&mut plan, Some(self.subject))?;
         let planting = self.bug.map(|bug| plant(&mut plan, bug)).transpose()?;
-        let mut without = self.subject.without.clone();
+        let mut without = start.without;
         without.merge(&lacking);
         let mut missing = without.fit(&mut plan);
         missing.extend(plan.leap());
         missing.extend(subject::unknown_flags(&plan));
-        match check_faults(&plan, &self.subject.program.binary) {
+        let programs = || std::iter::once(&start.program).chain(swaps.values());
+        missing.extend(self.fit_flags(&mut plan, programs())?);
+        subject::enable_assertions(&mut plan, programs());
+        plan.avoid_known_bugs();
+        match check_faults(&plan, &start.program.binary) {
             Ok(()) => {}
             Err(Unfit::Store(why)) => missing.push(why),
             Err(Unfit::Step(step, why)) => {
                 return Err(scenarios::refuse_step(self.scenario, &plan, step, why).into());
             }
         }
-        let mut ready = Ready::new(plan, self.subject.program.clone(), swaps, self.out)?;
+        let mut ready = Ready::new(plan, start.program, swaps, self.out)?;
         ready.missing.splice(..0, missing);
         ready.already_present = planting == Some(Planting::AlreadyPresent);
         Ok(ready)
+    }
+
+    /// Returns a reason to skip the run for each flag that the plan needs and a binary rejects. If the user wrote the
+    /// flag, that is a usage error.
+    fn fit_flags<'p>(
+        &self,
+        plan: &mut Plan,
+        programs: impl IntoIterator<Item = &'p Program>,
+    ) -> anyhow::Result<Vec<String>> {
+        let is_stated = |field: &str| {
+            let prefix = format!("cluster.{field}");
+            let mut paths = self.overrides.set.iter().map(|(path, _)| path);
+            self.scenario.states_cluster_field(field) || paths.any(|path| path.starts_with(&prefix))
+        };
+        let mut reasons = Vec::new();
+        for missing in subject::fit_flags(plan, programs, is_stated) {
+            let mut library = scenarios::library().iter();
+            let in_own_file = plan.cluster.flags.contains(&missing.flag)
+                && Path::new(&self.scenario.file).is_file()
+                && library.all(|scenario| scenario.text != self.scenario.text);
+            if in_own_file || self.overrides.etcd_args.contains(&missing.flag) {
+                return Err(usage(missing.message));
+            }
+            reasons.push(missing.message);
+        }
+        Ok(reasons)
     }
 
     /// The plan before it is pinned; for a store of one member with one member, where the scenario allows that.
@@ -103,8 +145,18 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// Finds, installs and pins the binaries that steps swap members to, and says what one of them lacks.
-pub(super) fn pin_swaps(plan: &mut Plan) -> anyhow::Result<(BTreeMap<String, Program>, Without)> {
+/// Finds or installs the release that an upgrade starts from. It is run without the features that `tested` lacks.
+fn resolve_release(spec: &str, tested: &Subject) -> anyhow::Result<Subject> {
+    let found = subject::resolve(spec, &tested.pin.without, &mut |line| errln!("{line}"));
+    found.with_context(|| format!("the upgrade to {} starts from {spec}", tested.pin.spec))
+}
+
+/// Finds, installs and pins the binaries that steps swap members to, and returns the features that any of them lacks.
+/// `resolved` is a store that need not be looked up again.
+pub(super) fn pin_swaps(
+    plan: &mut Plan,
+    resolved: Option<&Subject>,
+) -> anyhow::Result<(BTreeMap<String, Program>, Without)> {
     let mut programs = BTreeMap::new();
     let mut lacking = Without::default();
     plan.swaps.clear();
@@ -112,7 +164,10 @@ pub(super) fn pin_swaps(plan: &mut Plan) -> anyhow::Result<(BTreeMap<String, Pro
         if let Action::Swap { store, .. } = &step.action
             && !programs.contains_key(store)
         {
-            let found = resolve(store, &[])?;
+            let found = match resolved {
+                Some(subject) if subject.pin.spec == *store => subject.clone(),
+                _ => resolve(store, &[])?,
+            };
             plan.swaps.push(found.pin);
             programs.insert(store.clone(), found.program);
             lacking.merge(&found.without);
@@ -223,8 +278,8 @@ impl Outcome {
     pub(super) fn of(plan: &Plan) -> Self {
         Self {
             scenario: plan.scenario.clone(),
-            store: plan.store.spec.clone(),
-            version: plan.store.version.clone(),
+            store: plan.tested_store().spec.clone(),
+            version: plan.tested_store().version.clone(),
             seed: plan.seed.clone(),
             ..Self::default()
         }

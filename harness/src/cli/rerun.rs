@@ -17,7 +17,7 @@ use super::{resolve, run_directory, usage};
 use crate::archive::Archive;
 use crate::console::errln;
 use crate::judging;
-use crate::subject::Subject;
+use crate::subject::{Subject, fit_flags};
 
 /// Which plan, and what may be run.
 #[derive(Debug, Args)]
@@ -52,19 +52,21 @@ impl Again {
             )));
         }
         let pinned = plan.store.clone();
-        let without = match &self.store {
-            Some(store) => {
-                plan.store.spec.clone_from(store);
-                &[][..]
-            }
-            None => &pinned.without,
+        if let Some(store) = &self.store {
+            plan.replace_tested_store(store);
+        }
+        let is_replaced = self.store.is_some() && plan.under_test.is_none();
+        let without = if is_replaced {
+            &[][..]
+        } else {
+            &pinned.without
         };
         self.ask_leave(&plan)?;
         let Subject {
             mut pin, program, ..
         } = resolve(&plan.store.spec, without)?;
         let pinned_swaps = plan.swaps.clone();
-        let (swaps, _) = pin_swaps(&mut plan)?;
+        let (swaps, _) = pin_swaps(&mut plan, None)?;
         if !self.anyway {
             compare(Some(&pinned), &pin)?;
             for swap in &plan.swaps {
@@ -77,7 +79,10 @@ impl Again {
             pin.version = pinned.version;
         }
         plan.store = pin;
+        let programs = std::iter::once(&program).chain(swaps.values());
+        let missing_flags = fit_flags(&mut plan, programs, |_| true).into_iter();
         let mut ready = Ready::new(plan, program, swaps, &made(&self.out)?)?;
+        ready.missing.extend(missing_flags.map(|flag| flag.message));
         ready.options.typed = false;
         if !ready.missing.is_empty() {
             let missing = ready.missing.join("; ");

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use checker::history::LogLine;
 
+use crate::failure_cause::{UsageText, failure_cause};
 use crate::log_time;
 
 /// Longest line looked at, in bytes.
@@ -156,14 +157,15 @@ fn zone_of(local: u64, start: u64) -> i64 {
     (ahead + QUARTER_NS / 2).div_euclid(QUARTER_NS) * QUARTER_NS
 }
 
-/// The end of the log of a process, which begins at `from`: at most `max` lines, from its last fatal one on if there is
-/// one. A panic of Go's is followed by more lines than anybody reads.
+/// At most `max` lines from the end of a process's log, which starts at `from`. They start at the last fatal line, if
+/// there is one, and include no usage text.
 pub(super) fn last_words(path: &Path, from: u64, max: usize) -> Vec<String> {
     let read = || -> std::io::Result<Vec<String>> {
         let mut log = File::open(path)?;
         log.seek(SeekFrom::Start(from))?;
         let (mut fatal, mut last) = (Vec::new(), VecDeque::new());
         let mut goes_on = false;
+        let mut usage = UsageText::default();
         for line in BufReader::new(log).split(b'\n') {
             let line = line?;
             let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]);
@@ -175,15 +177,27 @@ pub(super) fn last_words(path: &Path, from: u64, max: usize) -> Vec<String> {
             if (is_last || !fatal.is_empty()) && fatal.len() < max {
                 fatal.push(line.clone().into_owned());
             }
-            last.push_back(line.into_owned());
+            if !usage.contains(&line) {
+                last.push_back(line.into_owned());
+            }
             if last.len() > max {
                 last.pop_front();
             }
         }
-        Ok(match fatal.is_empty() {
-            true => last.into(),
-            false => fatal,
-        })
+        Ok(if fatal.is_empty() { last.into() } else { fatal })
+    };
+    read().unwrap_or_default()
+}
+
+/// The lines that say why a process exited. Its log starts at `from`.
+pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
+    let read = || -> std::io::Result<Vec<String>> {
+        let mut log = File::open(path)?;
+        log.seek(SeekFrom::Start(from))?;
+        let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
+        Ok(failure_cause(lines.map(|line| {
+            String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned()
+        })))
     };
     read().unwrap_or_default()
 }
@@ -300,6 +314,14 @@ mod tests {
                 (2, None, 13)
             ]
         );
+    }
+
+    #[test]
+    fn the_last_lines_of_an_exit_leave_out_a_usage_text() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        log.write_all(b"no licence file\nUsage:\n  etcd\n\n  etcd gateway\n")
+            .unwrap();
+        assert_eq!(last_words(log.path(), 0, 2), ["no licence file"]);
     }
 
     #[test]

@@ -28,11 +28,11 @@ pub enum MemberEnded {
     /// It is new, and asked a member that does not know it yet.
     #[error("{member} could not join: it ended, having asked a member that does not know of it")]
     Unheard { member: String },
-    #[error("{member} ended by itself ({status}); its last log lines:\n    {lines}")]
+    #[error("{member} exited unexpectedly ({status}):\n    {lines}")]
     ByItself {
         member: String,
         status: String,
-        /// The end of its log.
+        /// The lines of its log that name the cause.
         lines: String,
     },
 }
@@ -359,10 +359,14 @@ impl Cluster {
         if let Some(why) = logs::refused_flag(&log, running.log_from, given) {
             return Some(MemberEnded::FlagRefused { member, why });
         }
+        let mut cause = logs::exit_cause(&log, running.log_from);
+        if cause.is_empty() {
+            cause.push(format!("no error message in {}", log.display()));
+        }
         Some(MemberEnded::ByItself {
             member,
             status: status.to_string(),
-            lines: logs::last_words(&log, running.log_from, 3).join("\n    "),
+            lines: cause.join("\n    "),
         })
     }
 }

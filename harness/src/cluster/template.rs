@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use scenarios::stores::flags;
 use semver::Version;
 
 use super::flags::{Flags, PLACEHOLDERS};
+use crate::install::{FlagSet, Spelling};
 
 /// The place that stands for all flags that an etcd would get.
 const ETCD_FLAGS: &str = "{etcd_flags}";
@@ -31,8 +31,8 @@ enum Word {
     Own(Vec<Piece>),
     /// One of etcd's flags, left out where nothing fills it.
     Flag(Vec<Piece>),
-    /// The plan's own flags, as this release calls them, and further ones.
-    Given(Version),
+    /// The plan's flags as the store spells them, and those of a single start.
+    Given(FlagSet),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +65,11 @@ impl Template {
     /// Reads a command as a shell would split it, and gives its program and its arguments. Where it
     /// asks for etcd's flags it gets those of this release.
     pub fn parse(command: &str, release: &Version) -> Result<(String, Self), TemplateError> {
+        Self::with_flags(command, &FlagSet::of_release(release))
+    }
+
+    /// As [`Template::parse`], for a store with these flags.
+    pub fn with_flags(command: &str, flags: &FlagSet) -> Result<(String, Self), TemplateError> {
         let words = shlex::split(command)
             .ok_or_else(|| TemplateError::Syntax("a quote of the command is not closed".into()))?;
         let (program, words) = words
@@ -73,10 +78,10 @@ impl Template {
         let mut template = Self(Vec::new());
         for word in words {
             if word == ETCD_FLAGS {
-                for flag in flags::of_harness(release) {
+                for flag in flags.harness_flags() {
                     template.0.push(Word::Flag(pieces(flag)?));
                 }
-                template.0.push(Word::Given(release.clone()));
+                template.0.push(Word::Given(flags.clone()));
             } else {
                 template.0.push(Word::Own(pieces(word)?));
             }
@@ -102,7 +107,15 @@ impl Template {
 
     /// Whether a member can be given any flag of etcd's.
     pub fn takes_etcd_flags(&self) -> bool {
-        self.0.iter().any(|word| matches!(word, Word::Given(_)))
+        self.flag_set().is_some()
+    }
+
+    /// The store's flags, if it takes those of etcd.
+    pub fn flag_set(&self) -> Option<&FlagSet> {
+        self.0.iter().find_map(|word| match word {
+            Word::Given(flags) => Some(flags),
+            Word::Own(_) | Word::Flag(_) => None,
+        })
     }
 
     pub(super) fn fill(&self, member: &Flags<'_>) -> Vec<String> {
@@ -121,10 +134,15 @@ impl Template {
                     let flag = fill(pieces);
                     args.extend((!flag.ends_with('=')).then_some(flag));
                 }
-                Word::Given(release) => {
-                    let given = member.plan.flags.iter();
-                    let called = given.map(|flag| flags::called(flag, release));
-                    args.extend(called.filter(|flag| !flag.is_empty()));
+                Word::Given(flags) => {
+                    for flag in &member.plan.flags {
+                        match flags.spell(flag) {
+                            Spelling::Accepted(spelling) => args.push(spelling),
+                            Spelling::TooNew => {}
+                            // The member must fail with its own error, not run without the flag.
+                            Spelling::Rejected(_) => args.push(flag.clone()),
+                        }
+                    }
                     args.extend(member.further.iter().map(ToString::to_string));
                 }
             }
@@ -285,7 +303,7 @@ mod tests {
             identities: Arc::default(),
         };
         let args = filled_by("etcd {etcd_flags}", "3.8.0", Some(&files));
-        assert!(!has(&args, "--max-snapshots") && !has(&args, "--trusted-ca-file"));
+        assert!(!has(&args, "--trusted-ca-file"));
         assert!(has(&args, "--peer-cert-file=c") && has(&args, "--peer-client-cert-auth=true"));
         assert_eq!(args.last().unwrap(), "--compaction-batch-limit=1");
     }

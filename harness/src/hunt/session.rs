@@ -262,10 +262,13 @@ impl Player {
         if let Some(count) = sequence.setup.snapshot_count {
             plan.cluster.snapshot_count = count;
         }
-        // What is judged is what clients are answered, not what a crash of the machine leaves.
-        plan.cluster.flags.push("--unsafe-no-fsync".into());
+        // Only responses are judged, not what survives a crash of the machine.
+        let no_fsync = "--unsafe-no-fsync";
+        if self.accepts(no_fsync) {
+            plan.cluster.flags.push(no_fsync.into());
+        }
         if plan.store.kind == StoreKind::Embedded {
-            // It refuses flags that it does not have.
+            // It rejects flags that it does not have.
             plan.cluster
                 .flags
                 .retain(|flag| subject::embedded_takes(flag));
@@ -275,7 +278,20 @@ impl Player {
         // Members hash passwords quickly then.
         plan.auth = Some(AuthPlan { users: Vec::new() });
         plan.planted.clone_from(&self.planted);
+        let mixed = sequence.setup.mixed.iter();
+        let mixed = mixed.filter_map(|store| self.others.get(store));
+        let subjects = std::iter::once(&self.subject).chain(mixed);
+        let programs = subjects.map(|subject| &subject.program);
+        // A member that rejects a flag of a replayed sequence reports that when it starts.
+        subject::fit_flags(&mut plan, programs.clone(), |_| false);
+        subject::enable_assertions(&mut plan, programs);
         Ok(plan)
+    }
+
+    /// Whether no binary of etcd in the hunt rejects this flag.
+    pub(crate) fn accepts(&self, flag: &str) -> bool {
+        let mut subjects = std::iter::once(&self.subject).chain(self.others.values());
+        subjects.all(|subject| subject.accepts(flag))
     }
 }
 

@@ -50,6 +50,7 @@ mod cache;
 mod command;
 mod debian;
 mod error;
+pub(crate) mod flag_set;
 mod module;
 mod names;
 mod probe;
@@ -65,6 +66,7 @@ use semver::Version;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Attempt, InstallError};
+pub use flag_set::{FlagSet, Spelling};
 pub use module::{Block, coverage_tool, reached};
 pub use names::{Wanted, parse_version, releases};
 pub use probe::{has_gofail, sha256_of};

@@ -11,8 +11,9 @@ use semver::Version;
 use sha2::{Digest, Sha256};
 
 use super::InstallError;
-use super::command::{self, tail};
+use super::command::{self, Finished};
 use super::error::Doing;
+use crate::failure_cause::failure_cause;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -34,31 +35,40 @@ pub(super) fn version_of(binary: &Path) -> Result<Version, InstallError> {
         path: path.clone(),
         detail,
     };
-    let nowhere = tempfile::tempdir().doing("make a directory in", std::env::temp_dir())?;
-    let mut command = Command::new(std::path::absolute(binary).doing("find", &path)?);
+    let absolute = std::path::absolute(binary).doing("find", &path)?;
+    let finished = run_isolated(&absolute, ["--version"]).map_err(not_etcd)?;
+    if let Some(version) = stated_version(&finished.stdout) {
+        return Ok(version);
+    }
+    let output = finished.stdout.lines().chain(finished.stderr.lines());
+    let cause = failure_cause(output).join(" / ");
+    let separator = if cause.is_empty() { "" } else { ": " };
+    Err(not_etcd(format!(
+        "`--version` ended with {} and no `etcd Version:` line{separator}{cause}",
+        finished.status
+    )))
+}
+
+/// Runs a binary, given by its absolute path, in an empty directory and with a minimal environment.
+pub(super) fn run_isolated<'a>(
+    binary: &Path,
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> Result<Finished, String> {
+    let dir = tempfile::tempdir().map_err(|error| {
+        let parent = std::env::temp_dir();
+        format!("cannot create a directory in {}: {error}", parent.display())
+    })?;
+    let mut command = Command::new(binary);
     command
-        .arg("--version")
-        .current_dir(nowhere.path())
+        .args(arguments)
+        .current_dir(dir.path())
         .env_clear()
-        .env("HOME", nowhere.path())
+        .env("HOME", dir.path())
         .env("ETCD_UNSUPPORTED_ARCH", "arm64");
     if let Some(search) = std::env::var_os("PATH") {
         command.env("PATH", search);
     }
-    let finished =
-        command::run(&mut command, ANSWER_WITHIN).map_err(|error| not_etcd(error.to_string()))?;
-    if let Some(version) = stated_version(&finished.stdout) {
-        return Ok(version);
-    }
-    let banner = if finished.stdout.trim().is_empty() {
-        tail(&finished.stderr)
-    } else {
-        tail(&finished.stdout)
-    };
-    Err(not_etcd(format!(
-        "`--version` ended with {} and no `etcd Version:` line{banner}",
-        finished.status
-    )))
+    command::run(&mut command, ANSWER_WITHIN).map_err(|error| error.to_string())
 }
 
 /// The `etcdctl` that lies beside an etcd binary.

@@ -5,6 +5,7 @@
 //! places for what the harness chooses, and `cmd-file:` names a file with such a command.
 
 mod commands;
+mod fit;
 
 use std::path::PathBuf;
 
@@ -13,7 +14,8 @@ use scenarios::stores::{Feature, Without, flags};
 use semver::Version;
 
 use crate::cluster::{Program, Template, TemplateError};
-use crate::install::{self, InstallError, Store};
+use crate::install::{self, FlagSet, InstallError, Spelling, Store};
+pub(crate) use fit::{enable_assertions, fit_flags};
 
 pub const EMBEDDED: &str = "embedded";
 
@@ -24,6 +26,14 @@ pub struct Subject {
     pub pin: StorePin,
     pub program: Program,
     pub without: Without,
+}
+
+impl Subject {
+    /// Returns false if the store is a binary of etcd that rejects this flag of a scenario.
+    pub(crate) fn accepts(&self, flag: &str) -> bool {
+        let flags = self.program.arguments.flag_set();
+        flags.is_none_or(|flags| !matches!(flags.spell(flag), Spelling::Rejected(_)))
+    }
 }
 
 /// Why there is no such store.
@@ -139,8 +149,9 @@ fn etcd(
 ) -> Result<(StorePin, Program, Version), SubjectError> {
     let store = Store::parse(spec)?;
     let resolved = store.resolve(&install::Options::from_env()?, progress)?;
+    let own_build = matches!(store, Store::Binary(_));
     // Releases are not built with gofail.
-    let points = matches!(store, Store::Binary(_)) && install::has_gofail(&resolved.binary)?;
+    let points = own_build && install::has_gofail(&resolved.binary)?;
     let pin = StorePin {
         spec: spec.to_owned(),
         version: resolved.version.to_string(),
@@ -149,7 +160,14 @@ fn etcd(
         points,
         without: Vec::new(),
     };
-    let (_, arguments) = Template::parse("etcd {etcd_flags}", &resolved.version)?;
+    let flags = FlagSet::of_binary(&resolved.binary, &resolved.version, own_build);
+    let mut required = fit::REQUIRED_FLAGS.iter();
+    if let Some(flag) = required.find(|flag| flags.missing().contains(flag)) {
+        return Err(SubjectError::Named(format!(
+            "{spec} does not accept {flag}, which every member needs; start it with 'cmd:COMMAND' (see docs/stores.md)"
+        )));
+    }
+    let (_, arguments) = Template::with_flags("etcd {etcd_flags}", &flags)?;
     let program = Program {
         binary: resolved.binary,
         arguments,

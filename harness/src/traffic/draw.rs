@@ -1,5 +1,6 @@
 //! Draws the next request from a client's sub-seed and from what it has seen.
 
+mod keys_only;
 mod wide;
 
 use std::collections::BTreeMap;
@@ -170,11 +171,7 @@ impl Draw {
                     },
                     false => self.prefix_range(),
                 };
-                range(RangeRequest {
-                    count_only,
-                    keys_only: !count_only,
-                    ..keys
-                })
+                range(self.without_values(keys, count_only))
             }
             Operation::ListStream => {
                 let limited = self.rng.random_bool(0.3);
@@ -206,7 +203,7 @@ impl Draw {
             Operation::PutHalf => Request::Put(self.put_of_half()),
             Operation::PutLease if !self.held.is_empty() => {
                 let lease = self.held[self.rng.random_range(0..self.held.len())];
-                Request::Put(self.put(lease))
+                Request::Put(self.put_with_lease(lease))
             }
             Operation::Delete => {
                 let key = self.key();
@@ -345,11 +342,8 @@ impl Draw {
             }),
             Operation::KubeCount => {
                 let keys_only = self.rng.random_bool(0.5);
-                range(RangeRequest {
-                    count_only: !keys_only,
-                    keys_only,
-                    ..self.prefix_range()
-                })
+                let keys = self.prefix_range();
+                range(self.without_values(keys, !keys_only))
             }
             Operation::KubeEvent => {
                 let events = self.profile.prefixes.last().cloned().unwrap_or_default();

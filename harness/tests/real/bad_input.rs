@@ -85,7 +85,9 @@ fn a_flag_that_the_release_does_not_have_is_the_users_error() {
         &Gauntlet::new(),
         &["run", "steady", "--store", "etcd@3.5.16", flag],
         64,
-        &["m1 refuses a flag: flag provided but not defined: -experimental-foo"],
+        &[
+            "etcd 3.5.16 rejects --experimental-foo=1: flag provided but not defined: -experimental-foo",
+        ],
     );
 }
 

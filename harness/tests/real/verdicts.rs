@@ -11,11 +11,7 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
         let store = format!("etcd@{version}");
         let (lines, code) = gauntlet.run(&["steady", "--store", &store, "--seed", "7"]);
         let line = &lines[0];
-        // 3.7 has one that default traffic may meet (#22209).
-        assert!(
-            code == 0 || version == "3.7.4" && code == 5,
-            "{version}: {lines:?}"
-        );
+        assert_eq!(code, 0, "{version}: {lines:?}");
         assert_eq!(
             (&line["new"], &line["as_expected"]),
             (&0.into(), &true.into())

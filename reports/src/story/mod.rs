@@ -130,6 +130,7 @@ impl Story {
                 StoreKind::Embedded => format!("{}.", capital(&passed)),
                 StoreKind::Etcd | StoreKind::Command => format!("{passed}."),
             };
+            story.about = restrictions(plan);
             return story;
         }
         let mut options = judgement.options.iter();
@@ -150,6 +151,17 @@ impl Story {
     pub fn place(&self) -> String {
         format!("{} on {}", self.scenario, self.store)
     }
+}
+
+/// What a passed run left out of its scenario, in sentences.
+fn restrictions(plan: &Plan) -> String {
+    let lists = [
+        ("Avoided because of known bugs", plan.avoided()),
+        ("Flags omitted", plan.omitted_flags()),
+    ];
+    let lists = lists.iter().filter(|(_, items)| !items.is_empty());
+    let sentences = lists.map(|(label, items)| format!("{label}: {}.", items.join("; ")));
+    Vec::from_iter(sentences).join(" ")
 }
 
 /// The members in the wrong. Where most of them do not serve, that says nothing of any.

@@ -68,6 +68,7 @@ pub fn plan(shape: Shape) -> Plan {
         auth: None,
         planted: None,
         swaps: Vec::new(),
+        under_test: None,
         traffic: TrafficPlan {
             watchers: Vec::new(),
             time_ms: 8_000,

@@ -65,6 +65,8 @@ pub struct Bug {
     /// By what it is recognised, whatever the scenario; any of these.
     #[serde(default, deserialize_with = "read::marks")]
     pub shows: Vec<Mark>,
+    /// The trigger that scenarios avoid unless they are about this bug; only for minor bugs.
+    pub avoid: Option<crate::Trigger>,
     /// How it is put back into releases that have its fix.
     pub put_back: Option<PutBack>,
 }

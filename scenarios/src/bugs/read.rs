@@ -69,6 +69,11 @@ fn flaw<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<Stri
             "bug {id:?} shows in runs, but \"breaks\" names no guarantee; name those that it can break"
         ));
     }
+    if bug.avoid.is_some() && bug.severity != super::Severity::Minor {
+        return Some(format!(
+            "bug {id:?} has \"avoid\", which is only for bugs of severity \"minor\"; remove it"
+        ));
+    }
     let names = library::names();
     let named = bug
         .scenarios

@@ -1,8 +1,12 @@
-//! Flags of etcd's members, by release.
+//! Flags of etcd's members, by release. For a binary of etcd, this table only says which spellings to try.
 
 use semver::Version;
 
 use super::is_in;
+use crate::plan::Plan;
+
+/// The name under which [`Plan::drawn`] lists the flags that members run without.
+const OMITTED: &str = "cluster.flags_omitted";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
@@ -55,7 +59,7 @@ flags! {
     // Always given: by default it is 100,000, and 10,000 since 3.6.
     Harness "--snapshot-count={snapshot_count}" "*" "use cluster.snapshot_count"
     Harness "--max-wals=0" "*" "ground truth would be purged"
-    Harness "--max-snapshots=0" "<=3.8.0-alpha.0" "ground truth would be purged"
+    Harness "--max-snapshots=0" "*" "ground truth would be purged"
     Harness "--logger=zap" "*" "the harness sets it"
     Harness "--log-outputs=stderr" "*" "the harness sets it"
     Harness "--bcrypt-cost={bcrypt_cost}" "*" "the harness sets it"
@@ -148,8 +152,55 @@ pub fn called(flag: &str, release: &Version) -> String {
     }
 }
 
-fn name(flag: &str) -> &str {
+/// Every spelling that a binary may have for a scenario's flag, starting with that of its release. Never empty.
+pub fn spellings(flag: &str, release: &Version) -> Vec<String> {
+    // The last release before and the first after the flags lost their `experimental-` prefix.
+    let others = [Version::new(3, 5, u64::MAX), Version::new(3, 6, 0)];
+    let releases = std::iter::once(release).chain(&others);
+    let by_table = releases.map(|release| called(flag, release));
+    let toggled = (name(flag) != "--feature-gates").then(|| toggle_experimental(flag));
+    let mut spellings = Vec::new();
+    for spelling in by_table.chain([flag.to_owned()]).chain(toggled) {
+        if !spelling.is_empty() && !spellings.contains(&spelling) {
+            spellings.push(spelling);
+        }
+    }
+    spellings
+}
+
+/// Adds the `experimental-` prefix to a flag, or removes it.
+pub fn toggle_experimental(flag: &str) -> String {
+    let bare = flag.trim_start_matches('-');
+    match bare.strip_prefix("experimental-") {
+        Some(stable) => format!("--{stable}"),
+        None => format!("--experimental-{bare}"),
+    }
+}
+
+/// Whether gauntlet passes the flag of this name to set up TLS.
+pub fn is_for_tls(flag: &str) -> bool {
+    let mut rows = FLAGS.iter();
+    rows.any(|row| name(row.flag) == flag && row.text.ends_with("cluster.tls"))
+}
+
+/// A flag without its value.
+pub fn name(flag: &str) -> &str {
     flag.split('=').next().unwrap_or(flag)
+}
+
+impl Plan {
+    /// Records that members of this store run without a flag of the scenario.
+    pub fn note_omitted_flag(&mut self, flag: &str, store: &str) {
+        let note = (OMITTED.to_owned(), format!("{flag} on {store}"));
+        if !self.drawn.contains(&note) {
+            self.drawn.push(note);
+        }
+    }
+
+    /// The flags of the scenario that members run without, each with its store.
+    pub fn omitted_flags(&self) -> Vec<&str> {
+        self.notes(OMITTED)
+    }
 }
 
 #[cfg(test)]
@@ -174,8 +225,6 @@ mod tests {
             of_harness(&release.parse().unwrap()).any(|one| name(one) == flag)
         };
         assert!(has("3.7.4", "--max-snapshots"));
-        assert!(has("3.8.0-alpha.0", "--max-snapshots"));
-        assert!(!has("3.8.0-beta.0", "--max-snapshots") && !has("3.8.0", "--max-snapshots"));
         assert!(!has("3.5.16", "--wal-dir"));
     }
 

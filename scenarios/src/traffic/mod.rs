@@ -80,6 +80,10 @@ pub struct Profile {
     /// Watches that a client has open at the same time.
     pub watches_max: u32,
     pub range_limit: i64,
+    /// If set, keys-only reads return no key with a lease. They cover the keys whose number starts with a digit below
+    /// this one, and only the other keys get leases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease_free_digits: Option<u32>,
 }
 
 impl Default for Profile {
@@ -93,6 +97,7 @@ impl Default for Profile {
             watch_ms: 500,
             watches_max: 1,
             range_limit: 3,
+            lease_free_digits: None,
         }
     }
 }

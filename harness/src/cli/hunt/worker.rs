@@ -145,6 +145,7 @@ pub(super) fn requests(
         1 if mixed.is_some() => draw::twins(seed, second),
         _ => draw::setup(seed, mixed),
     };
+    setup.flags.retain(|flag| player.accepts(flag));
     if lacks(Feature::Clusters) {
         setup.members = 1;
     }

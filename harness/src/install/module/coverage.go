@@ -16,13 +16,15 @@ import (
 // Writes what was reached so far three times per second, since members end by SIGKILL: into the
 // directory that GOCOVERDIR names, or "coverage" in the working directory.
 func init() {
-	// etcd's own assertions, as in its tests: they are code that a user can switch on. Those of locks look
-	// at the stack each time, which costs more than all else: a third of the members has them.
-	verify := "storage_wal"
-	if os.Getpid()%3 == 0 {
-		verify = "all"
+	// Unless the plan decides, enable etcd's assertions, which are code that users can run. The lock
+	// assertions are slow because they read the stack, so only a third of the members get them.
+	if _, set := os.LookupEnv("ETCD_VERIFY"); !set {
+		verify := "storage_wal"
+		if os.Getpid()%3 == 0 {
+			verify = "all"
+		}
+		os.Setenv("ETCD_VERIFY", verify)
 	}
-	os.Setenv("ETCD_VERIFY", verify)
 	dir := os.Getenv("GOCOVERDIR")
 	if dir == "" {
 		dir = "coverage"

@@ -1,0 +1,125 @@
+//! Own builds of etcd, upgrades to the store under test, and avoided bugs.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use crate::support::{Gauntlet, dir_of, text};
+
+/// Writes the script `./etcd`, which rejects the flags that match a shell pattern and then runs `body`.
+fn wrapper(gauntlet: &Gauntlet, version: &str, rejected: &str, body: &str) {
+    let script = format!(
+        r#"#!/bin/sh
+for flag; do
+  case $flag in
+    --version) echo "etcd Version: {version}"; exit 0 ;;
+    {rejected}) name=${{flag%%=*}}; echo "flag provided but not defined: ${{name#-}}" >&2; exit 2 ;;
+  esac
+done
+{body}
+"#
+    );
+    let path = gauntlet.out.path().join("etcd");
+    std::fs::write(&path, script).unwrap();
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// The exit code and all output of a command.
+fn call(gauntlet: &Gauntlet, command: &str) -> (i32, String) {
+    let output = gauntlet.call(&Vec::from_iter(command.split(' ')));
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed).into_owned();
+    (output.status.code().unwrap(), printed)
+}
+
+/// A script body that runs the embedded store in place of etcd.
+fn embedded_store() -> String {
+    format!("exec '{}' store \"$@\"", env!("CARGO_BIN_EXE_gauntlet"))
+}
+
+#[test]
+fn a_build_without_a_flag_of_gauntlets_own_runs_with_assertions() {
+    let gauntlet = Gauntlet::new();
+    let rejected = "--gauntlet-*|--*max-wals=*|--*logger=*";
+    let body = format!("[ \"$ETCD_VERIFY\" = all ] || exit 3\n{}", embedded_store());
+    wrapper(&gauntlet, "3.5.16", rejected, &body);
+    let (lines, code) = gauntlet.run(&["keys-only", "--store", "./etcd"]);
+    assert_eq!(code, 0);
+    let plan = text(&dir_of(&lines[0]).join("plan.toml"));
+    assert!(plan.contains(r#"env = ["ETCD_VERIFY=all"]"#), "{plan}");
+}
+
+#[test]
+fn a_flag_that_a_scenario_needs_is_never_dropped() {
+    let gauntlet = Gauntlet::new();
+    wrapper(&gauntlet, "3.8.0", "--*quota-backend-bytes=*", "exit 1");
+    let (code, printed) = call(&gauntlet, "run quota --store ./etcd");
+    assert_eq!(code, 4, "{printed}");
+    assert!(
+        printed.contains("rejects --quota-backend-bytes"),
+        "{printed}"
+    );
+
+    let own = "name = \"own\"\ntitle = \"Own\"\n[cluster]\nflags = [\"--quota-backend-bytes=9\"]\n";
+    std::fs::write(gauntlet.out.path().join("own.toml"), own).unwrap();
+    let (code, printed) = call(&gauntlet, "run own.toml --store ./etcd");
+    assert_eq!(code, 64, "{printed}");
+    assert!(printed.contains("--quota-backend-bytes=9"), "{printed}");
+}
+
+#[test]
+fn the_cause_of_a_failed_start_is_shown_for_any_member() {
+    let gauntlet = Gauntlet::new();
+    let body = format!(
+        "case \"$*\" in *--name=m1*) {};; esac\n\
+         echo 'panic: no entropy'; seq -f 'main.frame%g()' 40; exit 2",
+        embedded_store()
+    );
+    wrapper(&gauntlet, "3.5.16", "--gauntlet-*", &body);
+    let (code, printed) = call(&gauntlet, "run steady --store ./etcd");
+    assert_eq!(code, 70, "{printed}");
+    assert!(printed.contains("panic: no entropy"), "{printed}");
+    assert!(!printed.contains("main.frame"), "{printed}");
+}
+
+#[test]
+fn an_assertion_that_fails_at_shutdown_is_reported_with_its_message() {
+    let gauntlet = Gauntlet::new();
+    let fatal = r#"{"level":"fatal","msg":"Verification failed","error":"index 9 is ahead"}"#;
+    let body = format!(
+        "fail() {{ kill -9 $!; wait; echo '{fatal}'; exit 1; }}\ntrap fail TERM\n{} &\nwait",
+        embedded_store()
+    );
+    wrapper(&gauntlet, "3.5.16", "--gauntlet-*", &body);
+    let scenario = "name = \"stop\"\ntitle = \"Stop\"\n[cluster]\nmembers = 1\n\
+                    [traffic]\nprofile = \"writes\"\ntime = \"1 s\"\nrate = 50\n\
+                    [[step]]\ndo = \"rolling_restart\"\nafter = \"300 ms\"\ntarget = \"m1\"\n";
+    std::fs::write(gauntlet.out.path().join("stop.toml"), scenario).unwrap();
+    let (code, printed) = call(&gauntlet, "run stop.toml --store ./etcd");
+    assert_eq!(code, 1, "{printed}");
+    assert!(printed.contains("Verification failed"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.6.17 and 3.7.4"]
+fn an_upgrade_leads_to_the_store_under_test() {
+    let gauntlet = Gauntlet::new();
+    let (lines, code) = gauntlet.run(&["upgrade-log", "--store", "etcd@3.7.4"]);
+    assert_eq!(code, 0);
+    assert_eq!(lines[0]["store"], "etcd@3.7.4");
+    let sentence = lines[0]["sentence"].as_str().unwrap();
+    assert!(sentence.contains("etcd 3.6.17 to 3.7.4"), "{sentence}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.4"]
+fn a_minor_bug_is_avoided_except_in_its_own_scenario() {
+    let gauntlet = Gauntlet::new();
+    let (code, printed) = call(&gauntlet, "run steady --store etcd@3.7.4");
+    assert_eq!(code, 0, "{printed}");
+    assert!(
+        printed.contains("Avoided") && printed.contains("#22209"),
+        "{printed}"
+    );
+    let (code, printed) = call(&gauntlet, "run keys-only --store etcd@3.7.4");
+    assert_eq!(code, 5, "{printed}");
+    assert!(printed.contains("#22209"), "{printed}");
+}

@@ -1,0 +1,191 @@
+//! Keeps a run away from the triggers of minor known bugs, so that they do not hide its result.
+
+use serde::Deserialize;
+
+use crate::bugs::{self, Bug};
+use crate::plan::{Action, Event, Plan, Step};
+
+/// The variable that enables etcd's own assertions.
+pub(crate) const VERIFY: &str = "ETCD_VERIFY";
+
+/// The name under which [`Plan::drawn`] lists avoided triggers.
+const AVOIDED: &str = "avoided";
+
+/// The most leading digits that are reserved for keys without a lease: half of the ten.
+const LEASE_FREE_DIGITS_MAX: u32 = 5;
+
+/// A trigger that runs can avoid: the `avoid` field of a known bug.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Trigger {
+    /// A keys-only read that returns a key with a lease.
+    KeysOnlyWithLease,
+    /// A snapshot sent to a member that runs with etcd's `assert` checks.
+    AssertWithSnapshot,
+}
+
+impl Trigger {
+    fn description(self) -> &'static str {
+        match self {
+            Self::KeysOnlyWithLease => "keys-only reads of keys that have a lease",
+            Self::AssertWithSnapshot => "etcd's assertions other than those on locks",
+        }
+    }
+}
+
+impl Plan {
+    /// Restricts traffic that would trigger a minor known bug of the plan's releases, unless the scenario is about
+    /// that bug. The stores must be pinned.
+    pub fn avoid_known_bugs(&mut self) {
+        let weights = &self.traffic.profile.weights;
+        let reads_keys_only = weights.count > 0 || weights.kube_count > 0;
+        let attaches_leases = weights.put_lease > 0 || weights.kube_event > 0;
+        let churns = self.steps.iter().any(|step| self.leases_traffic_keys(step));
+        if reads_keys_only && (attaches_leases || churns) && self.avoid(Trigger::KeysOnlyWithLease)
+        {
+            let profile = &mut self.traffic.profile;
+            let digits = (profile.keys / 2).min(LEASE_FREE_DIGITS_MAX);
+            profile.lease_free_digits = Some(if churns { 0 } else { digits });
+        }
+    }
+
+    /// Enables etcd's own assertions, unless the plan already sets their variable. The stores must be pinned.
+    pub fn enable_assertions(&mut self) {
+        let prefix = format!("{VERIFY}=");
+        let mut variables = self.cluster.env.iter();
+        if variables.any(|variable| variable.starts_with(&prefix)) {
+            return;
+        }
+        let restricted = self.may_send_snapshots() && self.avoid(Trigger::AssertWithSnapshot);
+        let checks = if restricted { "lock" } else { "all" };
+        self.cluster.env.push(format!("{prefix}{checks}"));
+    }
+
+    /// The triggers that the run avoids, each with its bug: `keys-only reads of … (etcd #1)`.
+    pub fn avoided(&self) -> Vec<&str> {
+        self.notes(AVOIDED)
+    }
+
+    /// The values of the entries of [`Plan::drawn`] that have this name.
+    pub(crate) fn notes(&self, name: &str) -> Vec<&str> {
+        let notes = self.drawn.iter().filter(|(key, _)| key == name);
+        notes.map(|(_, value)| value.as_str()).collect()
+    }
+
+    /// Returns whether the trigger is to be avoided, and if so records it.
+    fn avoid(&mut self, trigger: Trigger) -> bool {
+        let bugs = bugs::of(self).into_iter().map(|(bug, _)| bug);
+        let bugs: Vec<_> = bugs.filter(|bug| bug.avoid == Some(trigger)).collect();
+        if bugs.is_empty() || bugs.iter().any(|bug| self.is_about(bug)) {
+            return false;
+        }
+        let names: Vec<_> = bugs.iter().map(|bug| bug.name()).collect();
+        let note = format!("{} ({})", trigger.description(), names.join(", "));
+        self.drawn.push((AVOIDED.into(), note));
+        true
+    }
+
+    fn is_about(&self, bug: &Bug) -> bool {
+        let cited = self.issue.split('#').next().unwrap_or_default();
+        bug.scenarios.contains(&self.scenario)
+            || bug.sometimes.contains(&self.scenario)
+            || bug.url().as_deref() == Some(cited.trim_end_matches('/'))
+            || self.issue.trim_start_matches('#') == bug.id
+    }
+
+    /// Whether the step attaches leases to keys that traffic may read.
+    fn leases_traffic_keys(&self, step: &Step) -> bool {
+        let Action::LeaseChurn { prefix, .. } = &step.action else {
+            return false;
+        };
+        let mut prefixes = self.traffic.profile.prefixes.iter();
+        prefixes.any(|other| other.starts_with(prefix) || prefix.starts_with(other))
+    }
+
+    /// Whether a member may fall so far behind that the leader sends it a snapshot.
+    fn may_send_snapshots(&self) -> bool {
+        let mut flags = self.cluster.flags.iter();
+        let falls_behind = |step: &Step| {
+            let event = step.when.as_ref().map(|when| &when.event);
+            matches!(event, Some(Event::NeedsSnapshot { .. }))
+                || matches!(step.action, Action::MemberAdd { .. } | Action::Puts { .. })
+        };
+        flags.any(|flag| flag.contains("snapshot-catchup-entries"))
+            || !self.rounds.is_empty()
+            || self.steps.iter().any(falls_behind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::plan::Plan;
+    use crate::{Overrides, Scenario, find, plan};
+
+    fn pinned(scenario: &Scenario, version: &str) -> Plan {
+        let mut plan = plan(scenario, 1, &Overrides::default()).unwrap();
+        plan.store.version = version.into();
+        plan.avoid_known_bugs();
+        plan
+    }
+
+    fn own(text: &str) -> Scenario {
+        let text = format!("name = \"own\"\ntitle = \"Own\"\n{text}");
+        Scenario::parse("own.toml", &text).unwrap()
+    }
+
+    #[test]
+    fn a_trigger_is_avoided_only_on_affected_releases_and_is_recorded() {
+        let steady = find("steady").unwrap();
+        let affected = pinned(&steady, "3.7.4");
+        assert_eq!(affected.traffic.profile.lease_free_digits, Some(5));
+        assert_eq!(
+            affected.avoided(),
+            ["keys-only reads of keys that have a lease (etcd #22209)"]
+        );
+        let stored = Plan::from_toml("plan.toml", &affected.to_toml()).unwrap();
+        assert_eq!(stored, affected);
+        let unaffected = pinned(&steady, "3.6.17");
+        assert_eq!(unaffected.traffic.profile.lease_free_digits, None);
+        assert!(unaffected.avoided().is_empty());
+    }
+
+    #[test]
+    fn nothing_is_avoided_without_the_trigger_or_in_a_scenario_about_the_bug() {
+        for scenario in [
+            own("[traffic]\nprofile = \"writes\""),
+            own("issue = \"https://github.com/etcd-io/etcd/issues/22209\""),
+            find("keys-only").unwrap(),
+        ] {
+            let plan = pinned(&scenario, "3.7.4");
+            assert_eq!(plan.traffic.profile.lease_free_digits, None);
+            assert!(plan.avoided().is_empty(), "{}", scenario.text);
+        }
+    }
+
+    #[test]
+    fn leases_of_a_step_count_if_they_are_on_keys_of_the_traffic() {
+        let digits = |prefix: &str| {
+            let scenario = own(&format!(
+                "[traffic]\nprofile = \"writes\"\n[[step]]\ndo = \"lease_churn\"\ncount = 3\nprefix = \"{prefix}\""
+            ));
+            pinned(&scenario, "3.7.4").traffic.profile.lease_free_digits
+        };
+        assert_eq!((digits("k/"), digits("other/")), (Some(0), None));
+    }
+
+    #[test]
+    fn assertions_are_enabled_unless_the_scenario_decides() {
+        let env = |scenario: Scenario, version| {
+            let mut plan = pinned(&scenario, version);
+            plan.enable_assertions();
+            plan.cluster.env
+        };
+        assert_eq!(env(own(""), "3.7.4"), ["ETCD_VERIFY=all"]);
+        let off = own("[cluster]\nenv = [\"ETCD_VERIFY=\"]");
+        assert_eq!(env(off, "3.7.4"), ["ETCD_VERIFY="]);
+        // 3.6 and 3.7 have an assertion that can fail on a correct snapshot.
+        let learner = || find("learner").unwrap();
+        assert_eq!(env(learner(), "3.7.4"), ["ETCD_VERIFY=lock"]);
+        assert_eq!(env(learner(), "3.8.0-alpha.0"), ["ETCD_VERIFY=all"]);
+    }
+}
