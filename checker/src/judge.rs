@@ -1,21 +1,19 @@
 //! Runs every check on a run and combines the verdicts.
 
-mod causes;
-mod known;
-mod marks;
 mod planned;
-mod shown;
-mod summary;
+pub(crate) mod summary;
 
-pub use causes::CAUSES;
-pub use known::{Bug, Often};
-pub use marks::{Mark, fingerprint};
-pub use shown::Shown;
+// Earlier names of the items in `crate::known`.
+pub use crate::known::{
+    Failure as Shown, Frequency as Often, KnownBug as Bug, PRECONDITIONS as CAUSES,
+    Signature as Mark, fingerprint,
+};
 
 use std::collections::BTreeMap;
 
 use crate::checks;
 use crate::history::{Request, SCHEMA_MAJOR, SCHEMA_MINOR};
+use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut};
 use crate::run::Run;
 use crate::transactions::{self, SecondOpinion};
@@ -36,7 +34,7 @@ pub struct Options<'a> {
     /// What is broken by evidence that is not in the records.
     pub seen: Vec<(Guarantee, Finding)>,
     /// Known bugs of the store, as far as they can show in this run.
-    pub bugs: Vec<Bug>,
+    pub bugs: Vec<KnownBug>,
     /// Bounds of the linearizability check; whether the store compacts by itself, the run says.
     pub linearizable: linearizable::Options<'a>,
 }
@@ -85,15 +83,20 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         let check = checks.iter_mut().find(|one| one.guarantee == *guarantee);
         check.into_iter().for_each(|check| accuse(check, finding));
     }
-    shown::note_roles(run, &mut checks);
-    let mut named = known::name(run, &mut checks, &options.bugs);
-    if named.new > 0 && planned::distrust(&mut checks, run) {
-        named = known::name(run, &mut checks, &options.bugs);
+    known::note_roles(run, &mut checks);
+    let mut attribution = known::attribute(run, &mut checks, &options.bugs);
+    if attribution.new > 0 && planned::distrust(&mut checks, run) {
+        attribution = known::attribute(run, &mut checks, &options.bugs);
     }
     let (verdict, guarantee, mut exit) = combine(&checks, complete, harness_fault.is_some());
     let broken = matches!(exit, Exit::Violated | Exit::Liveness);
-    if broken && named.is_all() && options.planted.is_empty() {
-        exit = summary::exit(&checks, &named.spoilt, complete, harness_fault.is_some());
+    if broken && attribution.explains_all() && options.planted.is_empty() {
+        exit = summary::exit(
+            &checks,
+            &attribution.tainted,
+            complete,
+            harness_fault.is_some(),
+        );
     }
     let mut given = vec![
         ("linearizable.steps_max", bounds.steps_max.to_string()),
@@ -126,14 +129,14 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         verdict,
         exit: exit.code(),
         summary: String::new(),
-        known: named.known,
-        new: named.new,
-        possible: named.possible,
+        known: attribution.known,
+        new: attribution.new,
+        possible: attribution.possible,
         guarantee,
         checks,
         operations: operations(run),
     };
-    judgement.summary = summary::sentence(&judgement, &named.spoilt);
+    judgement.summary = summary::sentence(&judgement, &attribution.tainted);
     judgement
 }
 

@@ -20,6 +20,7 @@
 pub mod checks;
 pub mod history;
 pub mod judge;
+pub mod known;
 pub mod linearizable;
 pub mod model;
 pub mod run;

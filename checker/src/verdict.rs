@@ -59,6 +59,9 @@ pub struct Known {
     /// Whether it cannot be distinguished from others that are named: any of them may be at work.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ambiguous: bool,
+    /// The release on which it was seen; empty unless the run had several.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub release: String,
 }
 
 /// What one check found. A check reports everything it finds.
@@ -161,9 +164,12 @@ pub struct Facts {
     /// Whether a process reported a data race.
     #[serde(skip_serializing_if = "is_default")]
     pub data_race: bool,
-    /// What was done before that the records have no form for, by the names that marks have for it.
+    /// Preconditions claimed by hunts before format 1.8. Ignored: preconditions are evaluated on the records.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<String>,
+    /// The releases of the members that produced the finding; empty unless the run had several.
+    #[serde(skip_serializing_if = "is_default")]
+    pub releases: Vec<String>,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.

@@ -1,13 +1,13 @@
 //! Judges a run directory, and writes its verdict, witness and report.
 
 mod dialect;
+mod known_bugs;
 
 use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
 use checker::history::{Folder, read_text, text_of};
-use checker::judge::{Bug, Often};
 use checker::linearizable;
 use checker::run::{About, Recorded, Run};
 use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
@@ -83,6 +83,8 @@ fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
 }
 
 fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+    run.about.releases = known_bugs::member_releases(plan, run);
+    let seen = crate::hunt::expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
     let linearizable = linearizable::Options {
         // Sequences are short. What takes longer is a store that is so wrong that other checks say so, too.
@@ -98,42 +100,10 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
         tests: plan.tests.clone(),
         build: BUILD.to_owned(),
         planted: plan.planted.iter().map(bugs::describe).collect(),
-        bugs: known_bugs(plan),
+        bugs: known_bugs::of_plan(plan),
         ..Default::default()
     };
     checker::judge::judge(run, &options)
-}
-
-/// The known bugs that can show in a run: those of the plan's release, and the one that is planted.
-fn known_bugs(plan: &Plan) -> Vec<Bug> {
-    let of_release = bugs::of(plan).into_iter().map(|(bug, range)| {
-        let scenarios = bug.scenarios.as_slice();
-        (bug, range.state(), scenarios)
-    });
-    let planted = plan.planted.as_ref().and_then(|planted| {
-        let bug = bugs::find(&planted.issue)?;
-        Some((bug, "planted".to_owned(), bug.scenarios_with(&planted.by)))
-    });
-    let shown = of_release
-        .chain(planted)
-        .filter_map(|(bug, state, scenarios)| {
-            let here = match &plan.scenario {
-                one if scenarios.contains(one) => Often::Always,
-                one if bug.sometimes.contains(one) => Often::Sometimes,
-                _ if bug.shows.is_empty() => return None,
-                _ => Often::Unknown,
-            };
-            Some(Bug {
-                name: bug.name(),
-                title: bug.title.clone(),
-                state,
-                breaks: bug.breaks.clone(),
-                shows: bug.shows.clone(),
-                here,
-                marks: bug.marks.clone(),
-            })
-        });
-    shown.collect()
 }
 
 /// Reads `plan.toml`.
@@ -170,6 +140,7 @@ fn about(plan: &Plan) -> About {
         clients: !plan.traffic.clients.is_empty(),
         partial: lacks(plan, Feature::Details),
         tls: plan.cluster.tls,
+        releases: Vec::new(),
     }
 }
 

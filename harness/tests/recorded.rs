@@ -4,6 +4,9 @@
 //! `INSTA_UPDATE=always cargo test -p gauntlet --test recorded`. To add a run (short, below 150 KB):
 //! `tar -C runs/latest -cz plan.toml {history,faults,observations}.jsonl > STORE/NAME.tar.gz`.
 
+#[path = "recorded/attribution.rs"]
+mod attribution;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 

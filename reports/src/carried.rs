@@ -1,6 +1,6 @@
 //! Embeds plan and verdict in the page, so that a run can be reproduced from its report.
 
-use checker::judge::Shown;
+use checker::known::Failure;
 use checker::verdict::{Guarantee, Judgement, Verdict};
 use maud::{Markup, html};
 use scenarios::plan::Plan;
@@ -34,7 +34,7 @@ pub(crate) fn verdict(judgement: &Judgement) -> Markup {
     let words: Vec<_> = std::iter::once(judgement.verdict.name())
         .chain(names)
         .collect();
-    let shown = serde_json::to_string(&Shown::of(judgement)).unwrap_or_default();
+    let shown = serde_json::to_string(&Failure::of(judgement)).unwrap_or_default();
     html! {
         data #verdict value=(words.join(",")) {}
         data #shown value=(shown) {}
@@ -42,7 +42,7 @@ pub(crate) fn verdict(judgement: &Judgement) -> Markup {
 }
 
 /// What the run of a `report.html` showed; nothing where the page is older than that.
-pub fn shown_in(html: &str) -> Vec<Shown> {
+pub fn shown_in(html: &str) -> Vec<Failure> {
     let value = html
         .split_once(SHOWN)
         .and_then(|(_, rest)| rest.split_once('"'));

@@ -210,7 +210,7 @@ fn took_effect(value: &Bytes, traced: &Traced<'_>, values: usize) -> Finding {
             rule.id
         ));
         if rule.id.starts_with("txn-") {
-            explanation.push("A transaction that fails so on one member while others apply its writes is etcd issue #18667.".to_owned());
+            explanation.push("The transaction failed on one member for its read, while the others applied its writes.".to_owned());
         } else if op.request.reads_in_txn() {
             explanation.push("The request is a transaction with reads. Members other than the one that answers drop the reads before they judge and apply it, so that they may allow what the one that answers refuses for a read.".to_owned());
         }

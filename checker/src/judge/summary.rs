@@ -12,15 +12,15 @@ fn is_unnamed(check: &CheckReport) -> bool {
 }
 
 /// Whether a check is undecided, or what is left of it without the answers of known bugs.
-fn is_undecided(check: &CheckReport, spoilt: &BTreeSet<Guarantee>) -> bool {
-    let rest = check.rest.filter(|_| !spoilt.contains(&check.guarantee));
+fn is_undecided(check: &CheckReport, tainted: &BTreeSet<Guarantee>) -> bool {
+    let rest = check.rest.filter(|_| !tainted.contains(&check.guarantee));
     !is_unnamed(check) && rest.unwrap_or(check.verdict) == Verdict::Inconclusive
 }
 
 /// The exit code where known bugs explain all that is broken: what else there is decides.
-pub(super) fn exit(
+pub(crate) fn exit(
     checks: &[CheckReport],
-    spoilt: &BTreeSet<Guarantee>,
+    tainted: &BTreeSet<Guarantee>,
     complete: bool,
     harness_fault: bool,
 ) -> Exit {
@@ -31,7 +31,7 @@ pub(super) fn exit(
             && check.verdict == Verdict::Violated
     });
     let open = |check: &CheckReport| {
-        is_undecided(check, spoilt) && !down && !spoilt.contains(&check.guarantee)
+        is_undecided(check, tainted) && !down && !tainted.contains(&check.guarantee)
     };
     if !complete || checks.iter().any(open) {
         exit = exit.merge(Exit::Inconclusive);
@@ -43,7 +43,7 @@ pub(super) fn exit(
 }
 
 /// The verdict in a sentence or two.
-pub(super) fn sentence(judgement: &Judgement, spoilt: &BTreeSet<Guarantee>) -> String {
+pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> String {
     let verdict = judgement.verdict.name();
     let possible = match judgement.possible.as_slice() {
         [] => String::new(),
@@ -90,7 +90,7 @@ pub(super) fn sentence(judgement: &Judgement, spoilt: &BTreeSet<Guarantee>) -> S
         let new = named(&is_unnamed);
         parts.push(format!("; and by what is new: {new}{possible}"));
     }
-    let undecided = named(&|check| is_undecided(check, spoilt));
+    let undecided = named(&|check| is_undecided(check, tainted));
     let rest = match (undecided.is_empty(), judgement.new > 0) {
         (false, _) => format!(" Undecided: {undecided}."),
         (true, true) => String::new(),
@@ -100,7 +100,7 @@ pub(super) fn sentence(judgement: &Judgement, spoilt: &BTreeSet<Guarantee>) -> S
 }
 
 /// The broken guarantee to name: one that no known bug breaks by its kind, if there is any.
-pub(super) fn first_broken(checks: &[CheckReport]) -> Option<Guarantee> {
+pub(crate) fn first_broken(checks: &[CheckReport]) -> Option<Guarantee> {
     let broken = checks.iter().filter(|c| c.verdict == Verdict::Violated);
     let first = broken.min_by_key(|check| {
         let live_last = check.guarantee == Guarantee::Live;

@@ -27,6 +27,7 @@ use hashbrown::HashMap;
 use crate::history::{
     Asked, AuthRequest, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose, Request,
 };
+use crate::known::MemberRelease;
 use crate::linearizable::LeftOut;
 
 /// What the records do not say: of the store, and of what was planned.
@@ -55,6 +56,8 @@ pub struct About {
     pub partial: bool,
     /// Its members serve clients by TLS.
     pub tls: bool,
+    /// The release of each member process, in order of time. Empty if all members run one release throughout.
+    pub releases: Vec<MemberRelease>,
 }
 
 /// A run: its records, and its requests with their answers.

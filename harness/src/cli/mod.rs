@@ -173,9 +173,20 @@ struct KnownBugs {
 }
 
 impl KnownBugs {
-    /// Adds them to the record, which nothing has read before.
+    /// Adds them to the known-bug list, which must not have been read yet.
     fn read(&self) -> anyhow::Result<()> {
-        Ok(self.known.as_deref().map_or(Ok(()), scenarios::bugs::add)?)
+        self.known
+            .as_ref()
+            .map_or(Ok(()), |_| self.read_without(&[]))
+    }
+
+    /// Also removes the bugs with these IDs from the list.
+    fn read_without(&self, forgotten: &[String]) -> anyhow::Result<()> {
+        let methods = crate::hunt::calls::names();
+        for warning in scenarios::bugs::load(self.known.as_deref(), forgotten, &methods)? {
+            errln!("gauntlet: warning: {warning}");
+        }
+        Ok(())
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use checker::history::words::printable;
 use checker::history::{Folder, read_text, text_of};
-use checker::judge::Shown;
+use checker::known::Failure;
 use checker::verdict::{Judgement, Verdict};
 use clap::Args;
 use reports::quoted;
@@ -220,9 +220,9 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
 /// Whether a run reproduces the original: the same verdict, and one of the same
 /// findings. Where something was new, it has to be that; where only the guarantees are known, one of them.
 pub(super) fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
-    let new = before.shown.iter().any(Shown::is_new);
+    let new = before.shown.iter().any(Failure::is_new);
     let mut wanted = before.shown.iter().filter(|one| one.is_new() || !new);
-    let found = |one: &Shown| now.shown.iter().any(|other| one.is(other));
+    let found = |one: &Failure| now.shown.iter().any(|other| one.is(other));
     now.verdict == before.verdict
         && match before.shown.is_empty() {
             true => {

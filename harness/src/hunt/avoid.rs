@@ -4,10 +4,14 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use checker::history::Request;
+use checker::known::writes_with_rejectable_read;
+use scenarios::bugs::AvoidedRequests;
 use serde_json::{Value, json};
 
-use super::draw;
-use super::sequence::{Line, Sequence, Setup};
+use super::sequence::{Line, Names, Sequence, Setup};
+use super::{calls, draw};
+use crate::rpc::recorded;
 
 /// The most lines of a sequence that is taken to have a single cause.
 pub(crate) const FEW: usize = 4;
@@ -53,20 +57,6 @@ impl Shape {
             && (!is_bare(self) || is_bare(other))
     }
 
-    /// Whether it writes, and has a read that can be refused: what etcd #18667 needs.
-    pub(crate) fn writes_with_refusable_read(&self, is_root: bool) -> bool {
-        let reads = self
-            .request
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|part| part.get("requestRange"));
-        reads.clone().any(|read| read.is_none())
-            && reads
-                .flatten()
-                .any(|read| !is_root || size(&read["revision"]) > 0)
-    }
-
     /// How many of a hundred requests of its call have this.
     fn share(&self) -> usize {
         let same = SAMPLE.iter().filter(|other| other.call == self.call);
@@ -78,6 +68,33 @@ impl Shape {
     pub(crate) fn is_everyday(&self) -> bool {
         self.share() >= EVERYDAY
     }
+}
+
+/// Whether a request is in a class that a known bug makes hunts avoid.
+pub(crate) fn is_among(line: &Line, avoided: AvoidedRequests) -> bool {
+    match avoided {
+        AvoidedRequests::RejectableRead => match recorded_txn(line) {
+            Some(txn) => writes_with_rejectable_read(&txn, line.user.is_some()),
+            None => is_unattributable(line, avoided),
+        },
+    }
+}
+
+/// Whether a request may be in that class and cannot be recorded, so that no signature could find it.
+pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
+    match avoided {
+        AvoidedRequests::RejectableRead => {
+            line.call == "KV/Txn"
+                && recorded_txn(line).is_none()
+                && line.request.to_string().contains("requestRange")
+        }
+    }
+}
+
+fn recorded_txn(line: &Line) -> Option<Request> {
+    let call = calls::find(&line.call).filter(|call| call.name == "KV/Txn")?;
+    let message = call.encode(&Names::any().fill(&line.request)).ok()?;
+    recorded::request(&call.name, &message)
 }
 
 /// The request that triggers what a shrunk sequence shows: the most unusual, and of several the last.
@@ -194,6 +211,26 @@ mod tests {
             "KV/Put",
             json!({"key": "AA==", "lease": "101"})
         )));
+    }
+
+    #[test]
+    fn a_rejectable_read_is_avoided_only_beside_a_write() {
+        let write = json!({"requestTxn": {"failure": [{"requestPut": {"key": "YQ=="}}]}});
+        let read = |revision| json!({"requestRange": {"key": "YQ==", "revision": revision}});
+        for (operations, user, is_avoided) in [
+            (json!([read("$compacted-1"), write]), None, true),
+            (json!([read("0"), write]), None, false),
+            (json!([read("0"), write]), Some("bob"), true),
+            (json!([read("7")]), None, false),
+        ] {
+            let mut line = Line::new("KV/Txn", json!({"success": operations}));
+            line.user = user.map(Into::into);
+            assert_eq!(
+                is_among(&line, AvoidedRequests::RejectableRead),
+                is_avoided,
+                "{line:?}"
+            );
+        }
     }
 
     #[test]

@@ -49,6 +49,10 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Call> {
     CALLS.values()
 }
 
+pub(crate) fn names() -> Vec<&'static str> {
+    all().map(|call| call.name.as_str()).collect()
+}
+
 pub(crate) fn find(name: &str) -> Option<&'static Call> {
     CALLS.get(name)
 }
@@ -170,5 +174,10 @@ mod tests {
         let odd = json!({"sort_order": 99});
         assert!(find("KV/Range").unwrap().encode(&odd).is_ok());
         assert!(all().count() > 45 && find("Lock/Lock").unwrap().waits());
+    }
+
+    #[test]
+    fn the_built_in_bug_files_name_only_values_that_findings_can_have() {
+        assert_eq!(scenarios::bugs::built_in_warnings(&names()), [""; 0]);
     }
 }

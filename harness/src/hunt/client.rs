@@ -66,8 +66,6 @@ pub(super) struct Shared {
     pub(super) auth_is_on: AtomicBool,
     /// A request was given up: it may take effect at any later time.
     pub(super) late: AtomicBool,
-    /// A transaction that would write was refused for what it reads.
-    pub(super) refused_read: AtomicBool,
     pub(super) complete: watch::Sender<Records>,
     /// The address of a member was changed, and it has not moved.
     pub(super) misled: AtomicBool,
@@ -202,6 +200,11 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Whether a request has timed out, and its cause has not been examined yet.
+    pub(super) fn has_timed_out(&self) -> bool {
+        !lock(&self.shared.unanswered).is_empty()
     }
 
     /// The answer to a request that changes nothing, as JSON.
@@ -358,11 +361,6 @@ impl Client {
             && let Some(promoted) = self.named_in(&filled).await
         {
             cluster.promoted(&promoted).await?;
-        }
-        if let ("KV/Txn", Err(status)) = (call.name.as_str(), &answer)
-            && api::errors::is_refused_read(status.code() as i32, status.message())
-        {
-            self.shared.refused_read.store(true, Ordering::Relaxed);
         }
         match &answer {
             Ok(messages) => self.learn(call, &filled, messages),

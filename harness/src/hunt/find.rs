@@ -51,6 +51,9 @@ pub(crate) struct Find {
     pub(crate) store: String,
     #[serde(default)]
     pub(crate) version: String,
+    /// The releases of the members that produced it; empty unless the cluster was mixed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) releases: Vec<String>,
     /// The seed of its scenario's plan.
     #[serde(default)]
     pub(crate) seed: u32,
@@ -79,6 +82,7 @@ impl Find {
         self.title.clone_from(&seen.title);
         self.explanation.clone_from(&seen.explanation);
         self.known.clone_from(&seen.known);
+        self.releases.clone_from(&seen.releases);
         self.ends_again |= ends_again;
     }
 

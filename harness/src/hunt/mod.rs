@@ -5,14 +5,14 @@
 //! cluster of its own, with [`faults`] between the requests, compares what members hold before and after a restart
 //! ([`state`]) or the answers with those of a [`twin`], and has the checker judge the records; [`shrink`] finds the few
 //! requests that matter. [`places`] lists the functions that traffic reaches, to hold each of them once. [`finds`] stores
-//! one [`find`] for each cause, with a [`page`] and its [`script`], but for what is [`by_design`]; [`avoid`] recognises
+//! one [`find`] for each cause, with a [`page`] and its [`script`], except for behaviour by design; [`avoid`] recognises
 //! requests that would only show a find again.
 
 pub(crate) mod avoid;
-pub(crate) mod by_design;
 pub(crate) mod calls;
 mod client;
 pub(crate) mod draw;
+pub(crate) mod expiry;
 mod faults;
 pub(crate) mod find;
 pub(crate) mod finds;

@@ -30,6 +30,13 @@ pub(super) fn page(find: &Find, shown_by: &ShownBy) -> String {
             find.store
         ),
     };
+    if !find.releases.is_empty() {
+        let releases = find.releases.join(" and ");
+        let _ = writeln!(
+            text,
+            "* **Produced** by {releases}, in a cluster of several releases."
+        );
+    }
     let untried = NEWEST.iter().map(|version| format!("etcd@{version}"));
     let is_tried =
         |store: &String| *store == find.store || find.tried.iter().any(|one| one.store == *store);

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::history::Phase;
+use checker::known::AFTER_MEMBERSHIP_CHANGE;
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use futures_util::future::join_all;
-use serde_json::Value;
 use tokio::sync::watch;
 
 use super::calls;
 use super::client::{Client, POLL, QUIET, Records, Shared, Tally, is_auth, lock};
-use super::sequence::{Line, Names, Sequence};
-use super::state::{self, Difference, SHORT_TTL, State};
+use super::expiry::{self, NO_EXPIRY_WITHIN};
+use super::sequence::{Line, Names, Sequence, runs_second_store};
+use super::state::{self, Difference, State};
 use super::twin::Answers;
 use crate::admin::Admin;
 use crate::judging::Evidence;
@@ -89,7 +90,6 @@ impl<'a> Playing<'a> {
             unanswered: Mutex::default(),
             auth_is_on: AtomicBool::new(false),
             late: AtomicBool::new(false),
-            refused_read: AtomicBool::new(false),
             empty_fields: sequence.setup.empty_fields,
             complete: watch::Sender::new(match sequence.setup.empty_fields {
                 true => Records::Over,
@@ -145,7 +145,10 @@ impl<'a> Playing<'a> {
             lock(&self.shared.names).0.insert(name, first.into());
         }
         if let Some(store) = &sequence.setup.mixed {
-            for member in members.iter().skip(1).step_by(2) {
+            for (_, member) in (1..)
+                .zip(&members)
+                .filter(|(number, _)| runs_second_store(*number))
+            {
                 self.admin.cluster().swap(member, store).await?;
                 self.restart(member).await?;
             }
@@ -317,8 +320,17 @@ impl<'a> Playing<'a> {
             running &= self.admin.cluster().is_running(member).await;
         }
         if running {
+            let follows_change =
+                lock(&self.shared.tally)
+                    .iter()
+                    .any(|(call, [accepted, rejected, ..])| {
+                        call.starts_with("Cluster/")
+                            && call != "Cluster/MemberList"
+                            && accepted + rejected > 0
+                    });
             let kind = Kind {
                 request: call.clone(),
+                options: Vec::from_iter(follows_change.then(|| AFTER_MEMBERSHIP_CHANGE.to_owned())),
                 ..Kind::new(kind)
             };
             self.saw(Guarantee::Live, kind, title, Vec::new());
@@ -326,7 +338,7 @@ impl<'a> Playing<'a> {
         Ok(())
     }
 
-    /// Notes what is broken, and by which call that shows.
+    /// Adds a violation to the evidence.
     pub(super) fn saw(
         &mut self,
         guarantee: Guarantee,
@@ -337,9 +349,6 @@ impl<'a> Playing<'a> {
         let mut finding = Finding::new(title, explanation);
         finding.kind = Some(kind);
         finding.at = Some(self.shared.recorder.clock().now());
-        if self.shared.refused_read.load(Ordering::Relaxed) {
-            finding.facts.after.push("refused-read-in-txn".into());
-        }
         self.evidence.push((guarantee, finding));
     }
 
@@ -365,10 +374,18 @@ impl<'a> Playing<'a> {
         Ok(false)
     }
 
-    /// Compares what members hold: with each other, and with what they hold after a restart. Says whether all of it
-    /// could be compared.
+    /// Compares the members' states with each other, and the first member's with its state after a restart. Returns
+    /// whether everything could be compared.
     async fn compare(&mut self) -> anyhow::Result<bool> {
-        self.end_short_leases().await?;
+        let began = Instant::now();
+        let has_no_short_lease = expiry::revoke_short_leases(&mut self.clients[0]).await?;
+        let shared = self.shared.clone();
+        // A request that timed out can take effect, and a lease can expire, between two reads.
+        let keys_are_stable = || {
+            has_no_short_lease
+                && began.elapsed() < NO_EXPIRY_WITHIN
+                && !shared.late.load(Ordering::Relaxed)
+        };
         // Learners answer few questions.
         let members = self.admin.cluster().voters().await;
         let mut before = Vec::new();
@@ -382,7 +399,8 @@ impl<'a> Playing<'a> {
         let mut named = Vec::new();
         for (state, member) in before.iter().zip(&members).skip(1) {
             let whom = [members[0].as_str(), member];
-            self.differ(Guarantee::Converges, &before[0], state, whom, &mut named);
+            let found = state::differences(&before[0], state, keys_are_stable());
+            self.report(Guarantee::Converges, found, whom, &mut named);
         }
         let first = &members[0];
         self.restart(first).await?;
@@ -393,32 +411,24 @@ impl<'a> Playing<'a> {
             return Ok(false);
         };
         let when = ["before", "after the restart"];
-        self.differ(Guarantee::Durable, &before[0], &after, when, &mut named);
-        Ok(!self.shared.late.load(Ordering::Relaxed))
+        let found = state::differences(&before[0], &after, keys_are_stable());
+        self.report(Guarantee::Durable, found, when, &mut named);
+        Ok(keys_are_stable())
     }
 
-    /// Notes what differs, but for calls that were named: one cause shows between several pairs.
-    fn differ(
+    /// Adds differences to the evidence, once for each method: one cause makes several pairs of states differ.
+    fn report(
         &mut self,
         broken: Guarantee,
-        one: &State,
-        other: &State,
+        differences: Vec<Difference>,
         whose: [&str; 2],
         named: &mut Vec<&'static str>,
     ) {
-        let late = self.shared.late.load(Ordering::Relaxed);
-        for found in state::differences(one, other) {
+        for found in differences {
             if named.contains(&found.call) {
                 continue;
             }
             named.push(found.call);
-            if late
-                && ["KV/", "Lease/", "Maintenance/HashKV"]
-                    .iter()
-                    .any(|of| found.call.starts_with(of))
-            {
-                continue;
-            }
             let Difference { call, field, .. } = &found;
             let title = match broken {
                 Guarantee::Durable => format!("{call} answers otherwise after a restart: {field}"),
@@ -505,27 +515,5 @@ impl<'a> Playing<'a> {
             ..Line::new("KV/Compact", again)
         };
         self.clients[0].ask(&line).await.map(|_| ())
-    }
-
-    async fn end_short_leases(&mut self) -> anyhow::Result<()> {
-        let list = Line::new("Lease/LeaseLeases", Value::Null);
-        let Some(leases) = self.clients[0].read(&list).await? else {
-            return Ok(());
-        };
-        for lease in leases["leases"].as_array().into_iter().flatten() {
-            let request = serde_json::json!({"ID": lease["ID"]});
-            let asked = Line::new("Lease/LeaseTimeToLive", request.clone());
-            let Some(answer) = self.clients[0].read(&asked).await? else {
-                continue;
-            };
-            let ttl = answer["grantedTTL"]
-                .as_str()
-                .and_then(|ttl| ttl.parse().ok());
-            if ttl.is_none_or(|ttl: i64| ttl < SHORT_TTL) {
-                let revoke = Line::new("Lease/LeaseRevoke", request);
-                self.clients[0].ask(&revoke).await?;
-            }
-        }
-        Ok(())
     }
 }

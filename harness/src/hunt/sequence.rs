@@ -49,6 +49,11 @@ pub(crate) enum Twin {
     Store(String),
 }
 
+/// Whether the member with this number, counted from 1, runs [`Setup::mixed`].
+pub(crate) fn runs_second_store(number: u32) -> bool {
+    number.is_multiple_of(2)
+}
+
 impl Setup {
     /// So many members and clients, and nothing else.
     pub(crate) fn of(members: u32, clients: u32) -> Self {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Instant;
 
 use anyhow::Context as _;
 use scenarios::plan::{AuthPlan, Plan, Planted, StoreKind};
@@ -11,8 +12,9 @@ use scenarios::{Overrides, Scenario};
 pub(crate) use super::client::Tally;
 use super::find::REQUESTS;
 use super::playing::{Look, Playing};
-use super::sequence::{Fault, Line, Sequence, Twin};
+use super::sequence::{Fault, Line, Sequence, Setup, Twin};
 use super::sign::{Seen, Sign};
+use super::state::SHORT_TTL;
 use super::twin::Answers;
 use crate::admin::Admin;
 use crate::judging::{self, EVIDENCE, Evidence};
@@ -112,8 +114,8 @@ impl Player {
         }
     }
 
-    /// Whether a sequence shows this; `quickly`: in its records, without the restart at its end. One that cannot be
-    /// played does not: a member may refuse to start with only some of its flags.
+    /// Whether a sequence reproduces this symptom; `quickly` omits the final restart and comparison. Fails if the
+    /// machine cannot run a cluster at all.
     pub(crate) fn shows(
         &self,
         sequence: &Sequence,
@@ -125,18 +127,19 @@ impl Player {
             out: out.path().into(),
             ..self.clone()
         };
-        let played = match quickly && sequence.setup.twin.is_none() {
-            true => player.play_once(sequence, 1, Look::Records),
-            false => player.play(sequence, 1),
+        let play = |sequence: &Sequence| {
+            let played = if quickly && sequence.setup.twin.is_none() {
+                player.play_once(sequence, 1, Look::Records)
+            } else {
+                player.play(sequence, 1)
+            };
+            Ok(played?.seen.iter().any(|seen| seen.sign.is_same(sign)))
         };
-        match played {
-            Ok(played) => Ok(played.seen.iter().any(|one| one.sign.is_same(sign))),
-            Err(error) if error.is::<Interrupted>() => Err(error),
-            Err(_) => Ok(false),
-        }
+        reproduces(sequence, play)
     }
 
     fn play_twice(&self, sequence: &Sequence, twin: &Twin, seed: u64) -> anyhow::Result<Played> {
+        let began = Instant::now();
         let mut first = self.play_once(sequence, seed, Look::Answers)?;
         if first.is_find() {
             first.sent.setup.twin = None;
@@ -166,6 +169,10 @@ impl Player {
         if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty())
             || first.is_alone_with_a_bug(&second)
         {
+            return Ok(first);
+        }
+        // On a very slow machine, even the long leases of a twin can have expired.
+        if began.elapsed().as_secs() >= SHORT_TTL.cast_unsigned() {
             return Ok(first);
         }
         let answers = second.answers.into_iter();
@@ -295,11 +302,65 @@ impl Player {
     }
 }
 
+/// Calls `play` until it gives a result. A sequence that fails twice while a plain cluster of its size works cannot be
+/// played, and so does not reproduce: etcd rejects some subsets of a valid set of flags.
+fn reproduces(
+    sequence: &Sequence,
+    mut play: impl FnMut(&Sequence) -> anyhow::Result<bool>,
+) -> anyhow::Result<bool> {
+    let control = Sequence {
+        setup: Setup::of(sequence.setup.members, 1),
+        lines: Vec::new(),
+    };
+    for _ in 0..2 {
+        match play(sequence) {
+            Err(error) if !error.is::<Interrupted>() => play(&control)?,
+            result => return result,
+        };
+    }
+    Ok(false)
+}
+
 pub(super) fn add(sum: &mut Tally, tally: &Tally) {
     for (call, counts) in tally {
         let sums = sum.entry(call.clone()).or_default();
         sums.iter_mut()
             .zip(counts)
             .for_each(|(sum, count)| *sum += count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The result if the sequence and the control, which has no lines, fail so many times before they work.
+    fn after_failures(mut of_sequence: u32, mut of_control: u32) -> Option<bool> {
+        let sequence = Sequence {
+            setup: Setup::of(3, 1),
+            lines: vec![Line::of_fault(Fault::Wait, 1)],
+        };
+        let result = reproduces(&sequence, |played| {
+            let is_control = played.lines.is_empty();
+            let failures = if is_control {
+                &mut of_control
+            } else {
+                &mut of_sequence
+            };
+            if *failures > 0 {
+                *failures -= 1;
+                anyhow::bail!("no member started");
+            }
+            Ok(!is_control)
+        });
+        result.ok()
+    }
+
+    #[test]
+    fn a_failed_try_is_repeated_and_a_failing_machine_is_an_error() {
+        assert_eq!(after_failures(0, 9), Some(true));
+        assert_eq!(after_failures(1, 0), Some(true));
+        assert_eq!(after_failures(9, 0), Some(false));
+        assert_eq!(after_failures(9, 9), None);
     }
 }

@@ -1,135 +1,114 @@
-//! Distinguishes the causes of finds.
+//! Extracts the distinct findings of a session from its verdict.
 
-use checker::judge::Shown;
+use checker::known::Failure;
+pub(crate) use checker::known::Symptom as Sign;
 use checker::verdict::{Guarantee, Judgement};
-use serde::{Deserialize, Serialize};
+use scenarios::bugs;
 
-/// What was seen, whichever keys, numbers and members it was with. What has the same sign has the same cause, as far as
-/// is known.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Sign {
-    /// The guarantee that is violated.
-    pub(crate) by: String,
-    /// The request whose answer is wrong.
-    pub(crate) call: String,
-    /// What is wrong with it.
-    pub(crate) what: String,
-    /// The last words of a process in its log.
-    pub(crate) says: String,
-    /// The functions of etcd's that it ended in; other releases may call them otherwise.
-    pub(crate) site: String,
-}
-
-impl Sign {
-    pub(crate) fn is_crash(&self) -> bool {
-        self.by == Guarantee::ProcessStaysUp.name()
-    }
-
-    pub(crate) fn is_hang(&self) -> bool {
-        self.by == Guarantee::Live.name()
-    }
-
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self == other || self.is_same_crash(other)
-    }
-
-    /// Whether both are ends of a process in one function, or for one reason that it gave.
-    fn is_same_crash(&self, other: &Self) -> bool {
-        let innermost = |sign: &Self| sign.site.split(" < ").next().unwrap_or_default().to_owned();
-        let reason = |sign: &Self| {
-            let says = sign.says.strip_prefix("panic: ").unwrap_or(&sign.says);
-            let end = [": ", " ["].into_iter().filter_map(|end| says.find(end));
-            let reason = &says[..end.min()?];
-            let says_nothing = ["runtime error", "fatal error", "execute job failed"];
-            (!says_nothing.contains(&reason)).then(|| reason.to_owned())
-        };
-        let same_place = !self.site.is_empty() && innermost(self) == innermost(other);
-        self.is_crash()
-            && other.is_crash()
-            && (same_place || reason(self).is_some() && reason(self) == reason(other))
-    }
-
-    /// Whether another release shows the same.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
-        let without_site = |sign: &Self| Self {
-            site: String::new(),
-            ..sign.clone()
-        };
-        // Releases crash on one request in different words.
-        without_site(self) == without_site(other) || self.is_crash() && other.is_crash()
-    }
-}
-
-/// Something that is wrong.
+/// One finding of a session.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) sign: Sign,
     pub(crate) title: String,
     pub(crate) explanation: Vec<String>,
-    /// The known bug that it is.
+    /// The known bug that it is attributed to.
     pub(crate) known: Option<String>,
+    /// Why it is intended behaviour of etcd, if it is.
+    pub(crate) by_design: Option<&'static str>,
+    /// The releases of the members that produced it; empty unless the cluster was mixed.
+    pub(crate) releases: Vec<String>,
 }
 
 impl Seen {
-    /// What a judgement shows, each sign once. Whatever else is wrong beside a crash is taken to follow from it.
+    /// The findings of a verdict, one for each symptom and attribution. Hangs and later findings in a run with a crash
+    /// are taken to be its consequences.
     pub(crate) fn all_in(judgement: &Judgement) -> Vec<Self> {
+        let first_crash = Failure::each(judgement)
+            .filter(|(failure, _)| failure.guarantee == Some(Guarantee::ProcessStaysUp))
+            .map(|(_, finding)| finding.at.unwrap_or(0))
+            .min();
         let mut all: Vec<Self> = Vec::new();
-        for (shown, finding) in Shown::each(judgement) {
-            let [what, request, field] = shown.kind;
-            let sign = Sign {
-                by: shown.guarantee.map_or("", |one| one.name()).to_owned(),
-                call: request,
-                what: format!("{what} {field}").trim_end().to_owned(),
-                says: shown.says,
-                site: finding.facts.site.clone(),
-            };
+        for (failure, finding) in Failure::each(judgement) {
+            let sign = failure.symptom();
+            let follows = |crash: u64| sign.is_hang() || finding.at.is_none_or(|at| at >= crash);
+            if !sign.is_crash() && first_crash.is_some_and(follows) {
+                continue;
+            }
             let seen = Self {
                 sign,
                 title: finding.title.clone(),
                 explanation: finding.explanation.clone(),
-                known: shown.known.first().cloned(),
+                known: failure.known.first().cloned(),
+                by_design: failure
+                    .guarantee
+                    .and_then(|guarantee| bugs::by_design(guarantee, finding)),
+                releases: finding.facts.releases.clone(),
             };
-            match all.iter_mut().find(|one| one.sign.is_same(&seen.sign)) {
-                // The log of one member may be cut short before the functions.
-                Some(one) if one.sign.site < seen.sign.site => *one = seen,
+            match all
+                .iter_mut()
+                .find(|earlier| earlier.is_duplicate_of(&seen))
+            {
+                // One member's log may be cut off before the stack trace.
+                Some(earlier) if earlier.sign.site < seen.sign.site => *earlier = seen,
                 Some(_) => {}
                 None => all.push(seen),
             }
         }
-        if all.iter().any(|one| one.sign.is_crash()) {
-            all.retain(|one| one.sign.is_crash());
-        }
+        all.sort_by_key(|seen| !seen.sign.is_crash());
         all
+    }
+
+    /// A known finding does not hide a new one with the same symptom, unless the latter is a crash without a stack
+    /// trace, which no signature with a `site` can match.
+    fn is_duplicate_of(&self, other: &Self) -> bool {
+        let lacks_trace = |seen: &Self| seen.sign.is_crash() && seen.sign.site.is_empty();
+        self.sign.is_same(&other.sign)
+            && ((&self.known, self.by_design) == (&other.known, other.by_design)
+                || lacks_trace(self)
+                || lacks_trace(other))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
+    /// The kind and attribution of each distinct finding.
+    fn seen(findings: &[(&str, &str, u64, Option<&str>)]) -> Vec<(String, bool)> {
+        let checks: Vec<Value> = findings
+            .iter()
+            .map(|(guarantee, what, at, issue)| {
+                let finding = json!({"title": "", "explanation": [], "kind": {"what": what}, "at": at, "issue": issue});
+                json!({"guarantee": guarantee, "verdict": "violated", "engine": "", "summary": "", "findings": [finding]})
+            })
+            .collect();
+        let verdict = json!({"major": 1, "minor": 0, "build": "", "options": [], "complete": true, "verdict": "violated",
+            "exit": 1, "new": 1, "guarantee": null, "checks": checks, "operations": []});
+        let all = Seen::all_in(&serde_json::from_value(verdict).unwrap());
+        all.into_iter()
+            .map(|seen| (seen.sign.what, seen.known.is_some()))
+            .collect()
+    }
+
     #[test]
-    fn crashes_are_the_same_by_function_or_by_reason() {
-        let crash = |says: &str, site: &str| Sign {
-            by: Guarantee::ProcessStaysUp.name().into(),
-            says: says.into(),
-            site: site.into(),
-            ..Sign::default()
-        };
-        let one = crash(
-            "cannot open: no such file",
-            "wal.Open < etcdserver.NewServer",
-        );
-        let same = [
-            ("cannot open: is a directory", "snap.Load"),
-            // Its log was cut short.
-            ("panic: cannot open [recovered]", ""),
-            ("panic: index out of range", "wal.Open < etcdserver.apply"),
-        ];
-        for (says, site) in same {
-            assert!(one.is_same_crash(&crash(says, site)), "{says}");
-        }
-        let other = crash("panic: nil pointer", "wal.Save");
-        assert!(!other.is_same_crash(&crash("panic: nil pointer", "auth.Check")));
-        assert!(!one.is_same_crash(&other) && one.is_same_crash(&crash("cannot open: x", "")));
+    fn a_known_crash_does_not_hide_an_earlier_wrong_response() {
+        let found = seen(&[
+            ("linearizable", "count", 10, None),
+            ("durable", "lost", 30, None),
+            ("live", "hangs", 15, None),
+            ("process-stays-up", "exit", 20, Some("etcd #1")),
+        ]);
+        assert_eq!(found, [("exit".into(), true), ("count".into(), false)]);
+    }
+
+    #[test]
+    fn a_known_finding_does_not_hide_a_new_one_of_its_kind() {
+        let found = seen(&[
+            ("watch", "prev-kv", 10, Some("etcd #1")),
+            ("watch", "prev-kv", 20, None),
+        ]);
+        assert_eq!(found, [("prev-kv".into(), true), ("prev-kv".into(), false)]);
     }
 }

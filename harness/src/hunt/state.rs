@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::expiry::depends_on_keys;
 use super::sequence::{Line, all_keys};
 
 /// Leases of fewer seconds may expire during a session.
@@ -128,11 +129,17 @@ fn sort(value: &mut Value) {
     }
 }
 
-/// The first difference of each call. Answers that follow from lists are compared where these agree.
-pub(super) fn differences(one: &State, other: &State) -> Vec<Difference> {
+/// The first difference in each method's responses. Details of list elements are compared only if the lists agree,
+/// and keys, leases and hashes only if `keys_are_stable`.
+pub(super) fn differences(one: &State, other: &State, keys_are_stable: bool) -> Vec<Difference> {
+    // Without a linearizable read before them, a member's local responses may be stale.
+    let is_current = |state: &State| !state.contains(&("KV/Range", REFUSED.into()));
     let mut found: Vec<Difference> = Vec::new();
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
-    for (call, answer) in one {
+    for (call, answer) in one
+        .iter()
+        .filter(|(call, _)| keys_are_stable || !depends_on_keys(call))
+    {
         let number = seen.entry(call).or_default();
         let same = other.iter().filter(|(of, _)| of == call);
         let beside = same.map(|(_, answer)| answer).nth(*number);
@@ -148,11 +155,15 @@ pub(super) fn differences(one: &State, other: &State) -> Vec<Difference> {
         if [answer, beside].contains(&&Value::from(REFUSED)) {
             continue;
         }
-        // Hashes of different revisions say nothing.
-        let first = ["hashRevision"].into_iter().find_map(|name| {
-            let (field, one, other) = difference(&answer[name], &beside[name])?;
-            Some((format!("{name}{field}"), one, other))
-        });
+        // Hashes of different revisions are not comparable, so the revisions are the difference.
+        let revisions = (&answer["hashRevision"], &beside["hashRevision"]);
+        let first = match revisions {
+            (ours, theirs) if ours == theirs => None,
+            (Value::Null, _) | (_, Value::Null) => Some("hashRevision"),
+            _ if is_current(one) && is_current(other) => Some("revision"),
+            _ => continue,
+        };
+        let first = first.map(|field| (field.to_owned(), revisions.0.clone(), revisions.1.clone()));
         if let Some((field, one, other)) = first.or_else(|| difference(answer, beside)) {
             found.push(Difference {
                 call,
@@ -231,10 +242,32 @@ mod tests {
             let roles = [("Auth/RoleList", json!({"roles": ["root"]}))];
             list.into_iter().chain(each).chain(roles).collect()
         };
-        let found = differences(&state(&["1", "2"]), &state(&["2"]));
+        let found = differences(&state(&["1", "2"]), &state(&["2"]), true);
         let calls: Vec<_> = found.iter().map(|one| one.call).collect();
         assert_eq!(calls, ["Lease/LeaseLeases"]);
-        assert_eq!(differences(&state(&["1"]), &state(&["1"])), []);
+        assert_eq!(differences(&state(&["1"]), &state(&["1"]), true), []);
+        assert_eq!(differences(&state(&["1", "2"]), &state(&["2"]), false), []);
+    }
+
+    #[test]
+    fn members_at_different_revisions_are_told_from_a_hash_without_a_revision() {
+        let field = |range: Value, revision: Value| {
+            let state = |revision| {
+                vec![
+                    ("KV/Range", range.clone()),
+                    ("Maintenance/HashKV", json!({"hashRevision": revision})),
+                ]
+            };
+            differences(&state(json!("9")), &state(revision), true)
+                .pop()
+                .map(|found| found.field)
+        };
+        assert_eq!(field(json!({}), json!("8")).as_deref(), Some("revision"));
+        assert_eq!(
+            field(json!({}), Value::Null).as_deref(),
+            Some("hashRevision")
+        );
+        assert_eq!(field(REFUSED.into(), json!("8")), None);
     }
 
     #[test]

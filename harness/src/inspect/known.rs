@@ -1,6 +1,7 @@
 //! Matches the state of members' files with known bugs.
 
 use api::pb::storagepb::InternalRequest;
+use checker::known::{DiskSymptom, writes_with_rejectable_read};
 use checker::verdict::Guarantee;
 use datadir::Member;
 use reports::inspection::{Bug, Inspection, Wrong};
@@ -9,7 +10,7 @@ use semver::Version;
 
 use super::replay;
 
-/// Names the bug that does just this, where the release or its branch has one alone; else all that can.
+/// Names the known bug with this symptom, or lists them if the release or its branch has several.
 pub(super) fn name(
     found: &mut Inspection,
     members: &[(usize, &Member)],
@@ -19,26 +20,27 @@ pub(super) fn name(
     if wrong.is_none() && found.since.is_none() {
         return;
     }
-    let ids = candidates(found, wrong.as_ref(), members);
-    if ids.is_empty() {
+    let Some(symptom) = symptom(found, wrong.as_ref(), members) else {
         if matches!(wrong, Some(Wrong::Otherwise { .. })) {
             list(found, release);
         }
         return;
-    }
+    };
     let branch = members.iter().find_map(|(_, member)| branch(member));
-    let possible = ids.iter().filter_map(|id| {
-        let bug = bugs::find(id)?;
-        let range = match release {
-            Some(release) => bug.releases.range_of(release),
-            None => bug
-                .releases
-                .ranges()
-                .iter()
-                .find(|range| is_of(range, branch)),
-        };
-        Some((bug, range?))
-    });
+    let possible = bugs::record()
+        .iter()
+        .filter(|bug| bug.on_disk.contains(&symptom))
+        .filter_map(|bug| {
+            let range = match release {
+                Some(release) => bug.releases.range_of(release),
+                None => bug
+                    .releases
+                    .ranges()
+                    .iter()
+                    .find(|range| is_of(range, branch)),
+            };
+            Some((bug, range?))
+        });
     let possible: Vec<_> = possible.collect();
     if let [(bug, range)] = possible.as_slice() {
         found.bug = Some(Bug {
@@ -77,42 +79,44 @@ fn is_of(range: &Range, branch: Option<(u64, u64)>) -> bool {
     })
 }
 
-/// The bugs that do this to a member, by their ids.
-fn candidates(
+/// Classifies the fault, for the lookup in the known-bug list.
+fn symptom(
     found: &Inspection,
     wrong: Option<&Wrong>,
     members: &[(usize, &Member)],
-) -> &'static [&'static str] {
+) -> Option<DiskSymptom> {
     let logs = || members.iter().filter_map(|(_, member)| member.log.as_ref());
     let request = |index: u64| logs().find_map(|log| log.entries.get(&index)?.request());
     let since = found.since.as_ref().and_then(|since| since.entry);
     let since = since.and_then(request);
-    // Rights decide what a user's request does.
+    // Permissions decide the effect of a user's request.
     let by_user = since.as_ref().is_some_and(|request| {
         let header = request.header.as_ref();
         header.is_some_and(|header| !header.username.is_empty())
     });
-    let refused = since
-        .as_ref()
-        .is_some_and(|request| replay::reads(request).any(|read| by_user || read.revision > 0));
-    let by_snapshot = logs().any(|log| log.snapshot > 0);
+    let has_rejectable_read = since
+        .and_then(replay::recorded_form_with_reads)
+        .is_some_and(|request| writes_with_rejectable_read(&request, by_user));
+    let has_snapshot = logs().any(|log| log.snapshot > 0);
     let Some(wrong) = wrong else {
-        return if refused { &["18667"] } else { &[] };
+        return has_rejectable_read.then_some(DiskSymptom::RejectableRead);
     };
-    match wrong {
-        _ if found.split => &["flipped-bit-cuts"],
-        _ if refused => &["18667"],
-        Wrong::Twice { .. } | Wrong::Again { .. } if by_snapshot => &["14685", "PR 13933"],
-        Wrong::Twice { .. } | Wrong::Again { .. } => &["14685"],
-        _ if by_user => &["14571", "13883", "PR 14409"],
+    Some(match wrong {
+        _ if found.split => DiskSymptom::SplitWal,
+        _ if has_rejectable_read => DiskSymptom::RejectableRead,
+        Wrong::Twice { .. } | Wrong::Again { .. } if has_snapshot => {
+            DiskSymptom::AppliedTwiceAfterSnapshot
+        }
+        Wrong::Twice { .. } | Wrong::Again { .. } => DiskSymptom::AppliedTwice,
+        _ if by_user => DiskSymptom::UserRequest,
         Wrong::Lost { entry } => match request(*entry) {
-            Some(request) if lease_of(&request) < 0 => &["PR 13676"],
-            _ => &["13766"],
+            Some(request) if lease_of(&request) < 0 => DiskSymptom::NegativeLease,
+            _ => DiskSymptom::LostEntry,
         },
-        Wrong::Behind { .. } => &["17780", "13766"],
-        Wrong::Stuck { .. } => &["22340", "20271"],
-        Wrong::Otherwise { .. } | Wrong::Damaged { .. } => &[],
-    }
+        Wrong::Behind { .. } => DiskSymptom::RevisionBehind,
+        Wrong::Stuck { .. } => DiskSymptom::CannotStart,
+        Wrong::Otherwise { .. } | Wrong::Damaged { .. } => return None,
+    })
 }
 
 /// The lease that a request ends or binds a key to; 0 where it has none.

@@ -322,16 +322,6 @@ pub(super) fn puts(request: &InternalRequest) -> Vec<&pb::PutRequest> {
     puts
 }
 
-/// The reads of a transaction.
-pub(super) fn reads(request: &InternalRequest) -> impl Iterator<Item = &pb::RangeRequest> {
-    let ops = request.txn.iter();
-    let ops = ops.flat_map(|txn| txn.success.iter().chain(&txn.failure));
-    ops.filter_map(|op| match &op.request {
-        Some(pb::request_op::Request::RequestRange(read)) => Some(read),
-        _ => None,
-    })
-}
-
 /// An entry in words: the request, and whose it was.
 pub(super) fn describe(log: &Log, index: u64) -> Option<String> {
     let entry = log.entries.get(&index)?;
@@ -353,7 +343,7 @@ pub(super) fn describe(log: &Log, index: u64) -> Option<String> {
     Some(text + &by.unwrap_or_default())
 }
 
-fn recorded_form_with_reads(request: InternalRequest) -> Option<Request> {
+pub(super) fn recorded_form_with_reads(request: InternalRequest) -> Option<Request> {
     match request.txn {
         Some(txn) => Some(Request::Txn(recorded::txn(txn)?)),
         None => recorded_form(request),

@@ -269,6 +269,29 @@ fn a_find_is_shrunk_though_a_smaller_cluster_does_not_start() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.6.17 and 3.7.4"]
+fn a_finding_in_a_mixed_cluster_is_a_bug_of_the_release_that_responded() {
+    let gauntlet = Gauntlet::new();
+    let read = json!({"success": [{"requestRange": {"key": "cQ==", "keysOnly": true}}]});
+    let lines = [
+        json!({"members": 3, "clients": 1, "mixed": "etcd@3.7.4"}),
+        json!({"call": "Lease/LeaseGrant", "member": 3, "request": {"ID": "9", "TTL": "900"}}),
+        json!({"call": "KV/Put", "request": {"key": "cQ==", "lease": "9"}}),
+        json!({"call": "KV/Txn", "member": 2, "request": read}),
+    ];
+    write(&gauntlet, "r.jsonl", &lines);
+    let (code, printed) = call(
+        &gauntlet,
+        "hunt --replay r.jsonl --store etcd@3.6.17 --store etcd@3.7.4",
+    );
+    assert_eq!(code, 5, "{printed}");
+    assert!(
+        printed.contains("#22209") && printed.contains("Seen on 3.7.4"),
+        "{printed}"
+    );
+}
+
+#[test]
 fn bisect_takes_the_requests_of_a_find() {
     let gauntlet = Gauntlet::new();
     let lines = [

@@ -9,7 +9,7 @@ use scenarios::plan::about;
 
 use super::Bug;
 use super::proof::{SHORT, user_of};
-use super::sentence::{changed, others};
+use super::sentence::{changed, leading, others};
 use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
 use crate::{Report, capital, clock};
@@ -279,6 +279,12 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
             ));
         }
     }
+    if let Some((_, finding)) = leading(judgement)
+        && !finding.facts.releases.is_empty()
+    {
+        let releases = printable(&and(&finding.facts.releases));
+        text.push(format!("Seen on {releases}."));
+    }
     let named = planted.into_iter().chain(known).chain(possible);
     (text.join(" "), named.collect())
 }
@@ -301,7 +307,15 @@ impl Bug {
 
 /// A bug by the name that judgements have for it.
 fn bug(report: &Report<'_>, name: &str) -> Bug {
-    let of_release = bugs::of(report.plan);
+    let known = report
+        .judgement
+        .known
+        .iter()
+        .find(|known| known.issue == name);
+    let seen_on = std::iter::once(&report.plan.store)
+        .chain(&report.plan.swaps)
+        .find(|store| known.is_some_and(|known| known.release == store.version));
+    let of_release = seen_on.map_or_else(|| bugs::of(report.plan), bugs::of_store);
     let range = of_release.iter().find(|(bug, _)| bug.name() == name);
     let fixed_in = range.and_then(|(_, range)| range.to.as_ref());
     let short = name.trim_start_matches("etcd ");

@@ -3,7 +3,9 @@
 //! All facts about known bugs are read from here: what is expected of a scenario, what can
 //! be planted, what the self-test has to catch, and what verdicts name.
 
+mod by_design;
 mod expect;
+mod lint;
 mod plant;
 mod read;
 mod releases;
@@ -12,20 +14,22 @@ use std::fmt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use checker::judge::Mark;
+use checker::known::{DiskSymptom, Signature};
 use checker::verdict::Guarantee;
 use semver::Version;
 use serde::Deserialize;
 
+pub use by_design::by_design;
 pub use expect::expectations;
+pub use lint::built_in_warnings;
 pub use plant::{Planting, describe, note, plant};
 pub use read::parse;
 pub use releases::{FIRST, NEWEST, Range, Releases};
 
-use crate::error::Error;
+use crate::error::{Error, Problem};
 use crate::names::nearest;
 use crate::plan::{Plan, PlantedBy, Returns};
-use crate::stores::pin::StoreKind;
+use crate::stores::pin::{StoreKind, StorePin};
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,16 +63,32 @@ pub struct Bug {
     switched_on: Option<Vec<String>>,
     /// How the row was checked.
     pub source: Source,
-    /// The findings that distinguish it from other bugs of its scenarios, by `what` of their kind.
+    /// Kinds of finding, one of which must occur for attribution by scenario.
     #[serde(default)]
     pub marks: Vec<String>,
-    /// By what it is recognised, whatever the scenario; any of these.
-    #[serde(default, deserialize_with = "read::marks")]
-    pub shows: Vec<Mark>,
+    /// Its signatures, any of which identifies it in every scenario.
+    #[serde(default, deserialize_with = "read::signatures")]
+    pub shows: Vec<Signature>,
     /// The trigger that scenarios avoid unless they are about this bug; only for minor bugs.
     pub avoid: Option<crate::Trigger>,
+    /// The faults in members' files by which `inspect` names it.
+    #[serde(default)]
+    pub on_disk: Vec<DiskSymptom>,
+    /// Whether the embedded store has it without any switch.
+    #[serde(default)]
+    embedded: bool,
+    /// Requests that most sessions of a hunt leave out, because the bug would mask others.
+    pub hunt_avoids: Option<AvoidedRequests>,
     /// How it is put back into releases that have its fix.
     pub put_back: Option<PutBack>,
+}
+
+/// A class of requests that a hunt can leave out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AvoidedRequests {
+    /// Transactions that write, and have a read that a member can reject.
+    RejectableRead,
 }
 
 /// A call of the fix that is skipped, so that the bug is back.
@@ -131,6 +151,19 @@ pub enum Source {
 }
 
 impl Bug {
+    /// The range of affected releases that contains this store, if any.
+    fn range_in(&self, store: &StorePin) -> Option<&Range> {
+        let release = match store.kind {
+            StoreKind::Etcd if self.store == ETCD => store.release()?,
+            StoreKind::Embedded if self.embedded => EMBEDDED.clone(),
+            StoreKind::Command if store.program().as_ref() == Some(&self.store) => {
+                store.version.parse().ok()?
+            }
+            _ => return None,
+        };
+        self.releases.range_of(&release)
+    }
+
     /// The scenario to show it by; none where none shows it, or too rarely.
     pub fn shown_by(&self) -> Option<&str> {
         // What is known by its kind may show rarely: it is certain when it does.
@@ -189,11 +222,8 @@ fn etcd() -> String {
     ETCD.into()
 }
 
-/// The release that the embedded store answers as, and its bugs that the store always has: no switch plants them.
-static EMBEDDED: (Version, &[&str]) = (
-    Version::new(3, 5, 16),
-    &["false-corrupt-alarm", "negative-revision-in-txn"],
-);
+/// The release that the embedded store imitates.
+static EMBEDDED: Version = Version::new(3, 5, 16);
 
 static RECORD: OnceLock<Vec<Bug>> = OnceLock::new();
 
@@ -220,13 +250,35 @@ pub fn add(file: &str) -> Result<(), Error> {
 ///
 /// If the record was read before: what was answered then would no longer hold.
 pub fn change(file: Option<&str>, forgotten: &[String]) -> Result<(), Error> {
+    load(file, forgotten, &[]).map(drop)
+}
+
+/// As [`change`], and returns a warning for each value in the file that no finding can have. `methods` are the API's
+/// gRPC methods, such as `KV/Range`.
+///
+/// # Panics
+///
+/// If the known-bug list has already been read.
+pub fn load(
+    file: Option<&str>,
+    forgotten: &[String],
+    methods: &[&str],
+) -> Result<Vec<String>, Error> {
     let mut bugs = built_in();
+    let mut warnings = Vec::new();
     if let Some(file) = file {
         let text = checker::history::read_text(Path::new(file)).map_err(|source| Error::Read {
             path: file.into(),
             source,
         })?;
-        bugs.extend(read::parse_beside(&bugs, file, &text)?);
+        for bug in read::parse_beside(&bugs, file, &text)? {
+            let messages = lint::unknown_values(bug.get_ref(), methods).into_iter();
+            warnings.extend(
+                messages
+                    .map(|message| format!("{file}:{}", Problem::at(&text, bug.span(), message))),
+            );
+            bugs.push(bug.into_inner());
+        }
     }
     for id in forgotten {
         let id = id.trim_start_matches('#');
@@ -244,7 +296,7 @@ pub fn change(file: Option<&str>, forgotten: &[String]) -> Result<(), Error> {
     }
     let changed = RECORD.set(worst_first(bugs));
     assert!(changed.is_ok(), "the record is changed before it is read");
-    Ok(())
+    Ok(warnings)
 }
 
 fn worst_first(mut bugs: Vec<Bug>) -> Vec<Bug> {
@@ -277,31 +329,19 @@ pub fn find(id: &str) -> Option<&'static Bug> {
     record().iter().find(|bug| bug.id == id)
 }
 
-/// Those that the releases of this plan have, each with the range that it is in.
+/// The bugs of all stores that this plan runs, each with its range in the first store that has it.
 pub fn of(plan: &Plan) -> Vec<(&'static Bug, &'static Range)> {
-    let pin = &plan.store;
-    let (store, releases) = match pin.kind {
-        StoreKind::Etcd => (ETCD.to_owned(), plan.releases()),
-        StoreKind::Embedded => {
-            let (release, shared) = &EMBEDDED;
-            let mut bugs = of_release(release);
-            bugs.retain(|(bug, _)| shared.contains(&bug.id.as_str()));
-            return bugs;
-        }
-        StoreKind::Command => {
-            let release = Version::parse(&pin.version);
-            (
-                pin.program().unwrap_or_default(),
-                release.into_iter().collect(),
-            )
-        }
-    };
     let has = |bug: &'static Bug| {
-        let mut ranges = releases.iter().filter_map(|one| bug.releases.range_of(one));
-        Some((bug, ranges.next()?))
+        let mut stores = std::iter::once(&plan.store).chain(&plan.swaps);
+        Some((bug, stores.find_map(|store| bug.range_in(store))?))
     };
-    let bugs = record().iter().filter(|bug| bug.store == store);
-    bugs.filter_map(has).collect()
+    record().iter().filter_map(has).collect()
+}
+
+/// The bugs of one store, each with its range. A custom build has the bugs of the version that it reports.
+pub fn of_store(store: &StorePin) -> Vec<(&'static Bug, &'static Range)> {
+    let has = |bug: &'static Bug| Some((bug, bug.range_in(store)?));
+    record().iter().filter_map(has).collect()
 }
 
 /// Those that this release of etcd has, the worst first, each with the range that it is in.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use checker::judge::{CAUSES, Mark};
+use checker::known::{PRECONDITIONS, Signature};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -17,11 +17,16 @@ use crate::steps::ACTIONS;
 /// Reads the text of a file of bugs; `file` is what errors call it.
 /// Fails with [`Error::File`]: what is wrong, by line and column.
 pub fn parse(file: &str, text: &str) -> Result<Vec<Bug>, Error> {
-    parse_beside(&[], file, text)
+    let bugs = parse_beside(&[], file, text)?;
+    Ok(bugs.into_iter().map(Spanned::into_inner).collect())
 }
 
-/// As [`parse`]; none may have the id of one of these.
-pub(super) fn parse_beside(others: &[Bug], file: &str, text: &str) -> Result<Vec<Bug>, Error> {
+/// As [`parse`], with each bug's position. No bug may have the ID of one of `others`.
+pub(super) fn parse_beside(
+    others: &[Bug],
+    file: &str,
+    text: &str,
+) -> Result<Vec<Spanned<Bug>>, Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct File {
@@ -41,9 +46,10 @@ pub(super) fn parse_beside(others: &[Bug], file: &str, text: &str) -> Result<Vec
             problems.push(Problem::at(text, bug.span(), message));
         }
     }
-    match problems.is_empty() {
-        true => Ok(bugs.into_iter().map(Spanned::into_inner).collect()),
-        false => Err(refuse(problems)),
+    if problems.is_empty() {
+        Ok(bugs)
+    } else {
+        Err(refuse(problems))
     }
 }
 
@@ -88,50 +94,53 @@ fn flaw<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<Stri
             "bug {id:?} shows in scenario {name:?}, which there is not; did you mean {meant:?}?"
         ));
     }
-    bug.shows.iter().find_map(unclear)
+    bug.shows.iter().find_map(signature_error)
 }
 
-/// Why a mark says nothing, if it does not.
-fn unclear(mark: &Mark) -> Option<String> {
-    let texts = [&mark.says, &mark.site];
-    if mark.what.is_empty() && texts.iter().all(|text| text.is_empty()) && mark.after.is_empty() {
+/// Why a signature is invalid, if it is.
+fn signature_error(signature: &Signature) -> Option<String> {
+    let texts = [&signature.says, &signature.site];
+    if signature.what.is_empty()
+        && texts.iter().all(|text| text.is_empty())
+        && signature.after.is_empty()
+    {
         return Some("\"shows\" needs \"what\", \"says\", \"site\" or \"after\"".into());
     }
     let known = || {
-        let deeds = CAUSES.iter().map(|(name, _)| *name);
-        deeds.chain(ACTIONS.iter().map(|action| action.name))
+        let preconditions = PRECONDITIONS.iter().map(|(name, _)| *name);
+        preconditions.chain(ACTIONS.iter().map(|action| action.name))
     };
-    let unknown = |name: &&String| !known().any(|one| one == *name);
-    let name = mark.after.iter().find(unknown)?;
+    let unknown = |name: &&String| !known().any(|known| known == *name);
+    let name = signature.after.iter().find(unknown)?;
     Some(format!(
         "unknown \"after\" {name:?}{}",
         suggest(name, known())
     ))
 }
 
-/// Reads one mark, or a list of them.
-pub(super) fn marks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Mark>, D::Error> {
-    struct Marks;
-    impl<'de> Visitor<'de> for Marks {
-        type Value = Vec<Mark>;
+/// Reads one signature, or a list of them.
+pub(super) fn signatures<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Signature>, D::Error> {
+    struct Signatures;
+    impl<'de> Visitor<'de> for Signatures {
+        type Value = Vec<Signature>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("a table such as { what = \"lost\" }, or a list of such")
         }
 
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-            Mark::deserialize(MapAccessDeserializer::new(map)).map(|mark| vec![mark])
+            Signature::deserialize(MapAccessDeserializer::new(map)).map(|signature| vec![signature])
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-            let mut marks = Vec::new();
-            while let Some(mark) = list.next_element()? {
-                marks.push(mark);
+            let mut signatures = Vec::new();
+            while let Some(signature) = list.next_element()? {
+                signatures.push(signature);
             }
-            Ok(marks)
+            Ok(signatures)
         }
     }
-    from.deserialize_any(Marks)
+    from.deserialize_any(Signatures)
 }
 
 #[cfg(test)]
@@ -141,7 +150,7 @@ mod tests {
     const ROW: &str = "[[bug]]\nid = \"mine\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"minor\"\nsource = \"run\"\nreleases = [\"3.5.0..\"]\n";
 
     #[test]
-    fn a_file_may_have_no_bug_yet_or_marks_in_either_form() {
+    fn a_file_may_have_no_bug_yet_or_signatures_in_either_form() {
         assert_eq!(parse("my.toml", "# None yet.\n").unwrap(), []);
         let shows = |text: &str| {
             let row =
@@ -165,8 +174,8 @@ mod tests {
     }
 
     #[test]
-    fn what_marks_can_name_is_in_the_documentation() {
-        for (name, about) in CAUSES {
+    fn the_manual_lists_every_precondition() {
+        for (name, about) in PRECONDITIONS {
             let line = format!("| `\"{name}\"` | {about} |");
             assert!(
                 include_str!("../../../docs/bug-format.md").contains(&line),

@@ -1,6 +1,6 @@
 //! Decides what is run next: what distinguishes two releases, when that is clear, and which release is halfway.
 
-use checker::judge::Shown;
+use checker::known::Failure;
 use checker::verdict::Guarantee;
 use semver::Version;
 use serde::Serialize;
@@ -32,7 +32,7 @@ pub(super) struct Sign {
     /// Whether the older end shows it: then it was fixed, else introduced.
     pub(super) fixed: bool,
     /// What the end without it breaks all the same.
-    other: Vec<Shown>,
+    other: Vec<Failure>,
 }
 
 impl Sign {
@@ -62,8 +62,9 @@ impl Sign {
     }
 }
 
-fn are_among(some: &[Shown], all: &[Shown]) -> bool {
-    some.iter().all(|one| all.iter().any(|other| one.is(other)))
+fn are_among(some: &[Failure], all: &[Failure]) -> bool {
+    some.iter()
+        .all(|failure| all.iter().any(|other| failure.is_across_releases(other)))
 }
 
 impl Look {
@@ -103,7 +104,7 @@ impl Look {
     }
 
     /// Everything that its runs showed.
-    fn all(&self) -> Vec<Shown> {
+    fn all(&self) -> Vec<Failure> {
         let shown = self.runs.iter().flat_map(|run| &run.shown);
         shown.cloned().collect()
     }
@@ -228,10 +229,10 @@ mod tests {
 
     /// A run that breaks linearizability in these ways.
     fn run(broken: &[&str]) -> Outcome {
-        let shown = broken.iter().map(|what| Shown {
+        let shown = broken.iter().map(|what| Failure {
             guarantee: Some(Guarantee::Linearizable),
             kind: [(*what).to_owned(), String::new(), String::new()],
-            ..Shown::default()
+            ..Failure::default()
         });
         Outcome {
             verdict: Some(match broken {

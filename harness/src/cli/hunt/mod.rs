@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
-use scenarios::bugs;
 
 use self::print::Log;
 use self::schedule::{Done, Hunt, Work};
@@ -154,7 +153,7 @@ pub(super) struct Summary {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     signals::heed();
-    bugs::change(args.known.known.as_deref(), &args.forget)?;
+    args.known.read_without(&args.forget)?;
     match &args.replay {
         Some(file) => replay::main(args, file),
         None if args.list => list(args),

@@ -10,7 +10,6 @@ use crate::cli::campaign::Outcome;
 use crate::cli::{exit_of, usage};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{causes, out_painted, outln};
-use crate::hunt::by_design;
 use crate::hunt::sequence::Sequence;
 use crate::hunt::session::{Played, Player};
 use crate::judging;
@@ -31,7 +30,7 @@ pub(in crate::cli) fn read(file: &Path) -> anyhow::Result<Sequence> {
 /// What is by design violates nothing.
 fn verdict(played: &Played) -> (Verdict, Exit) {
     let seen = played.seen.iter();
-    let bugs = Vec::from_iter(seen.filter(|seen| by_design::reason(&seen.sign).is_none()));
+    let bugs = Vec::from_iter(seen.filter(|seen| seen.by_design.is_none()));
     if bugs.iter().any(|bug| bug.known.is_none()) {
         (Verdict::Violated, Exit::Violated)
     } else if !bugs.is_empty() {
@@ -58,10 +57,7 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     let (_, story) = judging::judge_and_write(&played.dir, false)?;
     let report = played.dir.join("report.html").display().to_string();
     let (verdict, exit) = verdict(&played);
-    let reason = played
-        .seen
-        .first()
-        .and_then(|seen| by_design::reason(&seen.sign));
+    let reason = played.seen.first().and_then(|seen| seen.by_design);
     match (verdict, reason) {
         (Verdict::Violated, _) => out_painted(&reports::terminal_text(&story, &report, "")),
         (Verdict::Holds, Some(reason)) => outln!("Nothing but what is by design: {reason}."),

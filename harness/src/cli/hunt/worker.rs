@@ -3,19 +3,17 @@
 use std::path::PathBuf;
 
 use checker::verdict::{Exit, Verdict};
-use scenarios::plan::StoreKind;
 use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use scenarios::{Scenario, bugs};
-use semver::Version;
 
 use crate::cli::campaign::Cell;
-use crate::hunt::avoid::Shape;
+use crate::hunt::avoid::{Shape, is_among, is_unattributable};
 use crate::hunt::find::ShownBy;
 use crate::hunt::sequence::{Fault, Line, Setup};
 use crate::hunt::session::{Player, Tally};
 use crate::hunt::sign::Seen;
-use crate::hunt::{by_design, draw, twin};
+use crate::hunt::{draw, twin};
 use crate::judging;
 
 /// Requests of a session.
@@ -110,9 +108,7 @@ pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<S
             }
         }
     };
-    shown
-        .seen
-        .retain(|seen| by_design::reason(&seen.sign).is_none());
+    shown.seen.retain(|seen| seen.by_design.is_none());
     Ok(shown)
 }
 
@@ -153,9 +149,18 @@ pub(super) fn requests(
         .iter()
         .filter(|(_, share)| stream.below(100) < *share)
         .collect();
-    // Nearly every session would have members differ by it, and whatever else they differ by would be put down to it.
-    let avoids_18667 =
-        stream.below(20) != 0 && [player, other].into_iter().any(|one| has_bug(one, "18667"));
+    // Nearly every session would trigger these bugs, and other findings would be attributed to them.
+    let avoids_masking_bugs = stream.below(20) != 0;
+    let masking: Vec<_> = std::iter::once(player)
+        .chain(setup.other_store().map(|_| other))
+        .flat_map(|player| bugs::of_store(&player.subject.pin))
+        .filter_map(|(bug, _)| bug.hunt_avoids)
+        .collect();
+    let is_masking = if avoids_masking_bugs {
+        is_among
+    } else {
+        is_unattributable
+    };
     let unwanted = |line: &Line| match line.fault() {
         Some(_) if plain => true,
         Some(Fault::Join) => [Feature::Clusters, Feature::Membership, Feature::Learner]
@@ -166,7 +171,7 @@ pub(super) fn requests(
         None => {
             let shape = Shape::of(line);
             avoid.iter().any(|(trigger, _)| trigger.is_in(&shape))
-                || avoids_18667 && shape.writes_with_refusable_read(line.user.is_none())
+                || masking.iter().any(|avoided| is_masking(line, *avoided))
                 || NEEDS
                     .iter()
                     .any(|(call, feature)| line.call.starts_with(call) && lacks(*feature))
@@ -198,21 +203,8 @@ pub(super) fn requests(
     Ok((at, shown))
 }
 
-/// Its release, if it is etcd.
-fn release(player: &Player) -> Option<Version> {
-    let pin = Some(&player.subject.pin).filter(|pin| pin.kind == StoreKind::Etcd)?;
-    pin.version.parse().ok()
-}
-
-fn has_bug(player: &Player, id: &str) -> bool {
-    release(player).is_some_and(|release| {
-        bugs::of_release(&release)
-            .iter()
-            .any(|(bug, _)| bug.id == id)
-    })
-}
-
 /// How many minor releases the other is newer, if both are etcd.
-fn minors_ahead(one: &Player, other: &Player) -> Option<i64> {
-    Some(release(other)?.minor.cast_signed() - release(one)?.minor.cast_signed())
+fn minors_ahead(player: &Player, other: &Player) -> Option<i64> {
+    let minor = |player: &Player| Some(player.subject.pin.release()?.minor.cast_signed());
+    Some(minor(other)? - minor(player)?)
 }

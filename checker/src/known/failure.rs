@@ -1,35 +1,39 @@
-//! Summarises a run's findings, to compare it with another.
+//! Compares the failures of two runs.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::Symptom;
 use crate::history::ObservationRecord;
 use crate::run::Run;
 use crate::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
-/// What a proof comes to, whichever keys, revisions, members and times it is about.
+/// A violation without its keys, revisions, members and times, together with its attribution.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Shown {
+pub struct Failure {
     pub guarantee: Option<Guarantee>,
-    /// What is wrong, with which request, and in which field of its answer.
+    /// The kind of finding, the request, and the wrong field of its response.
     pub kind: [String; 3],
-    /// The known bugs that it is one of; none where it is new.
+    /// The known bugs that it may be; empty if it is new.
     pub known: Vec<String>,
-    /// What the member in the wrong is, where that is known.
+    /// The role of the faulty member, if known.
     pub role: String,
-    /// The last words of a process in its log, without numbers; nothing where it is unknown.
+    /// The last log message of a crashed process, without numbers; empty if unknown.
     pub says: String,
+    /// The functions in which the process crashed, innermost first; empty if unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub site: String,
 }
 
-impl Shown {
-    /// Everything that a run showed, each once.
+impl Failure {
+    /// The distinct failures of a run.
     pub fn of(judgement: &Judgement) -> Vec<Self> {
-        let shown = Self::each(judgement).map(|(shown, _)| shown);
-        BTreeSet::from_iter(shown).into_iter().collect()
+        let failure = Self::each(judgement).map(|(failure, _)| failure);
+        BTreeSet::from_iter(failure).into_iter().collect()
     }
 
-    /// What each proof comes to.
+    /// The failure of each violation.
     pub fn each(judgement: &Judgement) -> impl Iterator<Item = (Self, &Finding)> {
         let likely = judgement.known.iter().filter(|known| known.likely);
         let likely: Vec<_> = match judgement.new {
@@ -43,7 +47,7 @@ impl Shown {
             proofs.filter_map(|finding| Some((check.guarantee, finding, finding.kind.as_ref()?)))
         });
         proofs.map(move |(guarantee, finding, kind)| {
-            let shown = Self {
+            let failure = Self {
                 guarantee: Some(guarantee),
                 kind: [&kind.what, &kind.request, &kind.field].map(Clone::clone),
                 known: match &finding.issue {
@@ -52,26 +56,53 @@ impl Shown {
                 },
                 role: finding.role.clone(),
                 says: without_numbers(&finding.says),
+                site: finding.facts.site.clone(),
             };
-            (shown, finding)
+            (failure, finding)
         })
     }
 
-    /// Whether this is new: no known bug.
+    /// Whether no known bug explains it.
     pub fn is_new(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// Whether both are the same, as far as is known. This is what commands go by that look for something
-    /// again: `reproduce`, `shrink` and `bisect`.
+    pub fn symptom(&self) -> Symptom {
+        let [what, request, field] = &self.kind;
+        Symptom {
+            by: self.guarantee.map_or("", Guarantee::name).to_owned(),
+            call: request.clone(),
+            what: format!("{what} {field}").trim_end().to_owned(),
+            says: self.says.clone(),
+            site: self.site.clone(),
+        }
+    }
+
+    /// Whether both have the same symptom, attribution and role. A detail that either run did not record is ignored.
     pub fn is(&self, other: &Self) -> bool {
-        let compatible =
-            |one: &String, two: &String| one == two || one.is_empty() || two.is_empty();
-        (self.guarantee, &self.kind) == (other.guarantee, &other.kind)
-            && (self.is_new() && other.is_new()
-                || self.known.iter().any(|bug| other.known.contains(bug)))
-            && compatible(&self.role, &other.role)
-            && compatible(&self.says, &other.says)
+        // One known bug can crash in several functions.
+        self.matches(other, self.is_new())
+    }
+
+    /// As [`is`](Self::is), for runs of different releases, whose functions may have different names.
+    pub fn is_across_releases(&self, other: &Self) -> bool {
+        self.matches(other, false)
+    }
+
+    fn matches(&self, other: &Self, compare_sites: bool) -> bool {
+        let (mut ours, mut theirs) = (self.symptom(), other.symptom());
+        if ours.says.is_empty() || theirs.says.is_empty() {
+            ours.says.clear();
+            theirs.says.clear();
+        }
+        if !compare_sites || ours.site.is_empty() || theirs.site.is_empty() {
+            ours.site.clear();
+            theirs.site.clear();
+        }
+        let same_bug = self.is_new() && other.is_new()
+            || self.known.iter().any(|bug| other.known.contains(bug));
+        let same_role = self.role == other.role || self.role.is_empty() || other.role.is_empty();
+        ours.is_same(&theirs) && same_bug && same_role
     }
 }
 
@@ -82,8 +113,8 @@ fn without_numbers(text: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Notes what the members in the wrong are: voters, learners or newcomers.
-pub(super) fn note_roles(run: &Run<'_>, checks: &mut [CheckReport]) {
+/// Records the role of each finding's faulty members: voter, learner or newcomer.
+pub(crate) fn note_roles(run: &Run<'_>, checks: &mut [CheckReport]) {
     let proofs = checks.iter_mut().flat_map(|check| &mut check.findings);
     for finding in proofs.filter(|finding| finding.kind.is_some()) {
         finding.role = role(run, finding).unwrap_or_default().to_owned();
@@ -111,8 +142,8 @@ fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
         })
     };
     let mut roles = finding.odd.iter().map(role);
-    let one = roles.next()??;
-    roles.all(|role| role == Some(one)).then_some(one)
+    let first = roles.next()??;
+    roles.all(|role| role == Some(first)).then_some(first)
 }
 
 #[cfg(test)]
@@ -120,7 +151,7 @@ mod tests {
     use super::*;
     use crate::verdict::{Kind, Known};
 
-    /// A verdict by findings: their kind, role, last words and known bug.
+    /// A verdict by findings: their kind, role, last log message and known bug.
     fn judged(found: &[(&str, &str, &str, Option<&str>)]) -> Judgement {
         let finding = |(what, role, says, issue): &(&str, &str, &str, Option<&str>)| Finding {
             kind: Some(Kind {
@@ -152,7 +183,7 @@ mod tests {
     }
 
     fn same(one: &Judgement, other: &Judgement) -> bool {
-        Shown::of(one)[0].is(&Shown::of(other)[0])
+        Failure::of(one)[0].is(&Failure::of(other)[0])
     }
 
     #[test]
@@ -177,7 +208,19 @@ mod tests {
     }
 
     #[test]
-    fn what_a_bug_of_the_scenario_explains_is_not_new() {
+    fn new_crashes_with_one_message_differ_by_function_except_across_releases() {
+        let crash = |site: &str| {
+            let mut run = judged(&[("exit", "", "panic: runtime error: nil pointer", None)]);
+            run.checks[0].findings[0].facts.site = site.into();
+            Failure::of(&run).remove(0)
+        };
+        assert!(!crash("wal.Save").is(&crash("auth.Check")));
+        assert!(crash("wal.Save").is(&crash("")));
+        assert!(crash("wal.Save").is_across_releases(&crash("storage/wal.Save")));
+    }
+
+    #[test]
+    fn a_finding_attributed_by_scenario_is_not_new() {
         let found = [("exit", "voter", "", None)];
         let new = judged(&found);
         let mut known = judged(&found);

@@ -1,0 +1,28 @@
+//! Decides whether a finding is a known bug, and whether two findings are the same failure. Every command uses
+//! this module; the bugs themselves are data (`scenarios/bugs`).
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | [`Signature`] | a description of the findings that one bug produces |
+//! | [`Precondition`] | an event that must precede a finding for a signature to match |
+//! | attribution | the assignment of a run's violations to [`KnownBug`]s; what remains is new |
+//! | [`MemberRelease`] | the release that a member ran, which limits the bugs that its findings can be |
+//! | [`Symptom`] | a finding without its keys, revisions, members and times |
+//! | [`Failure`] | a symptom with its attribution, for comparing runs |
+//! | [`DiskSymptom`] | a symptom in a member's files |
+
+mod attribution;
+mod failure;
+mod preconditions;
+mod releases;
+mod signature;
+mod symptom;
+
+pub(crate) use attribution::attribute;
+pub use attribution::{Frequency, KnownBug};
+pub use failure::Failure;
+pub(crate) use failure::note_roles;
+pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
+pub use releases::MemberRelease;
+pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
+pub use symptom::{DiskSymptom, Symptom};

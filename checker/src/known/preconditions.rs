@@ -1,0 +1,603 @@
+//! The preconditions that signatures can name, and their evaluation on a run's records.
+
+mod emptied;
+
+use std::collections::BTreeSet;
+use std::ops::RangeBounds as _;
+
+use api::errors::{self, Stage};
+
+use self::emptied::emptied;
+use super::releases;
+use crate::history::words::{and, ms};
+use crate::history::{
+    Event, FaultPhase, FaultRecord, Outcome, ProcessEventKind, Request, Response, TxnOp,
+    TxnOpResponse, TxnRequest, TxnResponse,
+};
+use crate::model::bounds;
+use crate::run::{Class, Op, OperationId, Run, Watch, rule_of};
+use crate::verdict::{Finding, FindingKind};
+
+/// The event that satisfies a precondition.
+pub(super) struct Trigger {
+    pub(super) at: u64,
+    /// A description that follows "after".
+    pub(super) text: String,
+}
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// Defines [`Precondition`]. A row is a variant, its name in files, its meaning, and the function that finds it.
+macro_rules! preconditions {
+    ($($variant:ident $name:literal $meaning:literal = $find:ident;)+) => {
+        /// A condition that a signature's `after` can name, besides the actions of plans.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Precondition { $(#[doc = $meaning] $variant,)+ }
+
+        /// The name and meaning of each [`Precondition`].
+        pub const PRECONDITIONS: &[(&str, &str)] = &[$(($name, $meaning)),+];
+
+        impl Precondition {
+            pub fn from_name(name: &str) -> Option<Self> {
+                match name { $($name => Some(Self::$variant),)+ _ => None }
+            }
+
+            fn find(self, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+                match self { $(Self::$variant => $find(run, finding, since)),+ }
+            }
+        }
+    };
+}
+
+preconditions! {
+    CompactedRewrite "compacted-rewrite" "a compaction at the revision of a transaction that deleted a key and put it again"
+        = compacted_rewrite;
+    CompactedDelete "compacted-delete" "a compaction at the revision of a delete, which is one of the finding's revisions"
+        = compacted_delete;
+    RejectedReadInTxn "refused-read-in-txn" "a faulty member rejected a transaction with a read and a write while applying it"
+        = rejected_read_in_txn;
+    NegativeLease "negative-lease" "a lease with a negative ID was granted"
+        = negative_lease;
+    NegativeWatch "negative-watch" "a watch from revision -1 was opened"
+        = negative_watch;
+    Killed "killed" "a faulty member was killed, by any action"
+        = killed;
+    KilledInCompaction "killed-in-compaction" "a faulty member was killed within a second of a compaction request"
+        = killed_in_compaction;
+    KilledAlone "killed-alone" "the only member was killed within a second of acknowledging the finding's writes"
+        = killed_alone;
+    ForcedAfterWrite "forced-after-write" "a start with --force-new-cluster directly after the finding's writes"
+        = forced_after_write;
+    Away "away" "a faulty member was partitioned, paused or down while the others continued"
+        = away;
+    PromotedAndRemoved "promoted-and-removed" "a learner was promoted and then removed"
+        = promoted_and_removed;
+    CompactedPast "compacted-past" "a compaction beyond one of the finding's revisions"
+        = compacted_past;
+    ReadTxnGivenUp "read-txn-given-up" "a read-only transaction got no response from a faulty member"
+        = read_txn_given_up;
+    OutOfSpace "out-of-space" "a request was rejected because the store was out of space"
+        = out_of_space;
+    CorruptCluster "corrupt-cluster" "a request was rejected because of the CORRUPT alarm"
+        = corrupt_cluster;
+    Emptied "emptied" "a delete or a revocation left no key, and none was put until a second before the finding"
+        = emptied;
+    FirstEvents "first-events" "the finding is about a watch's first events, which have no previous values"
+        = first_events;
+    LastEvents "last-events" "the finding is about a canceled watch's last events, which have no previous values"
+        = last_events;
+    NegativeStream "negative-stream" "the finding is about a streamed range at a negative revision"
+        = negative_stream;
+    Tls "tls" "members serve clients over TLS"
+        = tls;
+}
+
+impl Precondition {
+    /// Whether it only identifies the wrong response: such a bug does no damage to the store.
+    pub(super) fn only_selects_response(self) -> bool {
+        matches!(
+            self,
+            Self::FirstEvents | Self::LastEvents | Self::NegativeStream
+        )
+    }
+
+    /// Whether it is a property of the run or the finding, and not an earlier event.
+    pub(super) fn is_timeless(self) -> bool {
+        self.only_selects_response() || self == Self::Tls
+    }
+
+    /// Whether any member with the bug can make another member look faulty, by outvoting it.
+    pub(super) fn involves_all_members(self) -> bool {
+        self == Self::RejectedReadInTxn
+    }
+}
+
+/// The first event between `since` and the finding that satisfies the named precondition or plan action. An action
+/// must have targeted a faulty member, if the finding names any.
+pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let trigger = match Precondition::from_name(name) {
+        Some(precondition) => precondition.find(run, finding, since),
+        None => plan_action(name, run, finding, since),
+    };
+    trigger.filter(|trigger| trigger.at <= finding.at.unwrap_or(u64::MAX))
+}
+
+fn plan_action(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let names = [name];
+    let mut steps = steps(run, &names, since);
+    let (name, of, at) = steps.find(|(_, targets, _)| {
+        finding.odd.is_empty() || finding.odd.iter().any(|odd| targets.contains(odd))
+    })?;
+    Some(step(name, of, at))
+}
+
+/// The action, targets and time of each step with one of these actions, from `since` on.
+fn steps<'r>(
+    run: &'r Run<'_>,
+    names: &'r [&str],
+    since: u64,
+) -> impl Iterator<Item = (&'r str, &'r [String], u64)> {
+    let faults = run.recorded.faults.list.iter();
+    faults.filter_map(move |fault| match fault {
+        FaultRecord::Fault {
+            at,
+            action,
+            targets,
+            phase: FaultPhase::Begin,
+            ..
+        } if *at >= since && names.contains(&action.as_str()) => Some((&**action, &**targets, *at)),
+        _ => None,
+    })
+}
+
+fn step(name: &str, targets: &[String], at: u64) -> Trigger {
+    let of = match targets {
+        [] => String::new(),
+        some => format!(" of {}", and(some)),
+    };
+    Trigger {
+        at,
+        text: format!("the step {name}{of} at {}", ms(at)),
+    }
+}
+
+/// The faulty members or, if those are unknown, all members of the finding.
+fn concerned(finding: &Finding) -> &[String] {
+    match finding.odd.as_slice() {
+        [] => &finding.members,
+        odd => odd,
+    }
+}
+
+fn away(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    const AWAY: &[&str] = &[
+        "cut",
+        "slow_link",
+        "pause",
+        "kill",
+        "terminate",
+        "power_loss",
+    ];
+    let members = concerned(finding);
+    let mut steps = steps(run, AWAY, since);
+    let (name, of, at) =
+        steps.find(|(_, targets, _)| members.iter().any(|member| targets.contains(member)))?;
+    Some(step(name, of, at))
+}
+
+fn promoted_and_removed(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let mut promoted = steps(run, &["member_promote"], since);
+    promoted.find_map(|(_, of, at)| {
+        let mut removed = steps(run, &["member_remove"], at);
+        let (name, of, at) =
+            removed.find(|(_, gone, _)| gone.iter().any(|member| of.contains(member)))?;
+        Some(step(name, of, at))
+    })
+}
+
+fn compacted_past(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let missed = finding.revisions.iter().min()?;
+    let past = |op: &&Op<'_>| {
+        let beyond = matches!(op.request, Request::Compact { revision, .. } if revision >= missed);
+        op.call >= since && beyond && may_have_acted(op)
+    };
+    run.ops.iter().find(past).map(|op| Trigger {
+        at: op.call,
+        text: format!("a compaction ({}) beyond revision {missed}", op.id),
+    })
+}
+
+fn read_txn_given_up(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let given_up = |op: &&Op<'_>| {
+        op.call >= since
+            && op.class == Class::Unknown
+            && op.request.reads_in_txn()
+            && !op.request.writes()
+            && concerned(finding).iter().any(|member| member == op.member)
+    };
+    run.ops.iter().find(given_up).map(|op| Trigger {
+        at: op.call,
+        text: format!("a read-only transaction got no response ({})", op.id),
+    })
+}
+
+/// The first request that was rejected with this error.
+fn first_rejection(
+    run: &Run<'_>,
+    since: u64,
+    is: fn(i32, &str) -> bool,
+    why: &str,
+) -> Option<Trigger> {
+    let rejected = |op: &&Op<'_>| {
+        op.call >= since
+            && matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is(*code, message))
+    };
+    run.ops.iter().find(rejected).map(|op| Trigger {
+        at: op.call,
+        text: format!("{why} ({})", op.id),
+    })
+}
+
+fn out_of_space(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    first_rejection(
+        run,
+        since,
+        errors::is_no_space,
+        "the store was out of space",
+    )
+}
+
+fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let watch = cited_watch(run, finding)?;
+    covers_only_leading_events(finding, events(watch)).then(|| Trigger {
+        at: since,
+        text: "a watch had begun whose first events these are".into(),
+    })
+}
+
+fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let watch = cited_watch(run, finding)?;
+    let mut responses = watch.messages.iter().map(|message| &message.response);
+    let is_canceled = responses.any(|response| response.canceled && response.compact_revision == 0);
+    (is_canceled && covers_only_leading_events(finding, events(watch).rev())).then(|| Trigger {
+        at: since,
+        text: "a watch was canceled whose last events these are".into(),
+    })
+}
+
+fn cited_watch<'r, 'a>(run: &'r Run<'a>, finding: &Finding) -> Option<&'r Watch<'a>> {
+    run.watches.iter().find(|watch| {
+        let mut cited = finding.operations.iter();
+        cited.any(|id| watch.op.id == OperationId::History(*id))
+    })
+}
+
+/// A watch's events with their arrival times.
+fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w Event)> {
+    watch.messages.iter().flat_map(|message| {
+        let events = message.response.events.iter();
+        events.map(|event| (message.at, event))
+    })
+}
+
+/// Whether the finding covers only the leading events that lack a previous value.
+fn covers_only_leading_events<'e>(
+    finding: &Finding,
+    events: impl Iterator<Item = (u64, &'e Event)>,
+) -> bool {
+    let bare = events.take_while(|(_, event)| event.prev_kv.is_none());
+    // A put that creates its key has no previous value to lack.
+    let lacking = bare.filter(|(_, event)| event.kv.version != 1);
+    let times = Vec::from_iter(lacking.map(|(at, _)| at));
+    finding.more < times.len() as u64 && times.into_iter().min() == finding.at
+}
+
+fn negative_stream(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let is_it = |op: &&Op<'_>| {
+        matches!(op.request, Request::Range(range) if range.stream && range.revision < 0)
+            && finding
+                .operations
+                .iter()
+                .any(|id| op.id == OperationId::History(*id))
+    };
+    run.ops.iter().find(is_it).map(|op| Trigger {
+        at: since,
+        text: format!("a range was streamed at a negative revision ({})", op.id),
+    })
+}
+
+fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    run.about.tls.then(|| Trigger {
+        at: since,
+        text: "a start with TLS for clients".into(),
+    })
+}
+
+fn corrupt_cluster(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    first_rejection(run, since, errors::is_corrupt, "the alarm CORRUPT was up")
+}
+
+/// The keys that a transaction deleted and then put again.
+fn rewritten(txn: &TxnRequest, response: &TxnResponse) -> BTreeSet<String> {
+    fn executed<'a>(
+        txn: &'a TxnRequest,
+        response: &TxnResponse,
+        visit: &mut impl FnMut(&'a TxnOp),
+    ) {
+        for step in txn.taken(response).iter().zip(&response.responses) {
+            match step {
+                (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => {
+                    executed(inner, response, visit)
+                }
+                (_, TxnOpResponse::Delete(response)) if response.deleted == 0 => {}
+                (op, _) => visit(op),
+            }
+        }
+    }
+    let (mut deleted, mut keys) = (Vec::new(), BTreeSet::new());
+    executed(txn, response, &mut |op| match op {
+        TxnOp::Delete(delete) => deleted.extend(bounds(&delete.key, &delete.range_end)),
+        TxnOp::Put(put) if deleted.iter().any(|span| span.contains(&put.key)) => {
+            keys.insert(put.key.to_string());
+        }
+        TxnOp::Put(_) | TxnOp::Range(_) | TxnOp::Txn(_) => {}
+    });
+    keys
+}
+
+fn compacted_rewrite(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let rewrites = run
+        .ops
+        .iter()
+        .filter_map(|op| match (op.request, op.response()) {
+            (Request::Txn(txn), Some(Response::Txn(response))) => {
+                let keys = rewritten(txn, response);
+                let concerns =
+                    finding.keys.is_empty() || finding.keys.iter().any(|key| keys.contains(key));
+                (!keys.is_empty() && concerns).then_some((response.header.revision, op.id))
+            }
+            _ => None,
+        });
+    let rewrites: Vec<_> = rewrites.collect();
+    run.ops.iter().filter(|op| op.call >= since).find_map(|op| {
+        let Request::Compact { revision, .. } = op.request else {
+            return None;
+        };
+        let at_it = |(made, _): &&(i64, OperationId)| made == revision;
+        let (_, rewrite) = rewrites.iter().find(at_it).filter(|_| may_have_acted(op))?;
+        Some(Trigger {
+            at: op.call,
+            text: format!(
+                "a compaction ({}) at revision {revision}, at which a transaction deleted and put a key ({rewrite})",
+                op.id
+            ),
+        })
+    })
+}
+
+fn may_have_acted(op: &Op<'_>) -> bool {
+    matches!(op.class, Class::Ok | Class::Unknown)
+}
+
+/// Whether a transaction writes, and has a read that a member can reject while applying it: for its revision, or,
+/// if `checks_permissions`, for its key.
+pub fn writes_with_rejectable_read(request: &Request, checks_permissions: bool) -> bool {
+    let Request::Txn(txn) = request else {
+        return false;
+    };
+    let is_rejectable =
+        |op: &TxnOp| matches!(op, TxnOp::Range(read) if checks_permissions || read.revision != 0);
+    request.writes() && txn.ops().any(is_rejectable)
+}
+
+/// Only the member that responds evaluates a transaction's reads. The others, and that member when it replays its
+/// WAL, apply the writes.
+fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let was_rejected_at_apply = |op: &Op<'_>| {
+        let rule = op.outcome.and_then(|outcome| rule_of(op.request, outcome));
+        op.class == Class::Refused && rule.is_some_and(|rule| rule.stage != Stage::BeforeProposal)
+    };
+    // In a mixed cluster, members with the fix also reject it, so the responder may be in the majority.
+    let is_on_faulty_member = |op: &Op<'_>| {
+        finding.odd.is_empty()
+            || finding.odd.iter().any(|odd| odd == op.member)
+            || releases::is_mixed(run, op.call)
+    };
+    let until = finding.at.unwrap_or(u64::MAX);
+    let can_be_applied = |op: &Op<'_>| {
+        // The restarts of a hunt's twin are in the records of the other run.
+        finding.finding_kind() == Some(FindingKind::Restarted)
+            || run
+                .processes()
+                .any(|event| event.member != op.member || (op.call..=until).contains(&event.at))
+            || run.ops.iter().any(|other| other.member != op.member)
+    };
+    let op = run.ops.iter().find(|op| {
+        op.call >= since
+            && was_rejected_at_apply(op)
+            && writes_with_rejectable_read(op.request, true)
+            && is_on_faulty_member(op)
+            && can_be_applied(op)
+    })?;
+    Some(Trigger {
+        at: op.call,
+        text: format!(
+            "{} rejected a writing transaction for its read ({})",
+            op.member, op.id
+        ),
+    })
+}
+
+fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let cited = finding
+        .operations
+        .iter()
+        .filter_map(|id| run.op(OperationId::History(*id)));
+    let written = cited.filter(|op| op.class == Class::Ok && op.request.writes());
+    let written: Vec<_> = written.collect();
+    let forced = run
+        .recorded
+        .faults
+        .list
+        .iter()
+        .filter_map(|fault| match fault {
+            FaultRecord::Fault {
+                at,
+                action,
+                phase: FaultPhase::Begin,
+                ..
+            } if action == "force_new_cluster" && *at >= since => Some(*at),
+            _ => None,
+        });
+    // The members exit shortly after the step begins.
+    let ends: Vec<_> = forced
+        .filter_map(|began| {
+            let mut ends = run
+                .processes()
+                .filter(|event| event.event != ProcessEventKind::Started);
+            ends.find(|event| event.at >= began).map(|event| event.at)
+        })
+        .collect();
+    let next = |op: &Op<'_>| ends.iter().copied().find(|end| op.latest() <= *end);
+    let is_last = |op: &Op<'_>, end: u64| {
+        !run.ops.iter().any(|other| {
+            other.call > op.latest()
+                && other.latest() <= end
+                && other.class == Class::Ok
+                && other.request.writes()
+        })
+    };
+    let before: Vec<_> = written
+        .iter()
+        .filter_map(|op| Some((op, next(op)?)))
+        .collect();
+    let (last, end) = before.iter().find(|(op, end)| is_last(op, *end))?;
+    // Every lost write must be a last write. Other findings also cite the writes that they conflict with.
+    let lost = finding.finding_kind() == Some(FindingKind::Lost);
+    let all = !lost || before.iter().all(|(op, end)| is_last(op, *end));
+    all.then(|| Trigger {
+        at: *end,
+        text: format!(
+            "a start with --force-new-cluster, before which it was the last write ({})",
+            last.id
+        ),
+    })
+}
+
+/// The planned kills of faulty members.
+fn kills<'r>(run: &'r Run<'_>, finding: &'r Finding) -> impl Iterator<Item = (&'r str, u64)> {
+    let killed = ProcessEventKind::Signalled { signal: 9 };
+    let concerns = |member: &String| finding.odd.is_empty() || finding.odd.contains(member);
+    let kills = run
+        .processes()
+        .filter(move |event| event.planned && event.event == killed);
+    let kills = kills.filter(move |event| concerns(&event.member));
+    kills.map(|event| (event.member.as_str(), event.at))
+}
+
+fn killed(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let (member, at) = kills(run, finding).find(|(_, at)| *at >= since)?;
+    Some(Trigger {
+        at,
+        text: format!("{member} was killed at {}", ms(at)),
+    })
+}
+
+fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    kills(run, finding)
+        .filter(|(_, at)| *at >= since)
+        .find_map(|(member, at)| {
+            let under_way = |op: &&Op<'_>| {
+                matches!(op.request, Request::Compact { .. })
+                    && op.call <= at
+                    && op.call + SECOND_NS >= at
+            };
+            let compaction = run.ops.iter().find(under_way)?;
+            Some(Trigger {
+                at,
+                text: format!(
+                    "{member} was killed at {}, right after a compaction ({})",
+                    ms(at),
+                    compaction.id
+                ),
+            })
+        })
+}
+
+fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    if run.roster().members().len() != 1 {
+        return None;
+    }
+    let mut cited = finding
+        .operations
+        .iter()
+        .filter_map(|id| run.op(OperationId::History(*id)));
+    let is_late = |op: &&Op<'_>| {
+        let mut kills = kills(run, finding);
+        op.class == Class::Ok
+            && (op.request.writes() || matches!(op.request, Request::LeaseGrant { .. }))
+            && kills
+                .any(|(_, at)| at >= since && op.latest() <= at && op.latest() + SECOND_NS >= at)
+    };
+    let write = cited.find(is_late)?;
+    Some(Trigger {
+        at: write.latest(),
+        text: format!(
+            "the only member was killed, within a second after it had acknowledged {}",
+            write.id
+        ),
+    })
+}
+
+fn negative_watch(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let mut watches = run.watches.iter();
+    let watch =
+        watches.find(|watch| watch.op.call >= since && watch.request.start_revision == -1)?;
+    Some(Trigger {
+        at: watch.op.call,
+        text: format!("a watch from revision -1 ({})", watch.op.id),
+    })
+}
+
+fn negative_lease(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let granted = |op: &&Op<'_>| {
+        op.call >= since
+            && op.class == Class::Ok
+            && matches!(op.request, Request::LeaseGrant { id, .. } if *id < 0)
+    };
+    run.ops.iter().find(granted).map(|op| Trigger {
+        at: op.call,
+        text: format!("a lease with a negative id was granted ({})", op.id),
+    })
+}
+
+fn deletes(request: &Request) -> bool {
+    let Request::Txn(txn) = request else {
+        return matches!(request, Request::Delete(_) | Request::LeaseRevoke { .. });
+    };
+    let mut ops = TxnOp::all_of(&txn.success).chain(TxnOp::all_of(&txn.failure));
+    ops.any(|op| matches!(op, TxnOp::Delete(_)))
+}
+
+fn compacted_delete(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let deleted = |revision: i64| {
+        run.ops.iter().find(|op| {
+            deletes(op.request) && op.class == Class::Ok && op.revision() == Some(revision)
+        })
+    };
+    run.ops.iter().filter(|op| op.call >= since).find_map(|op| {
+        let Request::Compact { revision, .. } = op.request else {
+            return None;
+        };
+        let concerns = may_have_acted(op) && finding.revisions.contains(revision);
+        let delete = deleted(*revision).filter(|_| concerns)?;
+        Some(Trigger {
+            at: op.call,
+            text: format!(
+                "a compaction ({}) at revision {revision}, that of a delete ({})",
+                op.id, delete.id
+            ),
+        })
+    })
+}

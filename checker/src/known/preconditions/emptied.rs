@@ -1,0 +1,78 @@
+//! The precondition `emptied`, which needs a replay of the acknowledged writes.
+
+use std::collections::BTreeMap;
+
+use super::{SECOND_NS, Trigger};
+use crate::history::{
+    Bytes, DeleteRequest, PutRequest, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
+    TxnResponse,
+};
+use crate::model::bounds;
+use crate::run::Run;
+use crate::verdict::Finding;
+
+pub(super) fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
+    let until = finding.at.unwrap_or(u64::MAX);
+    let mut done = Vec::from_iter(run.ops.iter().filter(|op| op.latest() < until));
+    done.sort_by_key(|op| op.revision());
+    let (mut keys, mut last) = (Keys::default(), None);
+    for op in done {
+        let had_keys = !keys.0.is_empty();
+        match (op.request, op.response()) {
+            (Request::Put(put), Some(_)) => keys.put(put),
+            (Request::Delete(delete), Some(Response::Delete(response))) if response.deleted > 0 => {
+                keys.delete(delete);
+            }
+            (Request::Txn(txn), Some(Response::Txn(response))) => keys.txn(txn, response),
+            (Request::LeaseRevoke { id }, Some(_)) => keys.0.retain(|_, lease| lease != id),
+            _ => continue,
+        }
+        if keys.0.is_empty() {
+            last = had_keys.then_some(op).or(last);
+        } else if op.call.saturating_add(SECOND_NS) < until {
+            // A member that was killed meanwhile may lack the writes of the last second, and no earlier ones.
+            last = None;
+        }
+    }
+    let last = last.filter(|op| op.call >= since)?;
+    Some(Trigger {
+        at: last.call,
+        text: format!("a delete of all keys that were left ({})", last.id),
+    })
+}
+
+/// The keys that acknowledged writes leave, each with its lease.
+#[derive(Default)]
+struct Keys(BTreeMap<Bytes, i64>);
+
+impl Keys {
+    fn put(&mut self, put: &PutRequest) {
+        let lease = self.0.entry(put.key.clone()).or_default();
+        if !put.ignore_lease {
+            *lease = put.lease;
+        }
+    }
+
+    fn delete(&mut self, delete: &DeleteRequest) {
+        let span = bounds(&delete.key, &delete.range_end).into_iter();
+        let gone = span.flat_map(|span| self.0.range::<Bytes, _>(span));
+        for key in Vec::from_iter(gone.map(|(key, _)| key.clone())) {
+            self.0.remove(&key);
+        }
+    }
+
+    fn txn(&mut self, txn: &TxnRequest, response: &TxnResponse) {
+        for step in txn.taken(response).iter().zip(&response.responses) {
+            match step {
+                (TxnOp::Put(put), _) => self.put(put),
+                (TxnOp::Delete(delete), TxnOpResponse::Delete(response))
+                    if response.deleted > 0 =>
+                {
+                    self.delete(delete);
+                }
+                (TxnOp::Txn(txn), TxnOpResponse::Txn(response)) => self.txn(txn, response),
+                _ => {}
+            }
+        }
+    }
+}

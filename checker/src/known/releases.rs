@@ -1,0 +1,115 @@
+//! Finds the releases that produced a finding, in a run whose members run different releases.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::history::{Request, TxnOp};
+use crate::run::{Op, Run};
+use crate::verdict::Finding;
+
+/// The release that a member runs from one start until its next.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberRelease {
+    pub member: String,
+    /// Start of the process, in nanoseconds since the run's start.
+    pub since: u64,
+    /// The version, such as `3.7.4`.
+    pub release: String,
+    /// The release's known bugs: [`KnownBug::name`](super::KnownBug::name) to
+    /// [`KnownBug::state`](super::KnownBug::state).
+    pub bugs: BTreeMap<String, String>,
+}
+
+/// The processes whose release decides whether a finding can be a given bug.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope {
+    /// The processes that produced the finding.
+    Producers,
+    /// Also earlier processes of those members, back to this time: damage survives an upgrade.
+    ProducersSince(u64),
+    /// The processes of all members, back to this time.
+    ClusterSince(u64),
+}
+
+/// The processes in `scope`, or `None` if all members run one release.
+pub(super) fn processes<'r>(
+    run: &'r Run<'_>,
+    finding: &Finding,
+    scope: Scope,
+) -> Option<Vec<&'r MemberRelease>> {
+    let all = &run.about.releases;
+    if all.is_empty() {
+        return None;
+    }
+    let at = finding.at.unwrap_or(u64::MAX);
+    let mut producers = producers(run, finding);
+    if producers.is_empty() || matches!(scope, Scope::ClusterSince(_)) {
+        let members: BTreeSet<_> = all.iter().map(|process| process.member.as_str()).collect();
+        producers = members.into_iter().map(|member| (member, at)).collect();
+    }
+    let mut found = Vec::new();
+    for (member, until) in producers {
+        let since = match scope {
+            Scope::Producers => until,
+            Scope::ProducersSince(since) | Scope::ClusterSince(since) => since,
+        };
+        let latest_first = all.iter().rev();
+        for process in
+            latest_first.filter(|process| process.member == member && process.since <= until)
+        {
+            found.push(process);
+            if process.since <= since {
+                break;
+            }
+        }
+    }
+    Some(found)
+}
+
+/// Whether members ran different releases at this time.
+pub(super) fn is_mixed(run: &Run<'_>, at: u64) -> bool {
+    let started = run
+        .about
+        .releases
+        .iter()
+        .filter(|process| process.since <= at);
+    let current: BTreeMap<_, _> = started
+        .map(|process| (&process.member, &process.release))
+        .collect();
+    BTreeSet::from_iter(current.into_values()).len() > 1
+}
+
+/// The members that produced a finding, each with the time at which it did.
+fn producers<'r>(run: &'r Run<'_>, finding: &'r Finding) -> Vec<(&'r str, u64)> {
+    let at = finding.at.unwrap_or(u64::MAX);
+    let at_finding =
+        |members: &'r [String]| members.iter().map(|member| (member.as_str(), at)).collect();
+    if !finding.odd.is_empty() {
+        return at_finding(&finding.odd);
+    }
+    // A wrong read also cites the write that it contradicts, which another member may have served.
+    let request = finding.kind.as_ref().map_or("", |kind| &kind.request);
+    let is_plain: fn(&Op<'_>, &str) -> bool = |op, request| op.request.kind() == request;
+    for is_accused in [is_plain, is_in_txn] {
+        let cited = finding.cited().filter_map(|id| run.op(id));
+        let responders: Vec<_> = cited
+            .filter(|op| is_accused(op, request))
+            .map(|op| (op.member, op.ret.unwrap_or(op.call)))
+            .collect();
+        if !responders.is_empty() {
+            return responders;
+        }
+    }
+    at_finding(&finding.members)
+}
+
+fn is_in_txn(op: &Op<'_>, request: &str) -> bool {
+    let Request::Txn(txn) = op.request else {
+        return false;
+    };
+    txn.ops().any(|inner| match inner {
+        TxnOp::Range(_) => request == "range",
+        TxnOp::Put(_) => request == "put",
+        TxnOp::Delete(_) => request == "delete",
+        TxnOp::Txn(_) => false,
+    })
+}

@@ -1,0 +1,529 @@
+//! Signatures, which identify a known bug in any scenario.
+
+use serde::{Deserialize, Deserializer};
+
+use super::preconditions::{self, Precondition};
+use super::releases::Scope;
+use super::symptom::innermost_function;
+use crate::history::words::quote;
+use crate::run::Run;
+use crate::verdict::{Finding, FindingKind, Guarantee, Kind};
+
+/// In [`Kind::options`] of a hunt's finding: the session had already sent a membership change.
+pub const AFTER_MEMBERSHIP_CHANGE: &str = "after_membership_change";
+
+/// A description of the findings that one bug produces, and of the events that precede them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Signature {
+    /// Names of [`FindingKind`]s, one of which the finding must have.
+    #[serde(deserialize_with = "one_or_more")]
+    pub what: Vec<String>,
+    /// The finding's [`Kind::request`].
+    pub request: String,
+    /// Options that the request must have; it may have others.
+    pub options: Vec<String>,
+    /// The finding's [`Kind::field`].
+    pub field: String,
+    /// Text in the last log message of a crashed process.
+    pub says: String,
+    /// Part of the name of a function in which the process crashed, or the [fingerprint] of the innermost one if
+    /// the name would disclose an unfixed bug.
+    pub site: String,
+    /// Names of [`Precondition`]s or plan actions that must precede the finding, in this order.
+    #[serde(deserialize_with = "one_or_more")]
+    pub after: Vec<String>,
+}
+
+/// A successful match of a signature against a finding.
+pub(super) struct SignatureMatch {
+    /// The earliest time at which the bug can have had an effect.
+    pub(super) since: u64,
+    /// The processes of which one must run an affected release.
+    pub(super) scope: Scope,
+    /// The evidence, for readers to check; empty if the kind of finding is sufficient.
+    pub(super) evidence: String,
+}
+
+impl Signature {
+    /// The values of `request` in findings from the records. A hunt's own findings name a gRPC method instead.
+    pub const REQUESTS: &[&str] = &[
+        "range",
+        "put",
+        "delete",
+        "txn",
+        "compact",
+        "lease_grant",
+        "lease_revoke",
+        "lease_keep_alive",
+        "lease_time_to_live",
+        "lease_list",
+        "watch",
+        "authenticate",
+        "auth",
+        "accounts",
+        "cluster",
+        "maintenance",
+    ];
+
+    /// The values of `options`.
+    pub const OPTIONS: &[&str] = &[
+        "serializable",
+        "keys_only",
+        "sort_target",
+        "count_only",
+        "stream",
+        "limit",
+        "revision",
+        "sort_order",
+        "min_mod_revision",
+        "max_mod_revision",
+        "min_create_revision",
+        "max_create_revision",
+        "prev_kv",
+        "ignore_value",
+        "ignore_lease",
+        AFTER_MEMBERSHIP_CHANGE,
+    ];
+
+    /// The common values of `field`. A hunt's own findings can name any field of a response.
+    pub const FIELDS: &[&str] = &[
+        "mod_revision",
+        "create_revision",
+        "version",
+        "value",
+        "lease",
+        "ahead",
+        "behind",
+        "apart",
+    ];
+
+    /// Whether the finding has this kind, crash message and crash site. Preconditions are not evaluated.
+    pub fn describes(&self, finding: &Finding) -> bool {
+        let site = finding.facts.site.as_str();
+        finding
+            .kind
+            .as_ref()
+            .is_some_and(|kind| self.matches_kind(kind))
+            && finding.says.contains(&self.says)
+            && (site.contains(&self.site) || fingerprint(site) == self.site)
+    }
+
+    fn identifies_crash(&self) -> bool {
+        !self.says.is_empty() || !self.site.is_empty()
+    }
+
+    /// Whether the finding's [`Kind`] alone decides the match.
+    fn is_kind_only(&self) -> bool {
+        !self.identifies_crash() && self.after.is_empty()
+    }
+
+    /// Whether it relies on preconditions, after which another bug could produce the same finding.
+    pub(super) fn is_circumstantial(&self) -> bool {
+        !self.identifies_crash() && !self.after.is_empty()
+    }
+
+    /// Whether `what` admits this kind.
+    pub(super) fn admits(&self, kind: FindingKind) -> bool {
+        self.what.is_empty() || self.what.iter().any(|name| name == kind.name())
+    }
+
+    /// Whether a violation of this guarantee is the bug only if it matches a signature. Other violations may be
+    /// consequences of damage that the bug has done.
+    pub(super) fn is_required_for(&self, guarantee: Guarantee) -> bool {
+        self.is_kind_only()
+            || self
+                .preconditions()
+                .any(Precondition::only_selects_response)
+            || self.identifies_crash() && guarantee == Guarantee::ProcessStaysUp
+    }
+
+    fn preconditions(&self) -> impl Iterator<Item = Precondition> {
+        self.after
+            .iter()
+            .filter_map(|name| Precondition::from_name(name))
+    }
+
+    /// Matches a finding, including the preconditions. Preconditions alone never match a crash.
+    pub(super) fn match_finding(
+        &self,
+        run: &Run<'_>,
+        guarantee: Guarantee,
+        finding: &Finding,
+    ) -> Option<SignatureMatch> {
+        let matches_any_kind = self.what.is_empty() && !self.identifies_crash();
+        if matches_any_kind && guarantee == Guarantee::ProcessStaysUp || !self.describes(finding) {
+            return None;
+        }
+        let mut triggers: Vec<preconditions::Trigger> = Vec::new();
+        for name in &self.after {
+            let since = triggers.last().map_or(0, |trigger| trigger.at);
+            triggers.push(preconditions::find(name, run, finding, since)?);
+        }
+        let mut evidence = match (self.says.as_str(), self.site.as_str()) {
+            ("", "") if self.is_kind_only() => String::new(),
+            ("", "") => describe(finding.kind.as_ref()?),
+            ("", site) => format!("a crash in {site}"),
+            (says, _) => format!("a crash with {}", quote(says)),
+        };
+        let Some(last) = triggers.last() else {
+            return Some(SignatureMatch {
+                since: finding.at.unwrap_or(0),
+                scope: Scope::Producers,
+                evidence,
+            });
+        };
+        let texts: Vec<_> = triggers
+            .iter()
+            .map(|trigger| trigger.text.as_str())
+            .collect();
+        evidence = format!("{evidence} after {}", texts.join(", then "));
+        let scope = if self.preconditions().any(Precondition::involves_all_members) {
+            Scope::ClusterSince(last.at)
+        } else if self.preconditions().any(Precondition::is_timeless) {
+            Scope::Producers
+        } else {
+            Scope::ProducersSince(last.at)
+        };
+        Some(SignatureMatch {
+            since: last.at,
+            scope,
+            evidence,
+        })
+    }
+
+    fn matches_kind(&self, kind: &Kind) -> bool {
+        // Old verdicts that lack the request also lack the field.
+        let empty_matches_any = !self.is_kind_only() || kind.request.is_empty();
+        let matches =
+            |wanted: &String, actual| wanted == actual || wanted.is_empty() && empty_matches_any;
+        (self.what.contains(&kind.what) || self.what.is_empty() && !self.is_kind_only())
+            && matches(&self.request, &kind.request)
+            && matches(&self.field, &kind.field)
+            && self
+                .options
+                .iter()
+                .all(|option| kind.options.contains(option))
+    }
+}
+
+/// The FNV-1a hash of the innermost function of a crash site, in hexadecimal.
+pub fn fingerprint(site: &str) -> String {
+    let hash = innermost_function(site)
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+    format!("{hash:016x}")
+}
+
+/// `the finding "content" of a range (keys_only), field lease`.
+fn describe(kind: &Kind) -> String {
+    let mut text = format!("the finding {:?}", kind.what);
+    if !kind.request.is_empty() {
+        text = format!("{text} of a {}", kind.request);
+    }
+    if !kind.options.is_empty() {
+        text = format!("{text} ({})", kind.options.join(", "));
+    }
+    if !kind.field.is_empty() {
+        text = format!("{text}, field {}", kind.field);
+    }
+    text
+}
+
+fn one_or_more<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a text, or a list of texts")]
+    enum Given {
+        One(String),
+        More(Vec<String>),
+    }
+    Ok(match Given::deserialize(from)? {
+        Given::One(text) => vec![text],
+        Given::More(more) => more,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::run::{About, Recorded, Records};
+
+    /// A run with these client requests, answered at once, and these steps of the plan.
+    fn run(requests: Vec<(&str, Value, Value)>, steps: &[(&str, &str, u64)]) -> Recorded {
+        let mut history = Vec::new();
+        for (id, (member, request, outcome)) in (0..).zip(requests) {
+            let at = 100 * (id + 1);
+            history.push(json!({"type": "invoke", "id": id, "at": at, "client": 1, "member": member, "request": request}));
+            history.push(json!({"type": "return", "id": id, "at": at + 10, "outcome": outcome}));
+        }
+        let steps = steps.iter().map(|(action, target, at)| {
+            json!({"type": "fault", "step": 0, "at": at, "action": action, "targets": [target], "phase": "begin"})
+        });
+        let ends = steps.clone().map(|step| {
+            json!({"type": "process", "at": step["at"].as_u64().unwrap() + 5, "member": step["targets"][0], "pid": 1,
+                "event": {"kind": "signalled", "signal": 9}, "planned": true})
+        });
+        Recorded {
+            history: Records::whole(from_value(history.into()).unwrap()),
+            observations: Records::whole(from_value(ends.collect()).unwrap()),
+            faults: Records::whole(from_value(steps.collect()).unwrap()),
+            started_unix_ns: None,
+        }
+    }
+
+    fn header(revision: i64) -> Value {
+        json!({"cluster_id": "1", "member_id": "1", "revision": revision, "raft_term": "2"})
+    }
+
+    fn put(key: &str, revision: i64) -> (&'static str, Value, Value) {
+        let answer = json!({"status": "ok", "response": {"op": "put", "header": header(revision)}});
+        ("m1", json!({"op": "put", "key": key, "value": "v"}), answer)
+    }
+
+    fn finding(what: &str, odd: &[&str]) -> Finding {
+        let mut finding = Finding::new(what, vec![]);
+        finding.kind = Some(Kind {
+            what: what.into(),
+            ..Kind::default()
+        });
+        finding.odd = odd.iter().map(ToString::to_string).collect();
+        finding.at = Some(1_000);
+        finding
+    }
+
+    fn by(signature: Value, recorded: &Recorded, finding: &Finding) -> Option<String> {
+        let signature: Signature = from_value(signature).unwrap();
+        let run = Run::of(recorded, About::default());
+        Some(
+            signature
+                .match_finding(&run, Guarantee::Durable, finding)?
+                .evidence,
+        )
+    }
+
+    #[test]
+    fn a_store_is_emptied_by_a_last_delete_of_all_its_keys() {
+        let delete = |from: &str, revision| {
+            let answer = json!({"op": "delete", "header": header(revision), "deleted": 1});
+            let request = json!({"op": "delete", "key": from, "range_end": "\u{0}"});
+            ("m1", request, json!({"status": "ok", "response": answer}))
+        };
+        let leased = |key, revision| {
+            let mut put = put(key, revision);
+            put.1["lease"] = "7".into();
+            put
+        };
+        let revoke = |revision| {
+            let answer = json!({"op": "lease_revoke", "header": header(revision)});
+            let request = json!({"op": "lease_revoke", "id": "7"});
+            ("m1", request, json!({"status": "ok", "response": answer}))
+        };
+        for (requests, is_emptied) in [
+            (vec![put("a", 2), put("b", 3), delete("a", 4)], true),
+            (vec![put("a", 2), put("b", 3), delete("b", 4)], false),
+            (vec![put("a", 2), put("b", 4), delete("a", 3)], false),
+            (vec![], false),
+            (vec![leased("a", 2), revoke(3)], true),
+            (vec![leased("a", 2), put("a", 3), revoke(3)], false),
+            (vec![put("a", 2), delete("a", 3), put("b", 4)], false),
+        ] {
+            let signature = json!({"after": "emptied"});
+            let mut finding = finding("lost", &[]);
+            finding.at = Some(2_000_000_000);
+            let found = by(signature, &run(requests, &[]), &finding);
+            assert_eq!(found.is_some(), is_emptied, "{found:?}");
+        }
+        // A member that was killed may lack the last put.
+        let just_put = run(vec![put("a", 2), delete("a", 3), put("b", 4)], &[]);
+        let signature = json!({"after": "emptied"});
+        assert!(by(signature, &just_put, &finding("lost", &[])).is_some());
+    }
+
+    #[test]
+    fn a_negative_revision_counts_only_in_the_stream_that_a_finding_is_about() {
+        let range = |revision, stream| {
+            let answer = json!({"op": "range", "header": header(2), "kvs": [], "count": 0});
+            let request =
+                json!({"op": "range", "key": "a", "revision": revision, "stream": stream});
+            ("m1", request, json!({"status": "ok", "response": answer}))
+        };
+        let run = run(vec![range(-1, true), range(0, true), range(-1, false)], &[]);
+        let matches = |cited| {
+            let mut finding = finding("presence", &[]);
+            finding.operations = vec![from_value(json!(cited)).unwrap()];
+            by(json!({"after": "negative-stream"}), &run, &finding).is_some()
+        };
+        assert_eq!([0, 1, 2].map(matches), [true, false, false]);
+    }
+
+    #[test]
+    fn a_crash_matches_by_its_message_after_its_precondition() {
+        let txn = json!({"op": "txn", "compare": [], "failure": [], "success": [
+            {"op": "delete", "key": "a", "range_end": "\u{0}"}, {"op": "put", "key": "b", "value": "v"}]});
+        let done = json!({"status": "ok", "response":
+            {"op": "txn", "header": header(7), "succeeded": true, "responses": [
+                {"op": "delete", "header": header(7), "deleted": 1}, {"op": "put", "header": header(7)}]}});
+        let compact = |revision| {
+            let answer =
+                json!({"status": "ok", "response": {"op": "compact", "header": header(8)}});
+            (
+                "m2",
+                json!({"op": "compact", "revision": revision, "physical": true}),
+                answer,
+            )
+        };
+        let signature =
+            json!({"what": ["exit"], "says": "no revision pair", "after": "compacted-rewrite"});
+        let mut crash = finding("exit", &["m2"]);
+        crash.says = "range found no revision pair".into();
+
+        let at_it = run(vec![("m1", txn.clone(), done.clone()), compact(7)], &[]);
+        let text = by(signature.clone(), &at_it, &crash).unwrap();
+        assert!(
+            text.contains("\"no revision pair\" after a compaction (operation 1) at revision 7"),
+            "{text}"
+        );
+        let mut no_tombstone = done.clone();
+        no_tombstone["response"]["responses"][0]["deleted"] = 0.into();
+        let no_tombstone = run(vec![("m1", txn.clone(), no_tombstone), compact(7)], &[]);
+        assert_eq!(by(signature.clone(), &no_tombstone, &crash), None);
+        let elsewhere = run(vec![("m1", txn, done), compact(6)], &[]);
+        assert_eq!(by(signature.clone(), &elsewhere, &crash), None);
+        crash.says = "invalid memory address".into();
+        assert_eq!(
+            by(signature, &at_it, &crash),
+            None,
+            "another crash in the same run"
+        );
+    }
+
+    #[test]
+    fn a_crash_is_known_by_the_function_that_it_was_in() {
+        let mut crash = finding("exit", &["m1"]);
+        crash.facts.site = "auth.(*authStore).Check < etcdserver.apply".into();
+        let recorded = run(Vec::new(), &[]);
+        let by = |site: &str| by(json!({"what": "exit", "site": site}), &recorded, &crash);
+        assert!(by("(*authStore).Check").is_some() && by("apply").is_some());
+        assert_eq!(by("(*authStore).Other"), None);
+        assert!(by(&fingerprint("auth.(*authStore).Check")).is_some());
+        assert_eq!(by(&fingerprint("etcdserver.apply")), None);
+    }
+
+    #[test]
+    fn only_the_last_write_before_a_forced_start_is_lost_by_it() {
+        let steps = [("force_new_cluster", "m1", 500)];
+        let recorded = run(vec![put("a", 2), put("b", 3), put("c", 4)], &steps);
+        let lost = |operations: &[u64]| {
+            let mut lost = finding("lost", &[]);
+            lost.operations = operations.to_vec();
+            by(json!({"after": "forced-after-write"}), &recorded, &lost)
+        };
+        assert!(lost(&[2]).is_some_and(|by| by.contains("operation 2")));
+        assert_eq!(lost(&[1]), None);
+        assert_eq!(lost(&[1, 2]), None, "more is lost than that");
+    }
+
+    #[test]
+    fn a_member_diverges_after_it_rejected_a_write_for_its_read() {
+        let txn = json!({"op": "txn", "compare": [], "failure": [], "success": [
+            {"op": "put", "key": "b", "value": "v"}, {"op": "range", "key": "a", "revision": 2}]});
+        let refused = json!({"status": "error", "code": 11, "origin": "server",
+            "message": "etcdserver: mvcc: required revision has been compacted"});
+        let recorded = run(
+            vec![put("a", 2), ("m3", txn, refused)],
+            &[("kill", "m2", 300)],
+        );
+        let by = |signature, odd| by(signature, &recorded, &finding("revision", &[odd]));
+        let signature = json!({"what": "revision", "after": "refused-read-in-txn"});
+        assert!(by(signature.clone(), "m3").is_some());
+        assert_eq!(by(signature, "m1"), None);
+        // Steps of the plan count for the members that they were done to.
+        assert!(by(json!({"what": "revision", "after": ["kill"]}), "m2").is_some());
+        assert_eq!(
+            by(json!({"what": "revision", "after": ["kill"]}), "m3"),
+            None
+        );
+    }
+
+    fn error(code: i32, message: &str) -> Value {
+        json!({"status": "error", "code": code, "origin": "server", "message": message})
+    }
+
+    #[test]
+    fn a_rejected_transaction_is_a_precondition_only_if_its_write_can_be_applied() {
+        let read = json!({"op": "range", "key": "a", "revision": 90});
+        let write = json!({"op": "delete", "key": "b"});
+        let txn =
+            |ops: &[&Value]| json!({"op": "txn", "compare": [], "failure": [], "success": ops});
+        let future = error(
+            11,
+            "etcdserver: mvcc: required revision is a future revision",
+        );
+        let bad_token = error(16, "etcdserver: invalid auth token");
+        let kill = [("kill", "m1", 500)];
+        for (member, request, outcome, steps, matches) in [
+            ("m2", txn(&[&read, &write]), &future, &[][..], true),
+            ("m2", txn(&[&read]), &future, &[], false),
+            // It never reached the WAL.
+            ("m2", txn(&[&read, &write]), &bad_token, &[], false),
+            // A single member applies the write only when it replays its WAL.
+            ("m1", txn(&[&read, &write]), &future, &[], false),
+            ("m1", txn(&[&read, &write]), &future, &kill, true),
+        ] {
+            let recorded = run(
+                vec![put("a", 2), (member, request.clone(), outcome.clone())],
+                steps,
+            );
+            let mut hash = finding("hash", &[]);
+            // Older hunts claimed the precondition for any rejected transaction.
+            hash.facts.after.push("refused-read-in-txn".into());
+            let found = by(
+                json!({"what": "hash", "after": "refused-read-in-txn"}),
+                &recorded,
+                &hash,
+            );
+            assert_eq!(
+                found.is_some(),
+                matches,
+                "{member} {request} {outcome} {steps:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_read_only_transaction_that_timed_out_is_a_precondition() {
+        let txn = json!({"op": "txn", "compare": [], "failure": [], "success": [{"op": "range", "key": "a"}]});
+        let timeout =
+            json!({"status": "error", "code": 4, "origin": "deadline", "message": "timeout"});
+        let recorded = run(vec![("m2", txn, timeout)], &[]);
+        let signature = json!({"what": "exit", "after": "read-txn-given-up"});
+        assert!(by(signature.clone(), &recorded, &finding("exit", &["m2"])).is_some());
+        assert_eq!(by(signature, &recorded, &finding("exit", &["m1"])), None);
+    }
+
+    #[test]
+    fn preconditions_apply_to_the_members_of_the_finding() {
+        let steps = [
+            ("cut", "m3", 300),
+            ("member_promote", "m4", 400),
+            ("member_remove", "m4", 500),
+        ];
+        let compact = json!({"op": "compact", "revision": 5, "physical": false});
+        let answer = json!({"status": "ok", "response": {"op": "compact", "header": header(8)}});
+        let recorded = run(vec![("m1", compact, answer)], &steps);
+        let by = |after: &str, members: &[&str], revisions: &[i64]| {
+            let mut found = finding("odd", &[]);
+            found.members = members.iter().map(ToString::to_string).collect();
+            found.revisions = revisions.to_vec();
+            by(json!({"what": "odd", "after": after}), &recorded, &found).is_some()
+        };
+        assert!(by("away", &["m3"], &[]) && !by("away", &["m1"], &[]));
+        assert!(by("compacted-past", &[], &[4, 9]) && !by("compacted-past", &[], &[6]));
+        assert!(by("promoted-and-removed", &["m1"], &[]));
+        assert!(!by("out-of-space", &["m1"], &[]) && !by("tls", &["m1"], &[]));
+    }
+}

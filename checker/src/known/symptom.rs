@@ -1,0 +1,123 @@
+//! Decides whether two findings have the same symptom.
+
+use serde::{Deserialize, Serialize};
+
+use crate::verdict::Guarantee;
+
+/// Crash messages that begin with one of these have many unrelated causes.
+const GENERIC_REASONS: [&str; 3] = ["runtime error", "fatal error", "execute job failed"];
+
+/// A finding without its keys, revisions, members and times. A hunt stores it in `find.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Symptom {
+    /// The name of the violated guarantee.
+    pub by: String,
+    /// The request with the wrong response.
+    pub call: String,
+    /// The kind of finding, followed by the wrong field if there is one.
+    pub what: String,
+    /// The last log message of a crashed process, without numbers.
+    pub says: String,
+    /// The functions in which the process crashed, innermost first.
+    pub site: String,
+}
+
+impl Symptom {
+    pub fn is_crash(&self) -> bool {
+        self.by == Guarantee::ProcessStaysUp.name()
+    }
+
+    pub fn is_hang(&self) -> bool {
+        self.by == Guarantee::Live.name()
+    }
+
+    /// Whether both are equal, or are crashes in the same function or for the same stated reason.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let same_function = !self.site.is_empty() && self.function() == other.function();
+        let same_reason = self.reason().is_some() && self.reason() == other.reason();
+        self == other || self.is_crash() && other.is_crash() && (same_function || same_reason)
+    }
+
+    /// Whether one minimal input fails in the same way on two releases. Any two crashes count, because releases
+    /// rename functions and reword messages.
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.is_same(other) || self.is_crash() && other.is_crash()
+    }
+
+    fn function(&self) -> &str {
+        innermost_function(&self.site)
+    }
+
+    /// The part of a crash message before its details, if that identifies a cause.
+    fn reason(&self) -> Option<&str> {
+        let message = self.says.strip_prefix("panic: ").unwrap_or(&self.says);
+        let end = [": ", " ["]
+            .into_iter()
+            .filter_map(|end| message.find(end))
+            .min()?;
+        Some(&message[..end]).filter(|reason| !GENERIC_REASONS.contains(reason))
+    }
+}
+
+pub(super) fn innermost_function(site: &str) -> &str {
+    site.split(" < ").next().unwrap_or_default()
+}
+
+/// A fault that `gauntlet inspect` finds in a member's files. A bug lists those that it causes in `on_disk`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum DiskSymptom {
+    /// Members have different committed entries in their WALs.
+    SplitWal,
+    /// Members diverge at a transaction that writes and has a read that a member can reject.
+    RejectableRead,
+    /// A member applied entries twice, or will at its next start.
+    AppliedTwice,
+    /// The same in a cluster that has taken a snapshot.
+    AppliedTwiceAfterSnapshot,
+    /// Members diverge at a request of an authenticated user.
+    UserRequest,
+    /// A member lacks the effect of an entry that uses a lease with a negative ID.
+    NegativeLease,
+    /// A member lacks the effect of any other entry below its consistent index.
+    LostEntry,
+    /// A member's revisions are too low.
+    RevisionBehind,
+    /// A member cannot start from its files.
+    CannotStart,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn crash(says: &str, site: &str) -> Symptom {
+        Symptom {
+            by: Guarantee::ProcessStaysUp.name().into(),
+            says: says.into(),
+            site: site.into(),
+            ..Symptom::default()
+        }
+    }
+
+    #[test]
+    fn crashes_are_the_same_by_function_or_by_reason() {
+        let first = crash(
+            "cannot open: no such file",
+            "wal.Open < etcdserver.NewServer",
+        );
+        for (says, site) in [
+            ("cannot open: is a directory", "snap.Load"),
+            // The log was cut off before the stack trace.
+            ("panic: cannot open [recovered]", ""),
+            ("panic: index out of range", "wal.Open < etcdserver.apply"),
+        ] {
+            assert!(first.is_same(&crash(says, site)), "{says}");
+        }
+        let nil = |site| crash("panic: runtime error: nil pointer", site);
+        assert!(!nil("wal.Save").is_same(&nil("auth.Check")));
+        assert!(!first.is_same(&nil("wal.Save")));
+        assert!(first.is_like(&nil("wal.Save")));
+    }
+}

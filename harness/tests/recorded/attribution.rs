@@ -1,0 +1,178 @@
+//! Known or new: a defect planted in the embedded store is new on any etcd release.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::process::Command;
+use std::sync::LazyLock;
+
+use serde_json::{Value, json};
+
+use super::{RUNS, unpack, write};
+
+/// Runs gauntlet in `dir`, and returns its exit code and output.
+fn gauntlet(dir: &Path, args: &str) -> (Option<i32>, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_gauntlet"))
+        .current_dir(dir)
+        .args(args.split(' '))
+        .output()
+        .expect("gauntlet");
+    let printed = [output.stdout, output.stderr].concat();
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&printed).into_owned(),
+    )
+}
+
+/// Rewrites a run's plan to say that it ran on this etcd release, with nothing planted.
+fn relabel(dir: &Path, version: &str) {
+    let mut plan = harness::judging::read_plan(dir).expect("a plan");
+    plan.planted = None;
+    plan.store = scenarios::plan::StorePin {
+        spec: format!("etcd@{version}"),
+        version: version.into(),
+        ..Default::default()
+    };
+    write(dir, "plan.toml", &plan.to_toml());
+}
+
+#[test]
+fn a_rejected_read_only_transaction_does_not_make_a_hash_defect_known() {
+    let put = |key| json!({"call": "KV/Put", "request": {"key": key, "value": "dg=="}});
+    let read_compacted = json!({"failure": [], "success": [
+        {"requestTxn": {"success": [{"requestRange": {"key": "eA==", "revision": "-4"}}]}},
+        {"requestRange": {"key": "eQ==", "revision": "77"}},
+    ]});
+    let lines = [
+        json!({"members": 1, "clients": 1}),
+        put("eA=="),
+        json!({"call": "KV/Txn", "request": read_compacted}),
+        put("eQ=="),
+    ];
+    let dir = tempfile::tempdir().expect("a directory");
+    write(
+        dir.path(),
+        "r.jsonl",
+        &lines
+            .iter()
+            .map(|line: &Value| format!("{line}\n"))
+            .collect::<String>(),
+    );
+    let (code, printed) = gauntlet(
+        dir.path(),
+        "hunt --store embedded --bug hash-skips --replay r.jsonl",
+    );
+    assert_eq!(code, Some(1), "{printed}");
+    let run = dir.path().join("hunt/replays/latest");
+    let recorded = checker::run::Recorded::read(&run).expect("a run");
+    assert!(format!("{:?}", recorded.history.list).contains("required revision"));
+    relabel(&run, "3.5.16");
+    let (code, printed) = gauntlet(&run, "check .");
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains("Not a known bug."), "{printed}");
+}
+
+#[test]
+fn the_scenario_of_a_divergence_bug_does_not_explain_a_hash_defect() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack(
+        &Path::new(RUNS).join("embedded/defrag-crash-hash-skips.tar.gz"),
+        dir.path(),
+    );
+    relabel(dir.path(), "3.5.1");
+    let (judgement, _) = harness::judging::judge(dir.path()).expect("a run");
+    assert_eq!((judgement.exit, judgement.known), (1, Vec::new()));
+}
+
+#[test]
+fn a_custom_build_has_the_open_bugs_of_its_version() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack(
+        &Path::new(RUNS).join("3.7.4/lease-keepalive.tar.gz"),
+        dir.path(),
+    );
+    for (version, is_known) in [("3.8.0-alpha.0", true), ("3.6.17", false)] {
+        relabel(dir.path(), version);
+        let (judgement, _) = harness::judging::judge(dir.path()).expect("a run");
+        assert_eq!(judgement.new == 0, is_known, "{}", judgement.summary);
+    }
+}
+
+#[test]
+fn a_misspelt_signature_loads_with_a_warning() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack(&Path::new(RUNS).join("embedded/steady.tar.gz"), dir.path());
+    let row = "\n[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"minor\"\nsource = \"run\"\n\
+               breaks = [\"lease\"]\nreleases = [\"3.5.0..\"]\nshows = { what = \"outlivd\" }\n";
+    write(dir.path(), "bugs.toml", row);
+    let (code, printed) = gauntlet(dir.path(), "check . --known bugs.toml");
+    assert_eq!(code, Some(0), "{printed}");
+    let warning =
+        r#"warning: bugs.toml:2:1: bug "ours": unknown "what" "outlivd"; did you mean "outlived""#;
+    assert!(printed.contains(warning), "{printed}");
+}
+
+/// Code that may contain bug IDs, because it does not decide whether a finding is known.
+const MAY_NAME_BUGS: [&str; 5] = [
+    // Switches that plant a bug: in the embedded store, in the design models, and for a suite's control run.
+    "store/src/",
+    "scenarios/src/models/",
+    "harness/src/cli/ci/",
+    // Notes in the tables of etcd's behaviour, which cite issues as sources.
+    "api/src/",
+    // Two kinds of finding have the same name as a bug.
+    "checker/src/verdict/finding_kind.rs",
+];
+
+/// Comments, tests and example command lines may name bugs too.
+#[test]
+fn bug_ids_appear_only_in_the_bug_files() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let entries = |dir: &Path| {
+        std::fs::read_dir(dir)
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.expect("an entry").path())
+    };
+    let mut paths: Vec<_> = entries(&root).map(|path| path.join("src")).collect();
+    let (mut files, mut found) = (0, Vec::new());
+    while let Some(path) = paths.pop() {
+        paths.extend(entries(&path));
+        let name = path
+            .strip_prefix(&root)
+            .expect("a path")
+            .display()
+            .to_string();
+        let is_exempt = name.ends_with("tests.rs")
+            || MAY_NAME_BUGS.iter().any(|prefix| name.starts_with(prefix));
+        if is_exempt || path.extension().is_none_or(|extension| extension != "rs") {
+            continue;
+        }
+        files += 1;
+        let text = std::fs::read_to_string(&path).expect("a file");
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        found.extend(
+            code.lines()
+                .filter(|line| names_bug(line))
+                .map(|line| format!("{name}: {line}")),
+        );
+    }
+    assert!(files > 200, "{files}");
+    assert!(names_bug("let avoids_18667 = true;") && names_bug(r#"find("flipped-bit-cuts")"#));
+    assert!(found.is_empty(), "move these to scenarios/bugs: {found:#?}");
+}
+
+fn names_bug(line: &str) -> bool {
+    static IDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+        let bugs = scenarios::bugs::record().iter();
+        bugs.map(|bug| bug.id.trim_start_matches("PR ")).collect()
+    });
+    let code = line.split("//").next().unwrap_or_default().trim();
+    let numbers = code.split(|c: char| !c.is_ascii_digit());
+    let mut words = numbers
+        .chain(code.split('"'))
+        .filter(|word| !word.is_empty());
+    !code.starts_with("gauntlet ") && words.any(|word| IDS.contains(word))
+}

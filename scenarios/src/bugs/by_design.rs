@@ -1,0 +1,76 @@
+//! The list of findings that etcd produces on purpose: `scenarios/bugs/by-design.toml`.
+
+use std::sync::LazyLock;
+
+use checker::known::Signature;
+use checker::verdict::{Finding, Guarantee};
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Behavior {
+    guarantee: Guarantee,
+    reason: String,
+    #[serde(deserialize_with = "super::read::signatures")]
+    pub(super) shows: Vec<Signature>,
+}
+
+pub(super) static BEHAVIORS: LazyLock<Vec<Behavior>> = LazyLock::new(|| {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct File {
+        behavior: Vec<Behavior>,
+    }
+    match toml::from_str::<File>(include_str!("../../bugs/by-design.toml")) {
+        Ok(file) => file.behavior,
+        Err(error) => panic!("by-design.toml is invalid:\n{error}"),
+    }
+});
+
+/// Why a hunt's finding is intended behaviour of etcd, if it is.
+pub fn by_design(guarantee: Guarantee, finding: &Finding) -> Option<&'static str> {
+    BEHAVIORS
+        .iter()
+        .filter(|behavior| behavior.guarantee == guarantee)
+        .find(|behavior| {
+            behavior
+                .shows
+                .iter()
+                .any(|signature| signature.describes(finding))
+        })
+        .map(|behavior| behavior.reason.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::known::AFTER_MEMBERSHIP_CHANGE;
+    use checker::verdict::{FindingKind, Kind};
+
+    use super::*;
+
+    #[test]
+    fn only_a_membership_change_after_another_may_hang() {
+        for (request, follows_change, is_excused) in [
+            ("Cluster/MemberRemove", true, true),
+            ("Cluster/MemberRemove", false, false),
+            ("Cluster/MemberList", true, false),
+        ] {
+            let finding = Finding {
+                kind: Some(Kind {
+                    request: request.into(),
+                    options: Vec::from_iter(follows_change.then(|| AFTER_MEMBERSHIP_CHANGE.into())),
+                    ..Kind::new(FindingKind::Hangs)
+                }),
+                ..Finding::default()
+            };
+            let reason = by_design(Guarantee::Live, &finding);
+            assert_eq!(reason.is_some(), is_excused, "{request} {follows_change}");
+        }
+    }
+
+    #[test]
+    fn no_signature_has_a_precondition_which_would_be_ignored() {
+        let mut signatures = BEHAVIORS.iter().flat_map(|behavior| &behavior.shows);
+        assert!(signatures.all(|signature| signature.after.is_empty()));
+    }
+}
