@@ -103,6 +103,7 @@ fn a_release_archive_is_installed_once() {
     );
     assert_eq!(first.binary, options.cache.join("3.9.1/etcd"));
     assert_eq!(first.etcdctl, Some(options.cache.join("3.9.1/etcdctl")));
+    assert!(options.cache.join("3.9.1/etcdutl").is_file());
     assert_eq!(first.sha256, sha256(etcd_script("3.9.1").as_bytes()));
     assert_eq!(path(&first.version, &options).unwrap(), first.binary);
     assert_eq!(contents(&options.cache), ["3.9.1"]);

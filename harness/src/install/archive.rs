@@ -216,7 +216,8 @@ fn unpack(archive: &Path, tree: &Path) -> Result<(), Failure> {
     for entry in entries.entries().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
         let path = entry.path().map_err(unreadable)?.into_owned();
-        let Some(name @ ("etcd" | "etcdctl")) = path.file_name().and_then(|name| name.to_str())
+        let Some(name @ ("etcd" | "etcdctl" | "etcdutl")) =
+            path.file_name().and_then(|name| name.to_str())
         else {
             continue;
         };

@@ -3,6 +3,7 @@
 //! ```text
 //! <cache>/3.5.1/etcd              the binary
 //!               etcdctl           when its source has it
+//!               etcdutl           likewise
 //!               install.json      written last: without it the version is not installed
 //! <cache>/.lock-3.5.1             held by the process that is installing 3.5.1
 //! <cache>/.staging-3.5.1-x7Bq9e/  what that process has so far
@@ -209,7 +210,7 @@ impl<'a> Cache<'a> {
             .map_err(io::Error::from)
             .doing("write", &path)?;
         fs::write(&path, text + "\n").doing("write", path)?;
-        for name in ["etcd", "etcdctl", MANIFEST] {
+        for name in ["etcd", "etcdctl", "etcdutl", MANIFEST] {
             let file = tree.join(name);
             if file.exists() {
                 sync(&file)?;
@@ -244,7 +245,7 @@ impl<'a> Cache<'a> {
 }
 
 impl Staging {
-    /// Where a source leaves `etcd` and, if it has one, `etcdctl`.
+    /// Where a source leaves `etcd` and, if it has them, `etcdctl` and `etcdutl`.
     pub(super) fn tree(&self) -> PathBuf {
         self.dir.path().join("tree")
     }
@@ -266,7 +267,7 @@ impl Staging {
     }
 
     pub(super) fn make_executable(&self) -> Result<(), InstallError> {
-        for name in ["etcd", "etcdctl"] {
+        for name in ["etcd", "etcdctl", "etcdutl"] {
             let file = self.tree().join(name);
             if file.exists() {
                 fs::set_permissions(&file, Permissions::from_mode(0o755))

@@ -134,6 +134,7 @@ pub(crate) fn archive(version: &str, script: &str) -> Vec<u8> {
         ("README.md", padding.as_str()),
         ("etcd", script),
         ("etcdctl", script),
+        ("etcdutl", script),
     ] {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
