@@ -5,9 +5,9 @@ COPY . /source
 RUN /source/.ci/package /opt/gauntlet
 
 FROM docker.io/library/debian:trixie-slim
-# ip for network namespaces; Go builds releases of etcd that no archive is reached for.
+# ip sets up network namespaces. Go builds etcd when a release archive is unreachable, and `+race` needs a C compiler.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates golang-go iproute2 \
+    && apt-get install -y --no-install-recommends ca-certificates gcc golang-go iproute2 libc6-dev \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/gauntlet /usr/local
 ENTRYPOINT ["gauntlet"]

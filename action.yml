@@ -1,5 +1,5 @@
 name: gauntlet
-description: Does this etcd keep its guarantees? Fails for what the record of known bugs does not have.
+description: Tests etcd under faults, and fails on violations that no known bug explains.
 inputs:
   store:
     description: Stores, one per line. etcd@3.7.4, the path of a binary, or a command (docs/stores.md).
@@ -35,7 +35,8 @@ runs:
           "$GITHUB_ACTION_PATH/.ci/package" ~/.local/share/gauntlet
         fi
         echo "$bin" >> "$GITHUB_PATH"
-    - shell: bash
+    - id: suite
+      shell: bash
       env:
         STORE: ${{ inputs.store }}
         SUITE: ${{ inputs.suite }}
@@ -46,12 +47,18 @@ runs:
         while IFS= read -r store; do
           [ -z "$store" ] || stores+=(--store "$store")
         done <<< "$STORE"
-        # Disks that lose power and network namespaces need root. Every variable by its name: sudo-rs, which
-        # newer runners have, ignores a bare --preserve-env.
+        # Created before root can, so that they belong to the runner's user.
+        mkdir -p "$OUT" ~/.cache/gauntlet
+        # Simulated disks and network namespaces need root. Without it, their scenarios are reported as skipped.
+        as_root=()
+        if [ "$(id -u)" != 0 ] && sudo -n true 2>/dev/null; then
+          # sudo-rs, which newer runners have, ignores --preserve-env unless it names the variables.
+          as_root=(sudo --preserve-env="$(compgen -e | paste -sd,)" env "PATH=$PATH" "HOME=$HOME")
+          echo "sudo=true" >> "$GITHUB_OUTPUT"
+        fi
         # shellcheck disable=SC2086
-        sudo --preserve-env="$(compgen -e | paste -sd,)" env "PATH=$PATH" "HOME=$HOME" \
-          gauntlet ci --suite "$SUITE" "${stores[@]}" --out "$OUT" $ARGS
-    - if: always()
+        "${as_root[@]}" gauntlet ci --suite "$SUITE" "${stores[@]}" --out "$OUT" $ARGS
+    - if: always() && steps.suite.outputs.sudo == 'true'
       shell: bash
       env:
         OUT: ${{ inputs.out }}

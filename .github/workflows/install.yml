@@ -11,8 +11,11 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: .ci/package dist/gauntlet
-      - uses: mamba-org/setup-micromamba@v2
-      - run: sudo -E env "PATH=$PATH" "DIST=$PWD/dist" .ci/try-docs dist/gauntlet/bin/gauntlet
+      - uses: mamba-org/setup-micromamba@v3
+      # sudo-rs ignores --preserve-env unless it names the variables.
+      - run: |
+          sudo --preserve-env="$(compgen -e | paste -sd,)" env "PATH=$PATH" "HOME=$HOME" "DIST=$PWD/dist" \
+            .ci/try-docs dist/gauntlet/bin/gauntlet
 
   links:
     runs-on: ubuntu-latest

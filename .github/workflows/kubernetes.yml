@@ -14,7 +14,7 @@ jobs:
         scenario: [random-kills, defrag-crash, docs/kubernetes/paused.toml]
     steps:
       - uses: actions/checkout@v5
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           environment-name: kubernetes
           create-args: -c conda-forge kubernetes-server
