@@ -1,7 +1,9 @@
 //! Suites as they are reported.
 
 use checker::verdict::Exit;
-use reports::suite::{Cell, Control, MAJOR, Outcome, Run, Store, Suite, github, html, junit, text};
+use reports::suite::{
+    Cell, Control, MAJOR, Outcome, Problem, Run, Scope, Store, Suite, github, html, junit, text,
+};
 use reports::{Bug, Story};
 
 fn story() -> Story {
@@ -33,6 +35,7 @@ fn run(seed: u64, outcome: Outcome) -> Run {
         exit,
         summary: summary.into(),
         broken: Vec::new(),
+        missing: Vec::new(),
         time_to_verdict_ms: 4000,
         command: Some(format!(
             "gauntlet run defrag-crash --store etcd@3.5.1 --seed {seed}"
@@ -91,6 +94,10 @@ fn suite(cells: Vec<Cell>) -> Suite {
         cells,
         ended: None,
         finds: Vec::new(),
+        find_dirs: Vec::new(),
+        hunt: None,
+        scope: None,
+        problems: Vec::new(),
     };
     suite.exit = suite.exit_code(false).code();
     suite
@@ -160,4 +167,157 @@ fn surprises_come_first_and_all_fits_a_screen() {
     let many = text(&suite(many.collect()), "runs");
     assert!(many.lines().count() <= 40, "{many}");
     assert!(many.contains("more.\n"), "{many}");
+}
+
+#[test]
+fn each_expected_bug_must_reproduce_in_some_run() {
+    let outcome = |missing: &[&[&str]]| {
+        let runs = missing.iter().map(|ids| Run {
+            missing: ids.iter().map(|id| id.to_string()).collect(),
+            ..run(1, Outcome::Absent)
+        });
+        Cell::outcome_of(&Vec::from_iter(runs))
+    };
+    assert_eq!(outcome(&[&["a", "b"], &["b"], &["b"]]), Outcome::Absent);
+    assert_eq!(outcome(&[&["a"], &["b"]]), Outcome::Known);
+}
+
+/// The terminal's text, the page, GitHub's summary, its annotations, and JUnit.
+fn reports(suite: &mut Suite) -> [String; 5] {
+    let strict = suite.scope.as_ref().is_some_and(|scope| scope.strict);
+    suite.exit = suite.exit_code(strict).code();
+    let terminal = Vec::from_iter(text(suite, "runs").split_whitespace().map(str::to_owned));
+    [
+        terminal.join(" "),
+        html(suite),
+        github::summary(suite),
+        github::annotations(suite).join("\n"),
+        junit(suite),
+    ]
+}
+
+#[test]
+fn every_report_states_every_reason_to_fail() {
+    type Change = fn(&mut Suite);
+    let cases: [(Change, Exit, &str); 8] = [
+        (
+            |suite| suite.finds.push("Compact hangs".into()),
+            Exit::Violated,
+            "Compact hangs",
+        ),
+        (
+            |suite| suite.ended = Some("SIGTERM".into()),
+            Exit::Inconclusive,
+            "did not finish",
+        ),
+        (
+            |suite| suite.control.caught = false,
+            Exit::HarnessFault,
+            "planted",
+        ),
+        (
+            |suite| suite.cells.clear(),
+            Exit::NothingRan,
+            "no scenarios",
+        ),
+        (
+            |suite| drop(suite.cells.remove(0)),
+            Exit::NothingRan,
+            "Every scenario was skipped",
+        ),
+        (
+            |suite| suite.cells.push(cell("quota", 0, &[Outcome::Undecided])),
+            Exit::Inconclusive,
+            "nconclusive",
+        ),
+        (
+            |suite| {
+                suite.scope = Some(Scope {
+                    strict: true,
+                    ..Scope::default()
+                })
+            },
+            Exit::NothingRan,
+            "1 of 2 could not run",
+        ),
+        (
+            |suite| {
+                suite
+                    .problems
+                    .push(Problem::new(Exit::HarnessFault, "upload", "No route"))
+            },
+            Exit::HarnessFault,
+            "No route",
+        ),
+    ];
+    for (change, exit, reason) in cases {
+        let mut suite = suite(vec![
+            cell("steady", 0, &[Outcome::Passed]),
+            cell("power-loss", 0, &[Outcome::NotRun]),
+        ]);
+        change(&mut suite);
+        let all = reports(&mut suite);
+        assert_eq!(suite.exit, exit.code(), "{reason}");
+        for report in &all {
+            assert!(report.contains(reason), "{reason}: {report}");
+            assert!(!report.contains("No surprise"), "{reason}: {report}");
+        }
+        let [terminal, _, summary, annotations, junit] = all;
+        assert!(terminal.starts_with('✕') && summary.starts_with("## ✕"));
+        assert!(annotations.starts_with("::error"), "{annotations}");
+        assert!(
+            junit.contains("<failure") || junit.contains("<error"),
+            "{junit}"
+        );
+    }
+}
+
+#[test]
+fn a_pass_states_what_it_covered_and_skipped() {
+    let mut cells = Vec::from_iter((0..35).map(|n| cell(&format!("s{n}"), 0, &[Outcome::Known])));
+    cells.push(cell("power-loss", 0, &[Outcome::NotRun]));
+    let mut suite = suite(cells);
+    suite.stores.truncate(1);
+    suite.scope = Some(Scope {
+        shard: Some("2/3".into()),
+        cells: 108,
+        time_ms: Some(600_000),
+        ..Scope::default()
+    });
+    let [terminal, page, summary, annotations, junit] = reports(&mut suite);
+    assert!(terminal.starts_with("✓ No surprise"), "{terminal}");
+    assert!(
+        !annotations.contains("::error")
+            && !junit.contains("<failure")
+            && !junit.contains("<error")
+    );
+    for report in [&terminal, &page, &summary, &junit] {
+        assert!(report.contains("root and /dev/fuse are needed"), "{report}");
+        assert!(report.contains("11 min (10 min requested)"), "{report}");
+    }
+    for report in [&page, &summary, &junit] {
+        assert!(
+            report.contains("Ran 35 of 36 scenarios of shard 2/3 (the whole suite has 108)"),
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn a_finding_of_the_hunt_is_escaped_and_linked() {
+    let mut suite = suite(vec![cell("steady", 0, &[Outcome::Passed])]);
+    suite.finds = vec!["<b>\n::stop".into()];
+    suite.find_dirs = vec!["hunt/finds/a-1".into()];
+    let [_, page, summary, annotations, junit] = reports(&mut suite);
+    assert!(
+        page.contains("href=\"./hunt/finds/a-1/run/report.html\">&lt;b&gt;"),
+        "{page}"
+    );
+    assert!(summary.contains(r"\<b\> ::stop"), "{summary}");
+    assert_eq!(annotations.lines().count(), 1, "{annotations}");
+    assert!(
+        junit.contains("<failure type=\"new finding\" message=\"&lt;b&gt;"),
+        "{junit}"
+    );
+    assert!(!junit.contains("<properties"), "{junit}");
 }

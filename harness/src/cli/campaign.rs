@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use checker::judge::Shown;
 use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
 use reports::Story;
-use scenarios::bugs::Planting;
-use scenarios::plan::{Action, Expectation, Plan};
+use scenarios::bugs::{self, Bug, Planting};
+use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
 use scenarios::stores::{Feature, Without};
 use scenarios::{Comparison, Overrides, Scenario};
 use serde::{Deserialize, Serialize};
 
+use super::capacity::{Capacity, SAMPLE};
 use super::planting::plant;
 use super::{exit_of, resolve, runtime, usage};
 use crate::capabilities;
@@ -267,9 +267,12 @@ pub(super) struct Outcome {
     /// What it showed, to compare runs by.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) shown: Vec<Shown>,
-    /// What the record of bugs expects of the release instead.
+    /// What the known-bug list expects of the release, if the run differs from it.
     #[serde(skip)]
     pub(super) expected: Option<Expectation>,
+    /// The known bugs that the scenario should have reproduced on this store, but did not.
+    #[serde(skip)]
+    pub(super) missing_bugs: Vec<&'static Bug>,
     #[serde(skip)]
     pub(super) story: Option<Story>,
 }
@@ -309,8 +312,9 @@ impl Outcome {
     }
 
     fn judged(plan: &Plan, summary: RunSummary) -> Self {
+        let missing_bugs = missing_bugs(plan, &summary.judgement);
         let as_expected = match plan.compare(&summary.judgement) {
-            Comparison::AsExpected => Some(true),
+            Comparison::AsExpected => Some(missing_bugs.is_empty()),
             Comparison::NotAsExpected => Some(false),
             Comparison::Undecided | Comparison::Unstated => None,
         };
@@ -319,6 +323,7 @@ impl Outcome {
         Self {
             as_expected,
             expected: expected.cloned(),
+            missing_bugs,
             sentence: summary.story.sentence.clone(),
             ops: summary.operations,
             faults: summary.faults.done,
@@ -370,6 +375,31 @@ impl Outcome {
     }
 }
 
+/// The bugs that a plan expects and its run did not reproduce. Each is matched by name: another bug that violates the
+/// same guarantee does not stand in for it.
+fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
+    let expectation = plan.expected();
+    if expectation.is_none_or(|row| row.verdict != ExpectedVerdict::Violated) {
+        return Vec::new();
+    }
+    let mut expected = match &plan.planted {
+        // A planted bug is reported as a new violation.
+        Some(_) if judgement.new > 0 => Vec::new(),
+        Some(planted) => Vec::from_iter(bugs::find(&planted.issue)),
+        None => {
+            let of_release = bugs::of(plan).into_iter().map(|(bug, _)| bug);
+            Vec::from_iter(of_release.filter(|bug| bug.scenarios.contains(&plan.scenario)))
+        }
+    };
+    expected.retain(|bug| {
+        judgement
+            .known
+            .iter()
+            .all(|known| known.issue != bug.name())
+    });
+    expected
+}
+
 /// Of the times of runs; 0 where there are none.
 pub(super) fn median(times: impl IntoIterator<Item = u64>) -> u64 {
     let mut times = Vec::from_iter(times);
@@ -389,10 +419,6 @@ pub(super) enum Jobs {
 
 /// Runs at the same time at most.
 const MOST: usize = 64;
-/// How long the processors are looked at before one more run begins.
-const LOOK: Duration = Duration::from_millis(500);
-/// The processors that must have had nothing to do meanwhile.
-const IDLE: f64 = 0.4;
 
 impl FromStr for Jobs {
     type Err = String;
@@ -404,56 +430,6 @@ impl FromStr for Jobs {
             _ => Err(format!("expected auto, or a number from 1 to {MOST}")),
         }
     }
-}
-
-/// The room for runs on this machine.
-struct Room {
-    jobs: Jobs,
-    processors: usize,
-    /// Runs for which the processors have time beside one each.
-    further: usize,
-    looked: Instant,
-    idle: Option<f64>,
-}
-
-impl Room {
-    fn new(jobs: Jobs) -> Self {
-        Self {
-            jobs,
-            processors: thread::available_parallelism().map_or(1, usize::from),
-            further: 0,
-            looked: Instant::now(),
-            idle: idle_seconds(),
-        }
-    }
-
-    /// Whether one more may begin beside those that are under way.
-    fn has_one_more(&mut self, under_way: usize) -> bool {
-        if let Jobs::These(jobs) = self.jobs {
-            return under_way < jobs;
-        }
-        let took = self.looked.elapsed();
-        if took >= LOOK {
-            let now = idle_seconds();
-            let idle = now.zip(self.idle).map(|(now, before)| now - before);
-            (self.looked, self.idle) = (Instant::now(), now);
-            // Where the processors do not tell, only the most counts.
-            self.further = match idle {
-                Some(idle) if idle < IDLE * took.as_secs_f64() => self.further.saturating_sub(1),
-                _ => (under_way + 1).saturating_sub(self.processors),
-            };
-        }
-        under_way
-            < MOST
-                .min(4 * self.processors)
-                .min(self.processors + self.further)
-    }
-}
-
-/// The time in which processors had nothing to do since the machine's start, summed up: `proc_uptime(5)`.
-fn idle_seconds() -> Option<f64> {
-    let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
-    uptime.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Makes runs of these cells, in their order, some at a time. `done` gets what each came to as soon as it is
@@ -470,10 +446,14 @@ pub(super) fn run<T: Send, R: Send>(
 ) -> anyhow::Result<()> {
     let (sender, made) = mpsc::channel();
     let (mut cells, mut next) = (cells.into_iter(), VecDeque::new());
-    let (mut room, mut under_way, mut end) = (Room::new(jobs), 0, Ok(()));
+    let (mut capacity, mut under_way, mut end) = (Capacity::new(), 0, Ok(()));
+    let mut has_room = |running| match jobs {
+        Jobs::These(jobs) => running < jobs,
+        Jobs::AsFit => running < MOST && capacity.has_room(running),
+    };
     thread::scope(|scope| {
         loop {
-            while end.is_ok() && room.has_one_more(under_way) {
+            while end.is_ok() && has_room(under_way) {
                 if let Some(signal) = signals::received() {
                     let dir = out.to_owned();
                     end = Err(Interrupted { signal, dir }.into());
@@ -492,7 +472,7 @@ pub(super) fn run<T: Send, R: Send>(
             if under_way == 0 {
                 return;
             }
-            let Ok((cell, result)) = made.recv_timeout(LOOK) else {
+            let Ok((cell, result)) = made.recv_timeout(SAMPLE) else {
                 continue;
             };
             under_way -= 1;
@@ -536,13 +516,6 @@ pub(super) fn drawn_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn idle_time_is_read_off_the_processors() {
-        let before = idle_seconds().unwrap();
-        thread::sleep(Duration::from_millis(20));
-        assert!(idle_seconds().unwrap() >= before);
-    }
 
     #[test]
     fn all_is_done_in_any_way_of_going_side_by_side() {

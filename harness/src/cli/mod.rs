@@ -3,6 +3,7 @@
 mod audit;
 mod bisect;
 mod campaign;
+mod capacity;
 mod check;
 mod check_file;
 mod ci;

@@ -1,5 +1,11 @@
 //! `gauntlet ci`, as a pipeline calls it.
 
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use rustls::pki_types::PrivateKeyDer;
+
 use crate::support::{Gauntlet, text};
 
 #[test]
@@ -30,4 +36,138 @@ fn a_pipeline_fails_for_what_is_new() {
     assert!(text(&out.join("runs/junit_gauntlet.xml")).contains("<failure"));
     assert!(text(&out.join("runs/index.html")).contains("One surprise"));
     assert!(text(&out.join("summary.md")).contains("One surprise"));
+}
+
+/// Writes scenarios of one member and brief traffic, as `NAME.toml`.
+fn write_scenarios(gauntlet: &Gauntlet, names: &[&str]) {
+    for name in names {
+        let scenario = format!(
+            "name = '{name}'\ntitle = 'Brief traffic'\n[cluster]\nmembers = 1\n[traffic]\ntime = '500..900 ms'\nclients = 2\n"
+        );
+        std::fs::write(gauntlet.out.path().join(format!("{name}.toml")), scenario).unwrap();
+    }
+}
+
+/// Asserts the exit code. Returns the output, with each run of white space as one space.
+fn expect(gauntlet: &Gauntlet, line: &str, code: i32) -> String {
+    let args = shlex::split(line).unwrap();
+    let output = gauntlet.call(&Vec::from_iter(args.iter().map(String::as_str)));
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{line}\n{printed}");
+    Vec::from_iter(printed.split_whitespace()).join(" ")
+}
+
+#[test]
+fn shards_with_different_seeds_run_each_scenario_once() {
+    let gauntlet = Gauntlet::new();
+    write_scenarios(&gauntlet, &["a", "b", "c"]);
+    let mut all = Vec::new();
+    for (line, covered) in [
+        (
+            "ci a.toml b.toml c.toml --shard 1/2 --seed 3",
+            "2 of 2 scenarios of shard 1/2",
+        ),
+        (
+            "ci c.toml a.toml b.toml --shard 2/2 --seed 4",
+            "1 of 1 scenario of shard 2/2",
+        ),
+    ] {
+        let printed = expect(&gauntlet, line, 0);
+        assert!(
+            printed.contains(&format!("{covered} (the whole suite has 3)")),
+            "{printed}"
+        );
+        let results = text(&gauntlet.out.path().join("runs/results.json"));
+        let results: serde_json::Value = serde_json::from_str(&results).unwrap();
+        let cells = results["cells"].as_array().unwrap().iter();
+        all.extend(cells.map(|cell| cell["scenario"].as_str().unwrap().to_owned()));
+    }
+    all.sort();
+    assert_eq!(all, ["a", "b", "c"]);
+}
+
+#[test]
+fn an_empty_shard_is_not_a_pass_and_does_not_wait_for_its_time() {
+    let printed = expect(&Gauntlet::new(), "ci steady --shard 2/2 --for 10h", 4);
+    assert!(printed.contains("This shard has no scenarios"), "{printed}");
+}
+
+#[test]
+#[ignore = "needs etcd 3.5.1"]
+fn a_known_bug_does_not_stand_in_for_an_expected_one() {
+    let gauntlet = Gauntlet::new();
+    let bug = "[[bug]]\nid = 'imagined'\ntitle = 'watches skip events'\ncosts = 'stale caches'\nseverity = 'answers'\n\
+               breaks = ['watch']\nreleases = ['3.5.0..']\nscenarios = ['watch-tombstone']\nmarks = ['exit']\nsource = 'run'\n";
+    std::fs::write(gauntlet.out.path().join("bugs.toml"), bug).unwrap();
+    let printed = expect(
+        &gauntlet,
+        "ci watch-tombstone --store etcd@3.5.1 --known bugs.toml",
+        1,
+    );
+    assert!(printed.starts_with("✕ One surprise in 3 runs"), "{printed}");
+    assert!(printed.contains("did not reproduce: imagined"), "{printed}");
+    assert!(printed.contains("#18089"), "{printed}");
+}
+
+#[test]
+fn a_failed_upload_is_reported_and_a_violation_still_wins() {
+    let gauntlet = Gauntlet::new();
+    let line = "ci defrag-crash --bug 14685 --seed 1 --upload-command 'echo >> attempts; false'";
+    assert!(expect(&gauntlet, line, 1).contains("The upload failed"));
+    assert!(text(&gauntlet.out.path().join("attempts")).lines().count() >= 5);
+    let junit = text(&gauntlet.out.path().join("runs/junit_gauntlet.xml"));
+    assert!(
+        junit.contains(r#"<error message="The upload failed"#),
+        "{junit}"
+    );
+}
+
+#[test]
+fn a_failed_upload_fails_a_hunt_that_would_pass() {
+    let gauntlet = Gauntlet::new();
+    let hunt =
+        "hunt --store embedded --by requests --for 1s --jobs 1 --seed 1 --allow-known --shard 1/2";
+    let printed = expect(&gauntlet, &format!("{hunt} --upload-command false"), 70);
+    assert!(printed.contains("The upload failed"), "{printed}");
+    assert!(expect(&gauntlet, "hunt --list --allow-known", 2).contains("Shard 2/2 is missing"));
+}
+
+#[test]
+fn a_url_without_a_scheme_is_rejected_before_anything_runs() {
+    let gauntlet = Gauntlet::new();
+    for command in ["ci", "hunt --store embedded"] {
+        let printed = expect(
+            &gauntlet,
+            &format!("{command} --upload 127.0.0.1:1/x?sig=hidden"),
+            64,
+        );
+        assert!(!printed.contains("hidden"), "{printed}");
+    }
+    assert_eq!(std::fs::read_dir(gauntlet.out.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn an_upload_trusts_the_certificates_of_the_machine() {
+    let gauntlet = Gauntlet::new();
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let trusted = gauntlet.out.path().join("trusted.pem");
+    std::fs::write(&trusted, identity.cert.pem()).unwrap();
+    let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = config.with_single_cert(vec![identity.cert.der().clone()], key);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}/all.tar.gz", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let config = Arc::new(config.unwrap());
+        for stream in listener.incoming() {
+            let connection = rustls::ServerConnection::new(config.clone()).unwrap();
+            let mut stream = rustls::StreamOwned::new(connection, stream.unwrap());
+            let _ = stream.write_all(b"HTTP/1.1 201 Created\r\ncontent-length: 0\r\n\r\n");
+            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        }
+    });
+    let hunt = "hunt --store embedded --by requests --for 1s --jobs 1 --seed 1 --allow-known --shard 1/1 --upload";
+    let mut command = gauntlet.command(&Vec::from_iter(hunt.split(' ').chain([url.as_str()])));
+    let output = command.env("SSL_CERT_FILE", trusted).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
 }

@@ -10,31 +10,32 @@ use checker::history::words::count;
 
 use super::rows::{self, Row};
 use super::{Cell, Outcome, Run, Suite};
-use crate::{Part, capital};
+use crate::Part;
 
 /// Bytes of a step's summary, with some to spare.
 const SUMMARY_MOST: usize = 1_000_000;
 /// Annotations of a kind in a step.
 const ANNOTATIONS_MOST: usize = 10;
+/// Problems, and findings of the hunt, in a summary.
+const LISTED_MOST: usize = 30;
 /// Characters of any one text: the data of a store have no bound.
 const TEXT_MOST: usize = 2_000;
 
 /// What `GITHUB_STEP_SUMMARY` gets, in GitHub's Markdown.
 pub fn summary(suite: &Suite) -> String {
-    let (surprises, runs) = rows::headline(suite);
-    let mark = if suite.exit == 0 { '✓' } else { '✕' };
+    let (mark, surprises, runs) = rows::headline(suite);
     let mut text = format!("## {mark} {surprises}{}\n\n", runs.trim_end_matches('.'));
-    let _ = writeln!(
-        text,
-        "{} {}.\n",
-        rows::others(suite),
-        capital(&rows::about(suite))
-    );
-    if let Some(ended) = &suite.ended {
-        let _ = writeln!(text, "**Not all was run:** {}.\n", escaped(ended));
+    let (about, coverage) = (rows::about(suite), rows::coverage(suite));
+    let (about, coverage) = (escaped(&about), escaped(&coverage));
+    let _ = writeln!(text, "{about}. {coverage} {}\n", rows::others(suite));
+    for problem in suite.all_problems().iter().take(LISTED_MOST) {
+        let _ = writeln!(text, "**{}**\n", escaped(&problem.message));
     }
-    if let Some(control) = rows::without_control(suite) {
-        let _ = writeln!(text, "**{}**\n", escaped(&control));
+    for (title, dir) in suite.findings().take(LISTED_MOST) {
+        let _ = writeln!(text, "### New finding of the hunt: {}\n", escaped(title));
+        if let Some(dir) = dir {
+            let _ = writeln!(text, "Steps to reproduce it: {}/README.md\n", escaped(dir));
+        }
     }
 
     let rows = rows::rows(suite);
@@ -148,10 +149,24 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
     text
 }
 
-/// Workflow commands that mark the job: an error per surprise, a warning for what did not run.
+/// Workflow commands that annotate the job: an error for each reason to fail, and a warning for skipped scenarios.
 pub fn annotations(suite: &Suite) -> Vec<String> {
-    let mut lines = Vec::new();
-    for cell in suite.surprises().into_iter().take(ANNOTATIONS_MOST) {
+    let problems = suite.all_problems().into_iter();
+    let problems = problems.map(|problem| {
+        let title = format!("gauntlet: {}", problem.title);
+        command("error", &title, &cut(&problem.message))
+    });
+    let findings = suite.findings().map(|(title, dir)| {
+        let steps = dir.map(|dir| format!("\nSteps to reproduce it: {dir}/README.md"));
+        let message = cut(title) + &steps.unwrap_or_default();
+        command("error", "New finding of the hunt", &message)
+    });
+    // Each kind leaves room for the others.
+    let mut lines = Vec::from_iter(problems.take(ANNOTATIONS_MOST / 3));
+    let surprises = suite.surprises();
+    let reserved = surprises.len().min(ANNOTATIONS_MOST / 3);
+    lines.extend(findings.take(ANNOTATIONS_MOST - lines.len() - reserved));
+    for cell in surprises {
         let Some(run) = cell.deciding() else { continue };
         let (sentence, fix) = rows::describe(run);
         let title = format!("{} on {}", cell.scenario, suite.stores[cell.store].name);
@@ -161,18 +176,15 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
         }
         lines.push(command("error", &title, &message));
     }
-    if let Some(control) = rows::without_control(suite) {
-        lines.truncate(ANNOTATIONS_MOST - 1);
-        lines.push(command("error", "gauntlet itself", &control));
-    }
-    let not_run = [Outcome::Undecided, Outcome::NotRun]
-        .into_iter()
-        .flat_map(|outcome| {
-            let reasons = rows::reasons(suite, outcome).into_iter();
-            reasons.map(move |(why, names)| (format!("{names} {}", outcome.words()), why))
-        });
-    let warnings = not_run.take(ANNOTATIONS_MOST);
-    lines.extend(warnings.map(|(title, why)| command("warning", &title, &cut(why))));
+    let annotate = |kind, outcome: Outcome| {
+        let reasons = rows::reasons(suite, outcome).into_iter();
+        reasons.map(move |(why, names)| {
+            command(kind, &format!("{names} {}", outcome.words()), &cut(why))
+        })
+    };
+    lines.extend(annotate("error", Outcome::Undecided));
+    lines.truncate(ANNOTATIONS_MOST);
+    lines.extend(annotate("warning", Outcome::NotRun).take(ANNOTATIONS_MOST));
     lines
 }
 

@@ -3,13 +3,15 @@
 //!
 //! A scenario has one case, whatever the number of its runs: where a name stands twice, some tools take the
 //! one that passed for a second try. Known bugs are skipped tests, so that they are never green.
+//!
+//! The document follows Jenkins's `junit-10.xsd`, and has a failure or an error exactly if the exit code is not 0.
 
 use std::fmt::Write as _;
 
 use maud::{Markup, PreEscaped, html};
 
-use super::rows::describe;
-use super::{Cell, Outcome, Run, Store, Suite};
+use super::rows::{coverage, describe};
+use super::{CONTROL_PROBLEM, Cell, Outcome, Run, Store, Suite};
 
 /// The name of the file, as Prow and most pipelines look for it.
 pub const FILE: &str = "junit_gauntlet.xml";
@@ -25,7 +27,8 @@ pub fn junit(suite: &Suite) -> String {
             @for (store, cells) in stores {
                 (of_store(suite, store, &cells))
             }
-            (control(suite))
+            (hunt(suite))
+            (own_checks(suite))
         }
     };
     document.into_string()
@@ -59,54 +62,88 @@ fn of_store(suite: &Suite, store: &Store, cells: &[&Cell]) -> Markup {
 fn case(cell: &Cell, class: &str) -> Markup {
     let took: u64 = cell.runs.iter().map(|run| run.time_to_verdict_ms).sum();
     let run = cell.deciding();
-    let message = run.map_or("it was not begun", |run| describe(run).0);
+    let message = match run {
+        Some(run) => describe(run).0,
+        None if cell.runs.is_empty() => "it was not started",
+        None => "the expected bugs reproduced in separate runs",
+    };
     let message = plain(message);
     html! {
         "\n"
         testcase classname={ "gauntlet." (class) } name=(plain(&cell.scenario)) time=(seconds(took)) {
-            @if let Some(run) = run {
-                properties {
-                    property name="seed" value=(run.seed) {}
-                    @if let Some(command) = &run.command {
-                        property name="command" value=(plain(command)) {}
-                    }
-                    @if let Some(often) = cell.often() {
-                        property name="came out so in" value=(often) {}
-                    }
-                }
-            }
             @match cell.outcome {
                 Outcome::Passed => {}
                 Outcome::Known | Outcome::NotRun => {
                     skipped message={ (cell.outcome.words()) ": " (message) } {}
                 }
-                // Pipelines match on the type, so it keeps its released wording.
+                // Pipelines match on the types, so they keep their released wording.
                 Outcome::New => {
                     failure type="broke a promise" message=(message) { (run.map_or(String::new(), details)) }
                 }
                 Outcome::Absent => {
-                    failure type=(cell.outcome.words()) message=(message) { (run.map_or(String::new(), details)) }
+                    failure type="did not show its known bug" message=(message) { (run.map_or(String::new(), details)) }
                 }
-                Outcome::Failed | Outcome::Undecided => {
-                    error type=(cell.outcome.words()) message=(message) { (run.map_or(String::new(), details)) }
+                Outcome::Failed => {
+                    error type="failed in the harness" message=(message) { (run.map_or(String::new(), details)) }
+                }
+                Outcome::Undecided => {
+                    error type="decided nothing" message=(message) { (run.map_or(String::new(), details)) }
+                }
+            }
+            @if let Some(run) = run {
+                system-out {
+                    "seed: " (plain(&run.seed)) "\n"
+                    @if let Some(command) = &run.command { "command: " (plain(command)) "\n" }
+                    @if let Some(often) = cell.often() { "same outcome in: " (often) "\n" }
                 }
             }
         }
     }
 }
 
-/// The planted bug: a test that passes where it was caught.
-fn control(suite: &Suite) -> Markup {
-    let (control, missed) = (&suite.control, suite.missed_control());
-    let cut = !control.caught && !missed;
+/// A failed test for each new finding of the hunt.
+fn hunt(suite: &Suite) -> Markup {
+    let count = suite.finds.len();
     html! {
-        testsuite name="gauntlet itself" tests="1" failures=(u8::from(missed)) errors="0" skipped=(u8::from(cut)) {
+        @if count > 0 {
+            testsuite name="hunt" tests=(count) failures=(count) errors="0" skipped="0" {
+                @for (number, (title, dir)) in (1..).zip(suite.findings()) {
+                    "\n"
+                    testcase classname="gauntlet.hunt" name={ "finding " (number) ": " (plain(title)) } {
+                        failure type="new finding" message=(plain(title)) {
+                            (plain(title)) "\n"
+                            @if let Some(dir) = dir { "Steps to reproduce it: " (plain(dir)) "/README.md\n" }
+                        }
+                    }
+                }
+            }
+            "\n"
+        }
+    }
+}
+
+/// A test that passes if the control bug was detected, and an error for each other problem.
+fn own_checks(suite: &Suite) -> Markup {
+    let (control, missed) = (&suite.control, suite.missed_control());
+    let skipped = !control.caught && !missed;
+    let mut problems = suite.all_problems();
+    problems.retain(|problem| problem.title != CONTROL_PROBLEM);
+    html! {
+        testsuite name="gauntlet itself" tests=(1 + problems.len()) failures=(u8::from(missed))
+            errors=(problems.len()) skipped=(u8::from(skipped)) {
             testcase classname="gauntlet.itself" name={ "catches " (plain(&control.bug)) } {
                 @if missed {
                     failure message="a planted bug was not caught" { (plain(control.why.as_deref().unwrap_or(""))) }
                 }
-                @if cut { skipped message="the suite was cut short" {} }
+                @if skipped { skipped message="the suite was interrupted" {} }
             }
+            @for problem in &problems {
+                "\n"
+                testcase classname="gauntlet.itself" name=(plain(&problem.title)) {
+                    error message=(plain(&problem.message)) {}
+                }
+            }
+            system-out { (plain(&coverage(suite))) }
         }
     }
 }

@@ -22,6 +22,7 @@ pub use text::text;
 
 /// The format of `results.json`: a reader refuses a newer `major`, and ignores fields it does not know.
 pub const MAJOR: u32 = 1;
+pub const MINOR: u32 = 1;
 
 /// A suite of runs: `results.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,9 +44,53 @@ pub struct Suite {
     pub cells: Vec<Cell>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<String>,
-    /// What the nightly hunt has found that no known bug explains, a line each.
+    /// The titles of the nightly hunt's new findings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub finds: Vec<String>,
+    /// The directory of each of `finds`, relative to `results.json`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub find_dirs: Vec<String>,
+    /// What the nightly hunt covered: its time, requests and runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hunt: Option<String>,
+    /// Absent before version 1.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
+    /// Failures outside the runs, such as a failed upload.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+}
+
+/// What was requested on the command line.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Scope {
+    /// `--shard`, as `2/4`.
+    pub shard: Option<String>,
+    /// The number of cells in all shards together.
+    pub cells: usize,
+    /// `--for`.
+    pub time_ms: Option<u64>,
+    pub strict: bool,
+}
+
+/// A reason why a suite does not pass, other than the outcome of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Problem {
+    pub exit: u8,
+    /// A few words that name its kind, for test names and annotations.
+    pub title: String,
+    pub message: String,
+}
+
+impl Problem {
+    pub fn new(exit: Exit, title: &str, message: &str) -> Self {
+        Self {
+            exit: exit.code(),
+            title: title.into(),
+            message: format!("{}.", message.trim_end_matches('.')),
+        }
+    }
 }
 
 /// A store that was run.
@@ -95,6 +140,9 @@ pub struct Run {
     /// The guarantees that it broke.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken: Vec<String>,
+    /// The IDs of the expected known bugs that it did not reproduce.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
     /// From its start to its verdict.
     pub time_to_verdict_ms: u64,
     /// The command that runs it again; none where the plan names what is run only by leave.
@@ -115,8 +163,7 @@ pub enum Outcome {
     /// A guarantee broke, and no known bug of the release explains it; or the cluster did not recover.
     New,
     Failed,
-    /// A known bug of the release did not show where it always does: the record is wrong, or it is not
-    /// caught any more.
+    /// An expected known bug did not reproduce: the known-bug list is wrong, or the bug is no longer detected.
     Absent,
     Undecided,
     /// It could not be run here.
@@ -144,8 +191,8 @@ impl Outcome {
         match self {
             Self::New => "violated a guarantee",
             Self::Failed => "failed in the harness",
-            Self::Absent => "did not show its known bug",
-            Self::Undecided => "decided nothing",
+            Self::Absent => "did not reproduce its known bug",
+            Self::Undecided => "was inconclusive",
             Self::NotRun => "could not run here",
             Self::Known => "shows known bugs",
             Self::Passed => "passed",
@@ -158,12 +205,14 @@ impl Outcome {
     }
 }
 
+const CONTROL_PROBLEM: &str = "control bug";
+
 /// Undecided runs that a cell may have, whatever the number of its runs; or else one in ten.
 const UNDECIDED_MOST: usize = 2;
 
 impl Cell {
-    /// What its runs come to. A run that is new is not made up for by any other; those that decide nothing
-    /// are, as long as they are few.
+    /// Combines the outcomes of runs. A new violation always counts. A few inconclusive runs do not, and an expected
+    /// bug has to reproduce in one run only.
     pub fn outcome_of(runs: &[Run]) -> Outcome {
         let count = |wanted| runs.iter().filter(|run| run.outcome == wanted).count();
         let undecided = count(Outcome::Undecided);
@@ -177,14 +226,26 @@ impl Cell {
         if undecided == runs.len() || undecided > UNDECIDED_MOST.max(runs.len() / 10) {
             return Outcome::Undecided;
         }
-        match (count(Outcome::Known), count(Outcome::Absent)) {
-            (0, 0) => Outcome::Passed,
-            (0, _) => Outcome::Absent,
-            _ => Outcome::Known,
+        let absent = || runs.iter().filter(|run| run.outcome == Outcome::Absent);
+        let Some(first) = absent().next() else {
+            return if count(Outcome::Known) > 0 {
+                Outcome::Known
+            } else {
+                Outcome::Passed
+            };
+        };
+        let is_always_missing = |bug| absent().all(|run| run.missing.contains(bug));
+        let never_reproduced =
+            first.missing.is_empty() || first.missing.iter().any(is_always_missing);
+        if count(Outcome::Known) == 0 && never_reproduced {
+            Outcome::Absent
+        } else {
+            Outcome::Known
         }
     }
 
-    /// The run to show for it: the first that ended as it did.
+    /// The run to report for the cell: the first with the cell's outcome. There is none if the expected bugs reproduced
+    /// only in separate runs.
     pub fn deciding(&self) -> Option<&Run> {
         let mut runs = self.runs.iter();
         runs.find(|run| run.outcome == self.outcome)
@@ -204,7 +265,7 @@ impl Cell {
     }
 
     /// Its part of the exit code.
-    fn exit(&self, strict: bool) -> Exit {
+    fn exit(&self) -> Exit {
         match self.outcome {
             Outcome::New => {
                 let new = self.runs.iter().filter(|run| run.outcome == Outcome::New);
@@ -213,38 +274,102 @@ impl Cell {
             Outcome::Absent => Exit::Violated,
             Outcome::Failed => Exit::HarnessFault,
             Outcome::Undecided => Exit::Inconclusive,
-            Outcome::NotRun if strict => Exit::NothingRan,
             Outcome::NotRun | Outcome::Known | Outcome::Passed => Exit::Holds,
         }
     }
 }
 
 impl Suite {
-    /// The exit code: 0 exactly if all is as the record of bugs says of these stores. What could not run
-    /// here counts where the suite is `strict`, or where nothing ran.
+    /// The exit code: 0 only if the results match the known-bug list. Skipped scenarios count if `strict` is set, or if
+    /// nothing ran.
     pub fn exit_code(&self, strict: bool) -> Exit {
-        let mut exit = match self.cells.iter().all(|one| one.outcome == Outcome::NotRun) {
-            true => Exit::NothingRan,
-            false => Exit::Holds,
-        };
-        for cell in &self.cells {
-            exit = exit.merge(cell.exit(strict));
-        }
-        if !self.finds.is_empty() {
-            exit = exit.merge(Exit::Violated);
-        }
-        if self.ended.is_some() {
-            exit = exit.merge(Exit::Inconclusive);
-        }
-        if self.missed_control() {
-            exit = exit.merge(Exit::HarnessFault);
-        }
-        exit
+        let problems = self.problems_with(strict).into_iter();
+        let problems = problems.map(|problem| Exit::of(problem.exit));
+        let findings = self.finds.iter().map(|_| Exit::Violated);
+        let exits = self.cells.iter().map(Cell::exit).chain(findings);
+        exits.chain(problems).fold(Exit::Holds, Exit::merge)
     }
 
-    /// Whether the planted bug had all of its runs, and was not caught.
+    /// The problems that the exit code includes. Every report lists all of them.
+    fn all_problems(&self) -> Vec<Problem> {
+        self.problems_with(self.scope.as_ref().is_some_and(|scope| scope.strict))
+    }
+
+    fn problems_with(&self, strict: bool) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let (ran, all) = (self.cells_run(), self.cells.len());
+        let mut add = |exit, title, text: &str| problems.push(Problem::new(exit, title, text));
+        if let Some(ended) = &self.ended {
+            add(
+                Exit::Inconclusive,
+                "interrupted",
+                &format!("The suite did not finish: {ended}"),
+            );
+        } else if all == 0 {
+            add(
+                Exit::NothingRan,
+                "nothing ran",
+                "This shard has no scenarios. Use fewer shards",
+            );
+        } else if ran == 0 {
+            add(
+                Exit::NothingRan,
+                "nothing ran",
+                "Every scenario was skipped",
+            );
+        } else if strict && ran < all {
+            let text = format!("--strict is set, and {} of {all} could not run", all - ran);
+            add(Exit::NothingRan, "skipped scenarios", &text);
+        }
+        if self.missed_control() {
+            let Control {
+                bug, scenario, why, ..
+            } = &self.control;
+            let why = why
+                .as_deref()
+                .unwrap_or("it did not run")
+                .trim_end_matches('.');
+            let text = format!(
+                "{scenario} did not detect {bug}, which was planted in the embedded store as a control: {why}. Passes in this suite prove nothing"
+            );
+            add(Exit::HarnessFault, CONTROL_PROBLEM, &text);
+        }
+        problems.extend(self.problems.iter().cloned());
+        problems
+    }
+
+    /// Whether the control bug had all of its runs and was not detected.
     fn missed_control(&self) -> bool {
         !self.control.caught && self.ended.is_none()
+    }
+
+    /// The number of cells that were not skipped.
+    pub fn cells_run(&self) -> usize {
+        let cells = self.cells.iter();
+        cells.filter(|cell| cell.outcome != Outcome::NotRun).count()
+    }
+
+    /// The plural noun for cells in a statement of coverage, with `(s)` in place of its `s`.
+    pub fn cell_noun(&self) -> String {
+        let noun = match self.stores.len() {
+            1 => "scenario(s)",
+            _ => "scenario-store pair(s)",
+        };
+        match &self.scope {
+            Some(Scope {
+                shard: Some(shard),
+                cells,
+                ..
+            }) => format!("{noun} of shard {shard} (the whole suite has {cells})"),
+            _ => noun.into(),
+        }
+    }
+
+    /// The hunt's new findings: a title, and a directory if it is known.
+    fn findings(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        let dirs = self.find_dirs.iter().map(|dir| Some(dir.as_str()));
+        let titles = self.finds.iter().map(String::as_str);
+        titles.zip(dirs.chain(std::iter::repeat(None)))
     }
 
     /// The cells that somebody has to look at, the worst first.

@@ -15,10 +15,9 @@ const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/cop
 
 /// The page. Its links lead to run directories beside it.
 pub fn html(suite: &Suite) -> String {
-    let (surprises, runs) = rows::headline(suite);
-    let is_odd = !suite.surprises().is_empty();
+    let (mark, surprises, runs) = rows::headline(suite);
+    let is_odd = suite.exit != 0;
     let rows = rows::rows(suite);
-    let mark = if suite.exit == 0 { "✓" } else { "✕" };
     let document = Document {
         title: &format!("{mark} {surprises}{runs} · gauntlet"),
         build: &suite.build,
@@ -33,15 +32,33 @@ pub fn html(suite: &Suite) -> String {
                 span.odd[is_odd] { (surprises) } (runs)
                 small { (rows::others(suite)) }
             }
-            @if let Some(ended) = &suite.ended { p.note { "Not all was run: " (ended) "." } }
-            @if let Some(control) = rows::without_control(suite) { p.note { (control) } }
+            p.note { (rows::coverage(suite)) }
+            @for problem in suite.all_problems() { p.note { (problem.message) } }
+            @for (title, dir) in suite.findings() { (finding(title, dir)) }
             @for cell in suite.surprises() { (surprise(suite, cell)) }
-            @for (why, names) in rows::reasons(suite, Outcome::NotRun) {
-                p.note { (names) " could not run here: " (why) }
+            @for outcome in [Outcome::Undecided, Outcome::NotRun] {
+                @for (why, names) in rows::reasons(suite, outcome) {
+                    p.note { (names) " " (outcome.words()) ": " (why) }
+                }
             }
             (table(suite, &rows))
         }
     })
+}
+
+fn finding(title: &str, dir: Option<&str>) -> Markup {
+    html! {
+        section.surprise {
+            h2 {
+                "New finding of the hunt: "
+                @match dir {
+                    Some(dir) => { a href=(report(&format!("{dir}/run"))) { (title) } }
+                    None => { (title) }
+                }
+            }
+            @if let Some(dir) = dir { p { "Steps to reproduce it: " code { (dir) "/README.md" } } }
+        }
+    }
 }
 
 fn surprise(suite: &Suite, cell: &Cell) -> Markup {
@@ -97,9 +114,9 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> Markup {
 fn group(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::New | Outcome::Failed | Outcome::Absent => "Surprises",
-        Outcome::Undecided => "Undecided",
+        Outcome::Undecided => "Inconclusive",
         Outcome::NotRun => "Could not run here",
-        Outcome::Known => "Known bugs, as recorded",
+        Outcome::Known => "Known bugs",
         Outcome::Passed => "Passed",
     }
 }

@@ -1,6 +1,7 @@
 //! The table of a suite: a row per scenario, and what stands above it.
 
 use checker::history::words::{and, count};
+use checker::verdict::Exit;
 
 use super::{Cell, Outcome, Run, Suite};
 use crate::{Bug, clock};
@@ -72,15 +73,41 @@ pub(super) fn rows(suite: &Suite) -> Vec<Row<'_>> {
     rows
 }
 
-pub(super) fn headline(suite: &Suite) -> (String, String) {
+/// The mark and the two parts of the headline. All follow from the exit code.
+pub(super) fn headline(suite: &Suite) -> (char, String, String) {
     let (all, _) = suite.runs();
-    let surprises = match suite.surprises().len() {
-        0 if all == 0 => return ("Nothing ran".into(), ".".into()),
-        0 => "No surprise".to_owned(),
-        1 => "One surprise".to_owned(),
-        many => format!("{many} surprises"),
+    let exit = Exit::of(suite.exit);
+    let surprises = suite.surprises().len() + suite.finds.len();
+    let (result, preposition) = match (exit, surprises) {
+        (Exit::Holds, _) => ("No surprise".into(), "in"),
+        (_, 1) => ("One surprise".into(), "in"),
+        (_, 2..) => (format!("{surprises} surprises"), "in"),
+        (Exit::NothingRan, _) if all == 0 => return ('✕', "Nothing ran".into(), ".".into()),
+        (Exit::NothingRan, _) => ("Incomplete".into(), "after"),
+        (Exit::Inconclusive, _) => ("Inconclusive".into(), "after"),
+        _ => ("gauntlet failed".into(), "after"),
     };
-    (surprises, format!(" in {}.", count(all, "run")))
+    let mark = if exit == Exit::Holds { '✓' } else { '✕' };
+    let hunt = if suite.hunt.is_none() && suite.finds.is_empty() {
+        ""
+    } else {
+        " and a hunt"
+    };
+    (
+        mark,
+        result,
+        format!(" {preposition} {}{hunt}.", count(all, "run")),
+    )
+}
+
+/// What ran of what was requested, in sentences.
+pub(super) fn coverage(suite: &Suite) -> String {
+    let (ran, requested) = (suite.cells_run(), suite.cells.len());
+    let plural = if requested == 1 { "" } else { "s" };
+    let noun = suite.cell_noun().replace("(s)", plural);
+    let mut text = format!("Ran {ran} of {requested} {noun} in {}.", took(suite));
+    text.extend(suite.hunt.iter().map(|hunt| format!(" Hunted for {hunt}.")));
+    text
 }
 
 /// The outcomes of the other runs: the second line, or nothing.
@@ -89,7 +116,11 @@ pub(super) fn others(suite: &Suite) -> String {
     let sections = [
         (Outcome::Known, "1 shows known bugs", "show known bugs"),
         (Outcome::Passed, "1 passed", "passed"),
-        (Outcome::Undecided, "1 decided nothing", "decided nothing"),
+        (
+            Outcome::Undecided,
+            "1 was inconclusive",
+            "were inconclusive",
+        ),
     ];
     let parts = sections.iter().filter_map(|(outcome, one, many)| {
         Some(match counts.get(outcome)? {
@@ -106,7 +137,6 @@ pub(super) fn others(suite: &Suite) -> String {
 
 /// What was run, where and when.
 pub(super) fn about(suite: &Suite) -> String {
-    let scenarios = count(rows(suite).len(), "scenario");
     let names: Vec<_> = suite
         .stores
         .iter()
@@ -120,7 +150,7 @@ pub(super) fn about(suite: &Suite) -> String {
     let names = names.first().copied().into_iter().chain(short);
     let stores = and(names);
     let day = suite.began.split('T').next().unwrap_or_default();
-    format!("{scenarios} on {stores}, {day}, in {}", took(suite))
+    format!("{} on {stores}, {day}", suite.suite)
 }
 
 /// A run that is a surprise, in a sentence, and what else is known of it.
@@ -132,19 +162,6 @@ pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
         ),
         None => (&run.summary, None),
     }
-}
-
-/// The control, where the bug that was planted was not caught.
-pub(super) fn without_control(suite: &Suite) -> Option<String> {
-    let control = &suite.control;
-    let why = control.why.as_deref().unwrap_or("it was not run");
-    suite.missed_control().then(|| {
-        format!(
-            "{} was planted in the embedded store to see that {} catches it, which it did not: {why}. What \
-             holds here proves nothing.",
-            control.bug, control.scenario
-        )
-    })
 }
 
 /// Why scenarios ended so, each reason with the scenarios that have it. What was not begun has none.
@@ -172,6 +189,11 @@ pub(super) fn reasons(suite: &Suite, outcome: Outcome) -> Vec<(&str, String)> {
 /// Scenarios that are named one by one.
 const NAMES_MOST: usize = 8;
 
+/// The time used, and the time requested with `--for`.
 pub(super) fn took(suite: &Suite) -> String {
-    clock::about(suite.took_ms.saturating_mul(1_000_000))
+    let about = |millis: u64| clock::about(millis.saturating_mul(1_000_000));
+    match suite.scope.as_ref().and_then(|scope| scope.time_ms) {
+        Some(requested) => format!("{} ({} requested)", about(suite.took_ms), about(requested)),
+        None => about(suite.took_ms),
+    }
 }

@@ -13,21 +13,23 @@ const WIDTH: usize = 80;
 
 /// Everything, for the end. `place` is the directory of `results.json`, as the reader should type it.
 pub fn text(suite: &Suite, place: &str) -> String {
-    let (surprises, runs) = rows::headline(suite);
-    let mark = if suite.exit == 0 { '✓' } else { '✕' };
+    let (mark, surprises, runs) = rows::headline(suite);
     let mut head = Text::new(WIDTH);
     head.line(&format!("{mark} {surprises}{runs}"));
     let others = rows::others(suite);
     if !others.is_empty() {
         head.line(&format!("  {others}"));
     }
-    let ended = suite.ended.iter();
-    let ended = ended.map(|ended| format!("Not all was run: {ended}."));
-    let finds = suite.finds.iter();
-    let finds = finds.map(|find| format!("The hunt found something new: {find}"));
-    for note in ended.chain(rows::without_control(suite)).chain(finds) {
+    for problem in suite.all_problems() {
         head.end();
-        head.paragraph("  ", &note);
+        head.paragraph("  ", &problem.message);
+    }
+    for (title, dir) in suite.findings() {
+        head.end();
+        head.paragraph("  ", &format!("New finding of the hunt: {title}"));
+        if let Some(dir) = dir {
+            head.line(&format!("  Report     {place}/{dir}/README.md"));
+        }
     }
     let mut text = head.text(false);
 
@@ -50,12 +52,17 @@ pub fn text(suite: &Suite, place: &str) -> String {
     if shown < surprises.len() {
         let _ = writeln!(text, "\n  And {} more.", surprises.len() - shown);
     }
-    for part in [table(suite, &rows), not_run(suite)] {
-        let lines = part.lines().count();
-        if lines <= room {
-            text.push_str(&part);
-            room -= lines;
-        }
+    let (table, not_run) = (table(suite, &rows), not_run(suite));
+    // A pass always says what it skipped.
+    let lists_skipped = surprises.is_empty() || not_run.lines().count() <= room;
+    if lists_skipped {
+        room = room.saturating_sub(not_run.lines().count());
+    }
+    if table.lines().count() <= room {
+        text.push_str(&table);
+    }
+    if lists_skipped {
+        text.push_str(&not_run);
     }
     text.push_str(&end);
     text

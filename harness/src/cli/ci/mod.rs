@@ -1,24 +1,24 @@
 //! `gauntlet ci`: one command that guards a pipeline.
 
+mod publish;
+mod split;
 mod work;
 
-use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::Context as _;
+use checker::verdict::Exit;
 use clap::ValueEnum;
-use reports::suite::{self, Control, Suite, github};
+use reports::suite::{self, Control, Problem, Scope, Suite};
 use scenarios::Scenario;
 
 use super::campaign::{Jobs, drawn_seed, made};
 use super::run::duration;
 use super::shard::Shard;
-use super::{KnownBugs, hunt, resolve};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{out, outln};
-use crate::run_dir::write_whole;
+use super::upload::{self, Uploader};
+use super::{KnownBugs, exit_of, hunt, resolve};
+use crate::conclusion::Conclusion;
+use crate::console::causes;
 use crate::signals;
 use crate::subject::EMBEDDED;
 use work::{Board, Work};
@@ -31,11 +31,9 @@ Examples:
   gauntlet ci steady mine/*.toml --store bin/etcd --runs 5
   gauntlet ci --suite full --store cmd-file:mine.toml --known mine-known.toml --shard 2/4
 
-Exit code 0: all is as the record of bugs says of these releases (`gauntlet list --bugs`): known
-bugs showed, and nothing else. 1: something is new. 2: a scenario decided nothing. 3: a cluster
-did not recover. 4: nothing ran, or, with --strict, not everything. 70: the harness failed, or did
-not catch the bug that it plants each time to prove that it can. A run that violates a guarantee
-counts, whatever later runs do.
+Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected bug that
+did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran (with --strict: a scenario
+was skipped), 70 gauntlet or an upload failed. A violation counts whatever later runs do.
 
 docs/ci.md has this for GitHub, Prow, GitLab and Jenkins.";
 
@@ -60,14 +58,13 @@ pub(super) struct Args {
     /// Number of runs at the same time; auto: as many as the processors have time for.
     #[arg(long, default_value = "auto")]
     pub(super) jobs: Jobs,
-    /// Run this part of the suite only, for example 2/4 on the second of four machines; auto/4: the part that the
-    /// system says which started them.
+    /// Run only this part of the suite, for example 2/4 on the second of four machines. auto/4 takes the index from the
+    /// CI system.
     #[arg(long, value_name = "I/N")]
     pub(super) shard: Option<Shard>,
-    /// Put the directory of each run in which something is new there, as a .tar.gz.
-    #[arg(long, value_name = "URL")]
-    pub(super) upload: Option<String>,
-    /// Exit with 4 where a scenario could not run here.
+    #[command(flatten)]
+    upload: upload::Args,
+    /// Exit with 4 if a scenario could not run here.
     #[arg(long)]
     strict: bool,
     /// The first run's seed; the next runs count up from it. Drawn when not given.
@@ -86,6 +83,7 @@ pub(super) struct Args {
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (began, start) = (SystemTime::now(), Instant::now());
     signals::heed();
+    let mut uploader = Uploader::new(&args.upload, args.shard)?;
     args.known.read()?;
     let out_dir = made(&args.out)?;
     let subjects = args.store.iter().map(|spec| resolve(spec, &[]));
@@ -96,7 +94,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         name = format!("{:?}", args.suite).to_lowercase();
         scenarios = args.suite.scenarios();
     }
-    // The rest is for the hunt.
+    // The hunt gets the last third of the time.
     let hunts = args.scenarios.is_empty() && args.suite == Choice::Nightly;
     let of_suite = |time: Duration| if hunts { time * 2 / 3 } else { time };
     let mut work = Work {
@@ -107,9 +105,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         first_seed: args.seed.unwrap_or_else(drawn_seed),
         out: &out_dir,
         board: Board::new(),
+        uploader: &mut uploader,
         suite: Suite {
             major: suite::MAJOR,
-            minor: 0,
+            minor: suite::MINOR,
             build: crate::BUILD.into(),
             suite: match args.shard {
                 Some(Shard { part, parts }) => format!("{name} {part}/{parts}"),
@@ -123,52 +122,67 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             cells: Vec::new(),
             ended: None,
             finds: Vec::new(),
+            find_dirs: Vec::new(),
+            hunt: None,
+            scope: Some(Scope {
+                shard: args
+                    .shard
+                    .map(|shard| format!("{}/{}", shard.part, shard.parts)),
+                cells: scenarios.len() * subjects.len(),
+                time_ms: args.time.map(millis),
+                strict: args.strict,
+            }),
+            problems: Vec::new(),
         },
     };
     let _held = signals::held();
     work.run()?;
-    let mut finished = work.suite;
-    if hunts && finished.ended.is_none() {
-        let time = args.time.map_or(HUNT, |time| time / 3);
-        let (stores, upload, out) = (
-            args.store.clone(),
-            args.upload.clone(),
-            out_dir.join("hunt"),
-        );
-        let hunt = hunt::Args::of_suite(stores, args.jobs, args.shard, upload, out, time);
-        finished.finds = hunt::hunt(&hunt)?.new;
+    let mut suite = work.suite;
+    if hunts && suite.ended.is_none() {
+        add_hunt(args, &out_dir, &mut uploader, &mut suite);
     }
-    finished.took_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let cells = &finished.cells;
-    let ran = cells
-        .iter()
-        .filter(|cell| cell.outcome != suite::Outcome::NotRun);
-    let scenarios = Coverage::some_of(ran.count(), cells.len(), "scenario(s)");
-    let conclusion = Conclusion::new(finished.exit_code(args.strict), scenarios);
-    finished.exit = conclusion.exit().code();
-    write(&finished, &args.out)?;
-    let place = args.out.display().to_string();
-    out(format_args!("{}", suite::text(&finished, &place)));
-    Ok(conclusion)
+    suite.took_ms = millis(start.elapsed());
+    if uploader.has_pending() {
+        // A job that was cancelled may be killed during the retries.
+        let _ = publish::write_files(&mut suite, &args.out)?;
+    }
+    if let Err(error) = uploader.finish() {
+        let problem = Problem::new(Exit::HarnessFault, "upload", &causes(&error));
+        suite.problems.push(problem);
+    }
+    publish::publish(&mut suite, &args.out)
 }
 
-/// Writes what pipelines pick up.
-fn write(suite: &Suite, out: &Path) -> anyhow::Result<()> {
-    let results = serde_json::to_vec_pretty(suite)?;
-    write_whole(&out.join("results.json"), &results)?;
-    write_whole(&out.join(suite::JUNIT_FILE), suite::junit(suite).as_bytes())?;
-    write_whole(&out.join("index.html"), suite::html(suite).as_bytes())?;
-    if let Some(path) = std::env::var_os("GITHUB_STEP_SUMMARY") {
-        let file = File::options().append(true).create(true).open(&path);
-        file.and_then(|mut file| file.write_all(github::summary(suite).as_bytes()))
-            .with_context(|| format!("GITHUB_STEP_SUMMARY: {}", Path::new(&path).display()))?;
-    }
-    if std::env::var_os("GITHUB_ACTIONS").is_some() {
-        for line in github::annotations(suite) {
-            outln!("{line}");
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Runs the nightly hunt and adds its result. A hunt that fails or stops early fails the suite, whose results are kept.
+fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite) {
+    let time = args.time.map_or(HUNT, |time| time / 3);
+    let (stores, dir) = (args.store.clone(), out.join("hunt"));
+    let hunt_args = hunt::Args::of_suite(stores, args.jobs, args.shard, dir, time);
+    let summary = match hunt::hunt(&hunt_args, uploader) {
+        Ok(summary) => summary,
+        Err(error) => {
+            let message = format!("The hunt failed: {}", causes(&error));
+            let problem = Problem::new(exit_of(&error), "hunt", &message);
+            return suite.problems.push(problem);
         }
+    };
+    for finding in summary.new {
+        suite.find_dirs.push(format!("hunt/finds/{}", finding.name));
+        suite.finds.push(finding.title);
     }
-    Ok(())
+    let exit = summary.conclusion.exit();
+    if !matches!(exit, Exit::Holds | Exit::Violated) {
+        let message = format!(
+            "The hunt tested nothing or stopped early, after {}",
+            summary.covered
+        );
+        suite.problems.push(Problem::new(exit, "hunt", &message));
+    }
+    suite.hunt = Some(summary.covered);
 }
 
 /// The scenarios of `smoke`: one of each kind of fault that stock binaries and most machines allow.

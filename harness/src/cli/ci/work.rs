@@ -8,29 +8,18 @@ use checker::verdict::Exit;
 use indicatif::{ProgressBar, ProgressStyle};
 use reports::quoted;
 use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
-use scenarios::plan::{ExpectedVerdict, StoreKind};
+use scenarios::plan::StoreKind;
 use scenarios::{Overrides, Scenario, bugs};
 
-use super::Args;
+use super::{Args, split};
 use crate::cli::campaign::{Cell, Jobs, Outcome, Ready, run, tidy};
 use crate::cli::exit_of;
 use crate::cli::run::typed_time;
-use crate::cli::upload;
+use crate::cli::upload::Uploader;
 use crate::console::{causes, errln};
 use crate::progress::{Progress, spinner};
 use crate::run::Interrupted;
 use crate::subject::{self, EMBEDDED, Subject};
-
-/// Scenarios that take much longer than their traffic: they wait for etcd's own timers, or have many steps.
-const WAIT: [&str; 7] = [
-    "downgrade",
-    "flipped-bit",
-    "corrupt-alarm",
-    "endurance",
-    "watch-progress",
-    "force-new-learner",
-    "long-log",
-];
 
 /// The bug that is planted to see that it is caught, and where.
 const CONTROL: (&str, &str) = ("14685", "defrag-crash");
@@ -55,6 +44,7 @@ pub(super) struct Work<'a> {
     /// What came of it so far.
     pub(super) suite: Suite,
     pub(super) board: Board,
+    pub(super) uploader: &'a mut Uploader,
 }
 
 /// A scenario on a store, before it is run.
@@ -62,8 +52,6 @@ struct Planned<'a> {
     cell: Cell<'a>,
     /// The place of its store.
     store: usize,
-    /// How long its traffic takes.
-    time_ms: u64,
     /// How long it takes in a long run, where its faults can go on.
     long_ms: Option<u64>,
 }
@@ -111,10 +99,13 @@ impl<'a> Work<'a> {
             next
         };
         let of_all = |number| (0..planned.len()).map(move |place| next(number, place));
-        let in_time = |_: &Next<'_>| until.is_some_and(|until| Instant::now() < until);
-        let further = (runs..).flat_map(of_all).take_while(in_time);
+        // There is nothing to repeat if the shard is empty or every scenario is skipped.
+        let can_repeat = std::cell::Cell::new(!planned.is_empty());
+        let in_time = || can_repeat.get() && until.is_some_and(|until| Instant::now() < until);
+        let further = (runs..).take_while(|_| in_time()).flat_map(of_all);
+        let further = further.take_while(|_| in_time());
         let all = std::iter::once(control(0)).chain((0..runs).flat_map(of_all));
-        self.make(self.args.jobs, all.chain(further))?;
+        self.make(self.args.jobs, all.chain(further), &can_repeat)?;
 
         for number in 1..=FURTHER_RUNS {
             if self.suite.ended.is_some() {
@@ -128,52 +119,42 @@ impl<'a> Work<'a> {
                 }
             }
             self.board.all = self.board.made + runs.len() as u64;
-            self.make(Jobs::These(1), runs)?;
+            self.make(Jobs::These(1), runs, &can_repeat)?;
         }
         self.board.bar.finish_and_clear();
         tidy(self.out, self.scenarios);
         Ok(())
     }
 
-    /// The cells of this shard, the longest first, so that none is left alone at the end.
+    /// The cells of this shard, the longest first.
     fn planned(&self) -> anyhow::Result<Vec<Planned<'a>>> {
         let mut planned = Vec::new();
-        let mut refused = None;
-        for (store, subject) in self.subjects.iter().enumerate() {
-            for scenario in self.scenarios {
-                let mut cell = Cell::new(scenario, subject, self.first_seed, self.out);
-                if self.args.bug.is_some() {
-                    cell.bug = self.args.bug.as_deref();
-                    let with = cell.draw();
-                    let shows =
-                        |with: &Ready| !with.already_present && !with.plan.expect.is_empty();
-                    if !with.as_ref().is_ok_and(shows) {
-                        cell.bug = None;
-                    }
-                    refused = with.err().or(refused);
+        let mut rejected = None;
+        for (scenario, store) in split::order(self.scenarios, self.subjects.len())? {
+            let mut cell = Cell::new(scenario, &self.subjects[store], self.first_seed, self.out);
+            if self.args.bug.is_some() {
+                cell.bug = self.args.bug.as_deref();
+                let ready = cell.draw();
+                let reproduces =
+                    |ready: &Ready| !ready.already_present && !ready.plan.expect.is_empty();
+                if !ready.as_ref().is_ok_and(reproduces) {
+                    cell.bug = None;
                 }
-                let plan = scenarios::plan(scenario, self.first_seed, &Overrides::default())?;
-                planned.push(Planned {
-                    cell,
-                    store,
-                    time_ms: plan.traffic.time_ms,
-                    long_ms: self.long(scenario)?,
-                });
+                rejected = ready.err().or(rejected);
             }
+            let long_ms = self.long(scenario)?;
+            planned.push(Planned {
+                cell,
+                store,
+                long_ms,
+            });
         }
-        if let (Some(error), true) = (refused, planned.iter().all(|one| one.cell.bug.is_none())) {
+        if let Some(error) = rejected
+            && planned.iter().all(|planned| planned.cell.bug.is_none())
+        {
             return Err(error);
         }
-        planned.sort_by_key(|one| {
-            let waits = WAIT.contains(&one.cell.scenario.name.as_str());
-            std::cmp::Reverse((waits, one.time_ms))
-        });
-        let mut place = 0..;
-        planned.retain(|_| {
-            let place = place.next().unwrap_or(0);
-            self.args.shard.is_none_or(|shard| shard.has(place))
-        });
-        Ok(planned)
+        Ok(split::take(planned, self.args.shard))
     }
 
     /// How long a long run of a scenario takes; nothing where its faults cannot go on.
@@ -189,11 +170,12 @@ impl<'a> Work<'a> {
         Ok((!plan.rounds.is_empty()).then_some(long_ms))
     }
 
-    /// Makes these runs, and notes how each came out.
+    /// Executes these runs and records their outcomes. Clears `can_repeat` once every cell has been skipped.
     fn make<'c>(
         &mut self,
         jobs: Jobs,
         runs: impl IntoIterator<Item = Next<'c>>,
+        can_repeat: &std::cell::Cell<bool>,
     ) -> anyhow::Result<()> {
         let make = |(_, cell): &mut Next<'_>| outcome_of(cell);
         let end = run(jobs, self.out, runs, make, |(place, cell), outcome| {
@@ -201,6 +183,9 @@ impl<'a> Work<'a> {
                 Some(place) => self.note(place, cell.subject, outcome)?,
                 None => note_control(outcome, &mut self.suite.control)?,
             }
+            self.uploader.retry_if_due();
+            let mut runs = self.suite.cells.iter().map(|cell| &cell.runs);
+            can_repeat.set(runs.any(|runs| runs.is_empty() || !runs.iter().all(is_skipped)));
             Ok(None)
         });
         match end {
@@ -223,29 +208,31 @@ impl<'a> Work<'a> {
         if let (true, Some(dir)) = (keep, &outcome.dir) {
             let within = dir.strip_prefix(self.out).unwrap_or(dir);
             run.dir = Some(within.display().to_string());
-            if let Some(url) = self
-                .args
-                .upload
-                .as_ref()
-                .filter(|_| run.outcome.is_surprise())
-                && let Err(error) = upload::put(url, dir)
-            {
-                errln!("gauntlet: {}", causes(&error));
+            if run.outcome.is_surprise() {
+                self.uploader.send(dir, &cell.scenario);
             }
         } else {
             outcome.remove()?;
         }
-        if run.outcome.is_surprise() {
+        if is_final_surprise(run.outcome) {
             self.board.surprise(&cell.scenario, subject, &run);
         }
-        let skipped = |run: &Run| run.outcome == Rating::NotRun;
-        if !(skipped(&run) && cell.runs.iter().any(skipped)) {
+        if !(is_skipped(&run) && cell.runs.iter().any(is_skipped)) {
             cell.runs.push(run);
         }
         cell.outcome = suite::Cell::outcome_of(&cell.runs);
         self.board.show(&self.suite.cells, subject, place);
         Ok(())
     }
+}
+
+fn is_skipped(run: &Run) -> bool {
+    run.outcome == Rating::NotRun
+}
+
+/// Whether an outcome fails the suite whatever follows. An expected bug may still reproduce in a later run.
+fn is_final_surprise(outcome: Rating) -> bool {
+    matches!(outcome, Rating::New | Rating::Failed)
 }
 
 impl Planned<'_> {
@@ -308,10 +295,9 @@ pub(super) fn store(subject: &Subject) -> Store {
 
 /// A run as `results.json` has it.
 fn written(outcome: &Outcome, subject: &Subject) -> Run {
-    let absent = outcome.expected.as_ref();
-    let absent = absent.filter(|row| row.verdict == ExpectedVerdict::Violated);
+    let missing = &outcome.missing_bugs;
     let result = match outcome.exit() {
-        Exit::Holds | Exit::Known if absent.is_some() => Rating::Absent,
+        Exit::Holds | Exit::Known if !missing.is_empty() => Rating::Absent,
         Exit::Holds => Rating::Passed,
         Exit::Known => Rating::Known,
         Exit::Violated | Exit::Liveness => Rating::New,
@@ -329,12 +315,16 @@ fn written(outcome: &Outcome, subject: &Subject) -> Run {
             ))
         }
     };
-    let summary = match (absent, &outcome.why) {
-        (Some(bug), _) if result == Rating::Absent => {
-            format!("A known bug did not show: {}.", bug.because)
-        }
-        (_, Some(why)) => why.clone(),
-        _ => outcome.sentence.clone(),
+    let missing = if result == Rating::Absent {
+        &missing[..]
+    } else {
+        &[]
+    };
+    let summary = if missing.is_empty() {
+        outcome.why.clone().unwrap_or(outcome.sentence.clone())
+    } else {
+        let bugs = Vec::from_iter(missing.iter().map(|bug| format!("{bug}: {}", bug.title)));
+        format!("An expected bug did not reproduce: {}.", bugs.join("; "))
     };
     Run {
         seed: outcome.seed.clone(),
@@ -342,6 +332,7 @@ fn written(outcome: &Outcome, subject: &Subject) -> Run {
         exit: outcome.exit,
         summary,
         broken: outcome.broken.iter().map(ToString::to_string).collect(),
+        missing: missing.iter().map(|bug| bug.id.clone()).collect(),
         time_to_verdict_ms: outcome.time_to_verdict_ms,
         command,
         dir: None,
@@ -372,7 +363,7 @@ impl Board {
     fn show(&mut self, cells: &[suite::Cell], subject: &Subject, place: usize) {
         self.made += 1;
         self.all = self.all.max(self.made);
-        let surprises = cells.iter().filter(|cell| cell.outcome.is_surprise());
+        let surprises = cells.iter().filter(|cell| is_final_surprise(cell.outcome));
         let surprises = match surprises.count() {
             0 => String::new(),
             1 => "   1 surprise".to_owned(),

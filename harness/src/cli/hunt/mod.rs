@@ -4,6 +4,7 @@ mod finish;
 mod print;
 pub(super) mod replay;
 mod schedule;
+mod shards;
 mod shares;
 mod worker;
 
@@ -20,8 +21,10 @@ use clap::Args as ClapArgs;
 
 use self::print::Log;
 use self::schedule::{Done, Hunt, Work};
+use self::shards::ShardRecord;
 use super::campaign::{Jobs, made, run};
 use super::shard::Shard;
+use super::upload::{self, Uploader};
 use super::{planting, resolve, usage};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{causes, errln, outln};
@@ -74,13 +77,12 @@ pub(super) struct Args {
     /// Run the store with a known bug, by its id, as `gauntlet run` does.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
-    /// Take this part of what is shared out, for example 2/4 on the second of four machines; auto/4: the part that the
-    /// system says which started them.
+    /// Run this part of the hunt, for example 2/4 on the second of four machines. auto/4 takes the index from the CI
+    /// system.
     #[arg(long, value_name = "I/N")]
     shard: Option<Shard>,
-    /// Put the directory of each find there, as a .tar.gz.
-    #[arg(long, value_name = "URL")]
-    upload: Option<String>,
+    #[command(flatten)]
+    upload: upload::Args,
     /// Play these requests once, instead, and say what they show.
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
@@ -111,7 +113,6 @@ impl Args {
         store: Vec<String>,
         jobs: Jobs,
         shard: Option<Shard>,
-        upload: Option<String>,
         out: PathBuf,
         time: Duration,
     ) -> Self {
@@ -125,7 +126,7 @@ impl Args {
             forget: Vec::new(),
             bug: None,
             shard,
-            upload,
+            upload: upload::Args::default(),
             replay: None,
             list: false,
             allow_known: true,
@@ -147,8 +148,10 @@ impl Args {
 /// The result of a hunt.
 pub(super) struct Summary {
     pub(super) conclusion: Conclusion,
-    /// The finds that no known bug explains, a line each.
-    pub(super) new: Vec<String>,
+    /// The findings that no known bug explains.
+    pub(super) new: Vec<Find>,
+    /// Its time, requests and runs.
+    pub(super) covered: String,
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
@@ -157,11 +160,23 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     match &args.replay {
         Some(file) => replay::main(args, file),
         None if args.list => list(args),
-        None => Ok(hunt(args)?.conclusion),
+        None => hunt_and_upload(args),
     }
 }
 
-pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
+fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
+    let mut uploader = Uploader::new(&args.upload, args.shard)?;
+    let summary = hunt(args, &mut uploader);
+    let Err(error) = uploader.finish() else {
+        return Ok(summary?.conclusion);
+    };
+    errln!("gauntlet: {}", causes(&error));
+    let exit = summary?.conclusion.exit().merge(Exit::HarnessFault);
+    Ok(Conclusion::failure(exit))
+}
+
+/// Runs a hunt. The caller finishes the uploads.
+pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summary> {
     let out = made(&args.out)?;
     let _claim = claim(&args.out)?;
     let sessions = out.join("hunt-sessions");
@@ -169,7 +184,7 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
     let _ = std::fs::remove_dir_all(&sessions);
     let players = players(args, &sessions)?;
     let _held = signals::held();
-    let hunt = RefCell::new(Hunt::open(args, &players, &out)?);
+    let hunt = RefCell::new(Hunt::open(args, &players, &out, uploader)?);
     errln!("gauntlet: {}", hunt.borrow().progress.begins());
     let cells = std::iter::from_fn(|| hunt.borrow_mut().next());
     let make = |work: &mut Work| {
@@ -193,7 +208,7 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
     let result = run(args.jobs, &out, cells, make, note);
     log.end();
     let mut hunt = hunt.into_inner();
-    hunt.upload_pending();
+    hunt.upload_remaining();
 
     // However it ended, what was found is reported.
     let finds = by_cause(hunt.own());
@@ -234,10 +249,18 @@ pub(super) fn hunt(args: &Args) -> anyhow::Result<Summary> {
         outln!("Nothing{kind} was found.");
     }
     let _ = std::fs::remove_dir_all(sessions);
+    let covered = hunt.progress.sum_up();
+    if let Some(shard) = args.shard {
+        let complete = is_complete && hunt.progress.tested > 0;
+        let record = ShardRecord::new(shard, &players, complete, covered.clone());
+        let dir = record.write(&out.join("finds"))?;
+        uploader.send(&dir, &format!("shard-{}-of-{}", shard.part, shard.parts));
+    }
     let new = finds.into_iter().filter(|find| find.known.is_none());
     Ok(Summary {
         conclusion,
-        new: new.map(|find| find.title).collect(),
+        new: new.collect(),
+        covered,
     })
 }
 
@@ -302,12 +325,26 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
     let finds = by_cause(finds.all());
     outln!("Finds in {}, by cause: {}", out.display(), finds.len());
     print::finds(&finds, out, usize::MAX);
-    if finds.is_empty() {
-        return Ok(Conclusion::DONE);
-    }
     let exit = args.allowing_known(exit_of(&finds));
+    let records = shards::read_all(&out.join("finds"))?;
+    let Some((_, first)) = records.first() else {
+        if finds.is_empty() {
+            return Ok(Conclusion::DONE);
+        }
+        return Ok(Conclusion::new(
+            exit,
+            Coverage::some(finds.len(), "finding(s)"),
+        ));
+    };
+    let problems = shards::problems(&records);
+    for problem in &problems {
+        outln!("{problem}.");
+    }
+    if !problems.is_empty() {
+        return Ok(Conclusion::failure(exit.merge(Exit::Inconclusive)));
+    }
     Ok(Conclusion::new(
         exit,
-        Coverage::some(finds.len(), "finding(s)"),
+        Coverage::all_of(records.len(), first.shard.parts, "shard(s)"),
     ))
 }

@@ -10,7 +10,8 @@ use super::shares::Shares;
 use super::worker::{self, Avoided, Shown, show};
 use super::{Args, By};
 use crate::cli::campaign::drawn_seed;
-use crate::cli::{upload, usage};
+use crate::cli::upload::Uploader;
+use crate::cli::usage;
 use crate::console::{causes, errln};
 use crate::hunt::avoid::{Shape, ends_with_trigger, trigger};
 use crate::hunt::find::{Find, ShownBy};
@@ -118,6 +119,7 @@ pub(super) struct Hunt<'a> {
     args: &'a Args,
     players: &'a [Player],
     out: &'a Path,
+    uploader: &'a mut Uploader,
     began: Instant,
     end: Instant,
     finds: Finds,
@@ -143,6 +145,7 @@ impl<'a> Hunt<'a> {
         args: &'a Args,
         players: &'a [Player],
         out: &'a Path,
+        uploader: &'a mut Uploader,
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(out.join("finds"))?;
         let finds = Finds::open(out.join("finds")).map_err(|error| usage(causes(&error)))?;
@@ -157,6 +160,7 @@ impl<'a> Hunt<'a> {
             args,
             players,
             out,
+            uploader,
             began: Instant::now(),
             end: Instant::now() + progress.left(),
             plain: PLAIN.saturating_sub(progress.sessions()),
@@ -365,6 +369,7 @@ impl<'a> Hunt<'a> {
                 );
             }
         }
+        self.uploader.retry_if_due();
         self.progress.save()
     }
 
@@ -523,23 +528,18 @@ impl<'a> Hunt<'a> {
         Ok(self.finds.remove(&find.name)?)
     }
 
-    /// Sends what there was no time to finish: the machine may be gone soon.
-    pub(super) fn upload_pending(&self) {
-        self.own()
-            .filter(|entry| entry.find.pending)
-            .for_each(|entry| self.upload(&entry.find.name));
+    /// Uploads the findings that are unfinished, or that were finished before the hunt was resumed.
+    pub(super) fn upload_remaining(&mut self) {
+        let findings = self.own().map(|entry| &entry.find);
+        let is_sent = |find: &Find| self.uploader.has(&self.finds.dir().join(&find.name));
+        let remaining = findings.filter(|find| find.pending || !is_sent(find));
+        for name in Vec::from_iter(remaining.map(|find| find.name.clone())) {
+            self.upload(&name);
+        }
     }
 
-    fn upload(&self, name: &str) {
-        let Some(url) = &self.args.upload else { return };
-        // One object has to hold all finds.
-        let dir = match url.ends_with('/') {
-            true => self.finds.dir().join(name),
-            false => self.finds.dir().to_owned(),
-        };
-        if let Err(error) = upload::put(url, &dir) {
-            errln!("gauntlet: {}", causes(&error));
-        }
+    fn upload(&mut self, name: &str) {
+        self.uploader.send(&self.finds.dir().join(name), name);
     }
 }
 
