@@ -31,6 +31,8 @@ mod killed;
 mod links;
 #[path = "real/mistakes.rs"]
 mod mistakes;
+#[path = "real/recipes/mod.rs"]
+mod recipes;
 #[path = "real/test.rs"]
 mod test;
 #[path = "real/together.rs"]

@@ -1,0 +1,264 @@
+//! The action and the reusable workflow, run by a minimal stand-in for GitHub's runner.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+
+use super::*;
+
+/// The values of expressions, such as `inputs.store`.
+type Context = BTreeMap<String, String>;
+
+fn expand(template: &str, context: &Context) -> String {
+    let mut parts = template.split("${{");
+    let mut expanded = parts.next().unwrap().to_owned();
+    for part in parts {
+        let (name, rest) = part.split_once("}}").unwrap();
+        let value = context.get(name.trim());
+        expanded += value.unwrap_or_else(|| panic!("unknown expression: {name}"));
+        expanded += rest;
+    }
+    expanded
+}
+
+/// The `inputs` context: the defaults of the declared inputs, overridden by the caller's `with`.
+fn inputs(declared: &Value, with: &Value) -> Context {
+    let declared = declared.as_object().unwrap();
+    for name in with.as_object().unwrap().keys() {
+        assert!(declared.contains_key(name), "unknown input: {name}");
+    }
+    let values = declared.iter().map(|(name, input)| {
+        let value = with.get(name).unwrap_or(&input["default"]);
+        (format!("inputs.{name}"), string(value).to_owned())
+    });
+    values.collect()
+}
+
+fn should_run(step: &Value, context: &Context, has_failed: bool) -> bool {
+    let Some(condition) = step["if"].as_str() else {
+        return !has_failed;
+    };
+    let holds = |term: &str| {
+        let (name, expected) = term.split_once(" == ").expect(condition);
+        context.get(name).map_or("", String::as_str) == expected.trim_matches('\'')
+    };
+    let mut terms = condition.split(" && ").filter(|term| *term != "always()");
+    (!has_failed || condition.contains("always()")) && terms.all(holds)
+}
+
+fn owners(path: &Path, found: &mut Vec<u32>) {
+    let metadata = path.symlink_metadata().unwrap();
+    found.push(metadata.uid());
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path).unwrap() {
+            owners(&entry.unwrap().path(), found);
+        }
+    }
+}
+
+struct Runner {
+    machine: Machine,
+    has_sudo: bool,
+}
+
+impl Runner {
+    fn new(user: u32, has_sudo: bool) -> Self {
+        let machine = Machine::new(user);
+        Self { machine, has_sudo }
+    }
+
+    /// A step's shell. It sees the runner's own `/etc/sudoers`, in a private mount namespace.
+    fn shell(&self, script: &str, bin: &Path) -> Command {
+        let sudoers = self.machine.path("sudoers");
+        let rule = format!("#{} ALL=(ALL) NOPASSWD: ALL\n", self.machine.user);
+        let rule = if self.has_sudo { &rule } else { "" };
+        fs::write(
+            &sudoers,
+            format!("Defaults !fqdn, secure_path={SYSTEM_PATH}\n{rule}"),
+        )
+        .unwrap();
+        fs::set_permissions(&sudoers, Permissions::from_mode(0o440)).unwrap();
+        let mut command = self.machine.bare_command("unshare", bin);
+        let mount = r#"mount --bind "$0" /etc/sudoers && exec "$@""#;
+        command.args(["--mount", "sh", "-c", mount]).arg(sudoers);
+        command.args(self.machine.as_user());
+        command.args([
+            "bash",
+            "--noprofile",
+            "--norc",
+            "-eo",
+            "pipefail",
+            "-c",
+            script,
+        ]);
+        command
+    }
+
+    /// Runs the steps of `action.yml`, whose build installs this `gauntlet`. Returns whether all succeeded, and the log.
+    fn run_action(&self, with: &Value, gauntlet: &Path) -> (bool, String) {
+        let machine = &self.machine;
+        let action = parse_yaml(&text(&repository().join("action.yml")));
+        let install = format!(
+            r#"mkdir -p "$1/bin" && ln -s {} "$1/bin""#,
+            gauntlet.display()
+        );
+        write_script(&machine.path("action/.ci/package"), &install);
+        machine.create_dir(&machine.path("runner"));
+        let file = |name: &str| machine.path(&format!("runner/{name}"));
+        let read = |name: &str| fs::read_to_string(file(name)).unwrap_or_default();
+        let mut context = inputs(&action["inputs"], with);
+        let (mut has_failed, mut has_artifact, mut log) = (false, false, String::new());
+        for step in list(&action["runs"]["steps"]) {
+            if !should_run(step, &context, has_failed) {
+                continue;
+            }
+            let Some(script) = step["run"].as_str() else {
+                if string(&step["uses"]).starts_with("actions/upload-artifact@") {
+                    let path = expand(string(&step["with"]["path"]), &context);
+                    has_artifact = machine
+                        .path("workspace")
+                        .join(path)
+                        .join("index.html")
+                        .exists();
+                }
+                continue;
+            };
+            let added = read("path");
+            let bin = added.lines().last().unwrap_or("/nonexistent");
+            let mut shell = self.shell(&expand(script, &context), Path::new(bin));
+            shell.env("GITHUB_ACTIONS", "true");
+            shell.env("GITHUB_ACTION_PATH", machine.path("action"));
+            shell.env("GITHUB_PATH", file("path"));
+            shell.env("GITHUB_OUTPUT", file("output"));
+            shell.env("GITHUB_STEP_SUMMARY", file("summary"));
+            for (name, value) in step["env"].as_object().into_iter().flatten() {
+                shell.env(name, expand(string(value), &context));
+            }
+            let (code, printed) = run(&mut shell);
+            has_failed |= code != 0;
+            log += &printed;
+            for (name, value) in read("output")
+                .lines()
+                .filter_map(|line| line.split_once('='))
+            {
+                let id = string(&step["id"]);
+                context.insert(format!("steps.{id}.outputs.{name}"), value.into());
+            }
+            let _ = fs::remove_file(file("output"));
+        }
+        assert!(has_artifact, "{log}");
+        // The runner saves the cache and cleans the workspace as its own user.
+        let mut found = Vec::new();
+        owners(&machine.path("home"), &mut found);
+        owners(&self.out(), &mut found);
+        assert!(found.iter().all(|owner| *owner == machine.user), "{log}");
+        (!has_failed, log + &read("summary"))
+    }
+
+    fn out(&self) -> PathBuf {
+        self.machine.path("workspace/gauntlet-runs")
+    }
+}
+
+/// The inputs of the step that uses the action.
+fn inputs_of_step(steps: &Value, action: &str) -> Value {
+    let step = list(steps).iter().find(|step| step["uses"] == action);
+    step.expect(action)["with"].clone()
+}
+
+fn documented_inputs() -> Value {
+    let steps = parse_yaml(&code_block("docs/ci.md", "yaml", "- uses: OWNER/gauntlet@"));
+    inputs_of_step(&steps, "OWNER/gauntlet@main")
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn the_readme_example_passes_smoke_on_a_hosted_runner() {
+    let workflow = parse_yaml(&code_block("README.md", "yaml", "OWNER/gauntlet@"));
+    let with = inputs_of_step(
+        &workflow["jobs"]["gauntlet"]["steps"],
+        "OWNER/gauntlet@main",
+    );
+    let runner = Runner::new(NOBODY, true);
+    let (passed, log) = runner.run_action(&with, &runner.machine.path("real/gauntlet"));
+    println!("{log}");
+    assert!(passed && !log.contains("::error"));
+    assert!(log.contains("## ✓") && log.contains("Ran 6 of 6 scenarios"));
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn the_action_passes_as_root_and_as_a_user_without_sudo() {
+    for user in [0, NOBODY] {
+        let runner = Runner::new(user, false);
+        let gauntlet = runner.machine.quick_gauntlet(&QUICK[..1]);
+        let (passed, log) = runner.run_action(&documented_inputs(), &gauntlet);
+        assert!(passed && log.contains("## ✓"), "user {user}: {log}");
+    }
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn the_action_fails_on_a_violation_and_keeps_its_report() {
+    let runner = Runner::new(NOBODY, true);
+    let with = serde_json::json!({"store": "embedded", "args": "--bug 14685 --seed 1"});
+    let (passed, log) = runner.run_action(&with, &runner.machine.quick_gauntlet(&["defrag-crash"]));
+    assert!(
+        !passed && log.contains("::error title=defrag-crash"),
+        "{log}"
+    );
+    assert_eq!(results(&runner.out())["exit"], 1, "{log}");
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn the_shards_of_the_reusable_workflow_run_everything_once() {
+    let caller = parse_yaml(&code_block("docs/ci.md", "yaml", "workflows/suite.yml"));
+    let workflow = parse_yaml(&text(&repository().join(".github/workflows/suite.yml")));
+    let declared = &workflow["on"]["workflow_call"]["inputs"];
+    let mut context = inputs(declared, &caller["jobs"]["gauntlet"]["with"]);
+    let job = &workflow["jobs"]["run"];
+    assert_eq!(
+        job["strategy"]["matrix"]["shard"],
+        "${{ fromJSON(inputs.shards) }}"
+    );
+    assert_eq!(job["strategy"]["fail-fast"], false);
+    let stores = context["inputs.store"].clone();
+    let mut all = Vec::new();
+    for shard in serde_json::from_str::<Vec<String>>(&context["inputs.shards"]).unwrap() {
+        context.insert("matrix.shard".into(), shard);
+        let mut with = inputs_of_step(&job["steps"], "./.gauntlet");
+        for value in with.as_object_mut().unwrap().values_mut() {
+            *value = expand(string(value), &context).into();
+        }
+        let runner = Runner::new(0, false);
+        for store in stores.lines() {
+            let version = store.strip_prefix("etcd@").unwrap();
+            runner
+                .machine
+                .cache_release(&runner.machine.path("home"), version);
+        }
+        let (passed, log) = runner.run_action(&with, &runner.machine.quick_gauntlet(&QUICK));
+        assert!(passed, "{log}");
+        all.extend(cells(&runner.out()));
+    }
+    all.sort();
+    let on_each_store = |name: &&str| {
+        Vec::from_iter(
+            (0..)
+                .zip(stores.lines())
+                .map(|(index, _)| (name.to_string(), index)),
+        )
+    };
+    assert_eq!(all, Vec::from_iter(QUICK.iter().flat_map(on_each_store)));
+}
+
+#[test]
+#[ignore = "needs .ci/recipe-tools"]
+fn the_workflows_pass_actionlint() {
+    let dir = tempfile::tempdir().unwrap();
+    let example = dir.path().join("readme.yml");
+    fs::write(&example, code_block("README.md", "yaml", "OWNER/gauntlet@")).unwrap();
+    let workflows = fs::read_dir(repository().join(".github/workflows")).unwrap();
+    let workflows = workflows.map(|entry| entry.unwrap().path());
+    succeed(Command::new("actionlint").args(workflows).arg(example));
+}

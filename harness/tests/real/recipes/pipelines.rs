@@ -1,0 +1,74 @@
+//! The commands of the recipes for GitLab, Jenkins and Prow, and the files that those systems are told to collect.
+
+use super::*;
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn gitlab_shards_run_everything_once() {
+    let job = &parse_yaml(&code_block("docs/ci.md", "yaml", "CI_NODE_INDEX"))["gauntlet"];
+    let script = Vec::from_iter(list(&job["script"]).iter().map(string)).join("\n");
+    let total = job["parallel"].as_u64().unwrap();
+    let mut all = Vec::new();
+    for index in 1..=total {
+        let machine = Machine::new(0);
+        let mut command = machine.command(&machine.quick_gauntlet(&QUICK));
+        command.env("CI_NODE_INDEX", index.to_string());
+        command.env("CI_NODE_TOTAL", total.to_string());
+        succeed(command.args(["sh", "-ec", &script]));
+        let artifact = |path: &Value| machine.path("workspace").join(string(path));
+        let junit = text(&artifact(&job["artifacts"]["reports"]["junit"]));
+        assert!(
+            junit.contains(&format!("of shard {index}/{total}")),
+            "{junit}"
+        );
+        all.extend(cells(&artifact(&job["artifacts"]["paths"][0])));
+    }
+    all.sort();
+    assert_eq!(all, QUICK.map(|name| (name.to_owned(), 0)));
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn jenkins_finds_the_files_that_it_collects() {
+    let recipe = code_block("docs/ci.md", "groovy", "pipeline");
+    let argument = |step: &str| {
+        let (_, rest) = recipe.split_once(&format!(" {step} '")).expect(step);
+        rest.split('\'').next().unwrap()
+    };
+    let machine = Machine::new(0);
+    let gauntlet = machine.quick_gauntlet(&QUICK[..1]);
+    let shell = |line: &str| succeed(machine.command(&gauntlet).args(["sh", "-ec", line]));
+    shell(argument("sh"));
+    let junit = shell(&format!("cat {}", argument("junit")));
+    assert!(junit.contains(r#"name="quick-a""#), "{junit}");
+    let archived = shell(&format!("ls -d {}", argument("archiveArtifacts")));
+    assert!(archived.contains("index.html"), "{archived}");
+}
+
+#[test]
+#[ignore = "needs root, etcd and .ci/recipe-tools"]
+fn prow_runs_the_nightly_suite_and_its_hunt() {
+    let recipe = parse_yaml(&code_block("docs/ci.md", "yaml", "periodics"));
+    let container = &recipe["periodics"][0]["spec"]["containers"][0];
+    let words = list(&container["command"])
+        .iter()
+        .chain(list(&container["args"]));
+    // The last of as many shards as there are scenarios has one of the shortest.
+    let quick = format!(
+        "--for 9s --seed 1 --shard {0}/{0}",
+        scenarios::library().len()
+    );
+    let words = words.map(|word| string(word).replace("--for 3h", &quick));
+    let words = Vec::from_iter(words);
+    assert!(words.concat().contains(&quick), "{words:?}");
+    let machine = Machine::new(0);
+    machine.cache_release(&machine.path("home"), "3.7.4");
+    let artifacts = machine.path("artifacts");
+    let mut command = machine.command(&machine.path("real/gauntlet"));
+    let printed = succeed(command.args(words).env("ARTIFACTS", &artifacts));
+    let junit = text(&artifacts.join("junit_gauntlet.xml"));
+    assert!(
+        junit.contains("(9 s requested). Hunted for"),
+        "{printed}{junit}"
+    );
+}
