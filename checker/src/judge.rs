@@ -1,5 +1,6 @@
 //! Runs every check on a run and combines the verdicts.
 
+mod machine;
 mod planned;
 pub(crate) mod summary;
 
@@ -9,10 +10,12 @@ pub use crate::known::{
     Signature as Mark, fingerprint,
 };
 
+pub use machine::machine_problem;
+
 use std::collections::BTreeMap;
 
 use crate::checks;
-use crate::history::{Request, SCHEMA_MAJOR, SCHEMA_MINOR};
+use crate::history::{Exhaustion, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut};
 use crate::run::Run;
@@ -77,11 +80,16 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         let why = "holds so far, but the records are a prefix";
         withhold(&mut checks, &[Finding::new(title, vec![])], why);
     }
+    let exhaustion = run.exhaustion().into_iter().next();
+    let reasons = Vec::from_iter(exhaustion.iter().map(Exhaustion::finding));
     let why = "holds, but not all that the plan counts on happened";
-    withhold(&mut checks, &planned::missing(run), why);
+    withhold(&mut checks, &[reasons, planned::missing(run)].concat(), why);
     for (guarantee, finding) in &options.seen {
         let check = checks.iter_mut().find(|one| one.guarantee == *guarantee);
         check.into_iter().for_each(|check| accuse(check, finding));
+    }
+    if let Some(exhaustion) = &exhaustion {
+        machine::excuse_liveness(&mut checks, exhaustion);
     }
     known::note_roles(run, &mut checks);
     let mut attribution = known::attribute(run, &mut checks, &options.bugs);
@@ -116,6 +124,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
             .map(|(name, _)| (name, "true".into())),
     );
     given.extend(harness_fault.map(|fault| ("harness_fault", fault)));
+    given.extend(exhaustion.map(|exhaustion| (machine::OPTION, exhaustion.finding().title)));
     let mut judgement = Judgement {
         major: SCHEMA_MAJOR,
         minor: SCHEMA_MINOR,

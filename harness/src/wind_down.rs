@@ -134,6 +134,9 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     }
     // Over a moment every member waits now and then.
     if start.elapsed() > LIVENESS_LIMIT / 2 {
+        if start.elapsed() > LIVENESS_LIMIT {
+            admin.cluster().record_exhaustion().await?;
+        }
         let (at, members) = (admin.recorder().clock().now(), waits.starved());
         if !members.is_empty() {
             let starved = ObservationRecord::Starved { at, members };

@@ -19,6 +19,8 @@ mod cluster;
 mod cmd;
 #[path = "real/disk.rs"]
 mod disk;
+#[path = "real/effects.rs"]
+mod effects;
 #[path = "real/embedded.rs"]
 mod embedded;
 #[path = "real/hunt.rs"]

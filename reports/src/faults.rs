@@ -1,8 +1,10 @@
 //! Steps of the nemesis as spans of time.
 
+use std::collections::BTreeSet;
+
 use checker::history::{FaultPhase, FaultRecord, Phase};
 use checker::run::Run;
-use scenarios::plan::{About, about};
+use scenarios::plan::{About, Act, Action, Plan, about};
 
 /// One step, from its beginning to where its effect ends.
 #[derive(Clone, Debug)]
@@ -103,6 +105,24 @@ pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
         spans[index].until = effect_end(&spans, index, healed);
     }
     spans
+}
+
+/// The number of steps whose fault took effect. Armed faults and failpoints count once they are hit. An optional
+/// disk fault does not count, since it may never have acted.
+pub(crate) fn count_effective(plan: &Plan, spans: &[FaultSpan<'_>]) -> u64 {
+    let took_effect = |span: &&FaultSpan<'_>| match plan.steps.get(span.step).map(|s| &s.action) {
+        _ if span.state != FaultState::Done => false,
+        None => false,
+        Some(Action::Arm(arm)) => span.action == "hit" && arm.act != Act::Report,
+        Some(Action::Gofail { .. }) => span.action == "hit",
+        Some(Action::DiskFault(fault)) => !fault.optional,
+        Some(
+            Action::MemberRemove { .. } | Action::AlarmRaise { .. } | Action::CorruptAlarm { .. },
+        ) => true,
+        Some(action) => !action.about().effect.is_empty(),
+    };
+    let steps = spans.iter().filter(took_effect).map(|span| span.step);
+    steps.collect::<BTreeSet<_>>().len() as u64
 }
 
 fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {

@@ -19,11 +19,19 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
     let mut text = Text::of(story, TERMINAL);
     if story.verdict == Verdict::Holds {
         let requests = clock::grouped(story.requests);
+        let faults = match story.faults {
+            0 => String::new(),
+            1 => "1 fault, ".to_owned(),
+            faults => format!("{faults} faults, "),
+        };
         text.add(Look::Dim, "✓ ");
         text.add(Look::Plain, &story.sentence);
         text.add(
             Look::Dim,
-            &format!("   {requests} requests, {:.1} s", story.took as f64 / 1e9),
+            &format!(
+                "   {requests} requests, {faults}{:.1} s",
+                story.took as f64 / 1e9
+            ),
         );
         text.end();
         if !story.about.is_empty() {

@@ -2,9 +2,13 @@
 
 use std::fmt::Write as _;
 
-use crate::Scenario;
+use crate::check::cluster_fit;
 use crate::steps::{ACTIONS, About};
 use crate::stream::Stream;
+use crate::{Overrides, Scenario};
+
+/// The title of every composed scenario.
+pub(crate) const TITLE: &str = "Faults composed at random";
 
 /// Fields that an action needs beside its target.
 const FIELDS: &[(&str, &str)] = &[
@@ -102,7 +106,7 @@ fn head(seed: u64, stream: &mut Stream) -> String {
         "auth"
     };
     format!(
-        "name = \"composed-{seed}\"\ntitle = \"Faults composed at random\"\n\n[cluster]\nmembers = {members}\n\
+        "name = \"composed-{seed}\"\ntitle = \"{TITLE}\"\n\n[cluster]\nmembers = {members}\n\
          peer_proxies = {0}\ntls = {tls}\nsnapshot_count = [50, 1000, 10000]\nflags = [\n{flags}]\n{env}{auth}\n\
          [traffic]\nprofile = \"{profile}\"\ntime = \"2 s\"\nclients = \"2..4\"\n",
         members != "1"
@@ -133,7 +137,11 @@ fn with(text: &str, action: &About, left: u64, stream: &mut Stream) -> Option<St
         }
         text
     };
-    let fits = |text: &String| Scenario::parse("composed.toml", text).is_ok();
+    let fits = |text: &String| {
+        Scenario::parse("composed.toml", text)
+            .and_then(|scenario| crate::plan(&scenario, 0, &Overrides::default()))
+            .is_ok_and(|plan| cluster_fit::flaws(&plan).is_empty())
+    };
     [ended(targeted), step("")].into_iter().find(fits)
 }
 

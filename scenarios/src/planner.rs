@@ -33,10 +33,19 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
         return Err(check::refuse(&drawn.plan, &drawn.draft.flaws));
     }
     let plan = overrides::apply(drawn.plan, overrides)?;
-    match check::flaws(&plan) {
-        flaws if flaws.is_empty() => Ok(plan),
-        flaws => Err(check::refuse(&plan, &flaws)),
+    let flaws = check::flaws(&plan);
+    if !flaws.is_empty() {
+        return Err(check::refuse(&plan, &flaws));
     }
+    let flaws = check::cluster_fit::flaws(&plan);
+    // Hunt directories hold scenarios that earlier versions composed. Like stored plans, they still run.
+    if flaws.is_empty() || plan.title == crate::compose::TITLE {
+        return Ok(plan);
+    }
+    let placed = read(file, text, |root| {
+        Drawn::new(root, seed, overrides).report(root.source, &flaws);
+    });
+    Err(placed.err().unwrap_or_else(|| check::refuse(&plan, &flaws)))
 }
 
 /// What is wrong with a step of a scenario's plan, counted from 0, that only its store could show: at its

@@ -89,7 +89,7 @@ checks! {
     Membership "membership" "lists-at-rest 1" = membership::judge;
     /// a store that is out of space takes no more data, and refuses nothing else
     Quota "quota" "alarms-by-log 1" = quota::judge;
-    /// no process ends but by the plan
+    /// a member exits only if the plan stops or removes it, and a removed member does exit
     ProcessStaysUp "process-stays-up" "process-exits 1" = process_stays_up::judge;
     /// after healing, every voter serves again and every member catches up
     Live "live" "serves-within-30s 1" = live::judge;

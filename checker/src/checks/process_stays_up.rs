@@ -1,16 +1,18 @@
-//! Process stays up: no process ends but by the plan, and none logs that it is about to.
+//! Process stays up: a member exits or logs a fatal error only if the plan causes it, and a removed member exits.
 //!
-//! Evidence: process events, fatal log lines, membership and phases. It holds only if the run
-//! reached [`Phase::Stop`]: before that a process may still have ended unseen. A member that was
-//! removed is left out from then on, for etcd ends its process itself when it learns of it. An end is
-//! the plan's doing if something that the plan did had acted on that process, and explains it; the same
-//! is asked of a fatal line. Records without causes say of an end whether it was planned, and of a fatal
-//! line only when it was found: there it belongs to a planned end if the member was terminated (not
-//! killed: a killed process logs nothing) shortly after it or before it.
+//! Evidence: process events, fatal log lines, membership and phases. The guarantee holds only if the run reached
+//! [`Phase::Stop`]; before that, an exit may have gone unrecorded. An exit or fatal line is planned if a fault had
+//! acted on that process and explains it. Exits of removed members are expected. A failure that the test machine
+//! caused, such as a full disk, makes the check inconclusive.
+//!
+//! Old records have no causes. In them, a fatal line is planned if the member was terminated shortly before or after it.
 
 use super::findings::{Findings, Found};
 use crate::history::words::{count, ms, quote};
-use crate::history::{Cause, How, LogLine, Phase, ProcessEvent, ProcessEventKind};
+use crate::history::{
+    Cause, ExitObstacle, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
+    ProcessEventKind,
+};
 use crate::run::{Roster, Run};
 use crate::verdict::{Finding, FindingKind};
 
@@ -33,6 +35,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
 
     let mut findings = Findings::default();
+    let exhaustion = run.exhaustion();
+    let is_exhausted = |pid| exhaustion.iter().any(|exhaustion| exhaustion.pid == pid);
+    if let Some(first) = exhaustion.first() {
+        findings.undecided(first.finding());
+    }
     let mut ends = 0;
     for event in events
         .iter()
@@ -44,14 +51,21 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             if let Some(crash) = excuse.and_then(|cause| excused(event, cause)) {
                 findings.remark(crash);
             }
-        } else if !was_removed(&roster, &event.member, event.at) {
+        } else if was_removed(&roster, &event.member, event.at) {
+            if event.event != (ProcessEventKind::Exited { code: 0 }) {
+                findings.remark(crashed_after_removal(event));
+            }
+        } else if !is_exhausted(event.pid) {
             findings.broken(FindingKind::Exit, ended(event, &lines));
         }
     }
     // The processes whose logger has announced a panic: Go's runtime repeats its words, in a line without a stack.
     let mut panicking = Vec::new();
     for line in &lines {
-        if was_removed(&roster, &line.member, line.at) || reported_with_an_exit(line, &events) {
+        if was_removed(&roster, &line.member, line.at)
+            || reported_with_an_exit(line, &events)
+            || line.pid.is_some_and(is_exhausted)
+        {
             continue;
         }
         if in_planned_end(line, &events) {
@@ -65,6 +79,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             findings.broken(FindingKind::FatalLine, logged(line));
         }
     }
+    let excused = judge_removals(run, &mut findings);
     if !stopped {
         findings.undecided(Finding::new(
             "the run's records end before its members were stopped, so a process may have ended unseen",
@@ -75,8 +90,64 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ("process_ends", ends as u64),
         ("fatal_lines", lines.len() as u64),
     ];
-    let holds = format!("{} of processes, all by the plan", count(ends, "end"));
-    findings.found(holds, &figures)
+    let mut holds = vec![format!(
+        "{} of processes, all by the plan",
+        count(ends, "end")
+    )];
+    holds.extend(excused);
+    findings.found(holds.join("; "), &figures)
+}
+
+/// Reports the removed members that did not exit. Returns the titles of the cases that are not violations.
+fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
+    let mut excused = Vec::new();
+    for record in &run.recorded.observations.list {
+        let ObservationRecord::NoExit(no_exit) = record else {
+            continue;
+        };
+        let NoExit { at, member, .. } = no_exit;
+        let excuse = match no_exit.obstacle {
+            Some(ExitObstacle::Unaware) => "it had not logged that it was removed",
+            Some(ExitObstacle::Paused) => "it was paused",
+            Some(ExitObstacle::Network) => "it could not reach all of its peers",
+            Some(ExitObstacle::ArmedFault) => "a fault was armed in it",
+            Some(ExitObstacle::Machine) => "the machine was too slow",
+            Some(ExitObstacle::SlowFsync) => {
+                let finding = did_not_exit(no_exit).because("The plan delayed its fsync calls.");
+                findings.broken_in(FindingKind::NoExit, "slow-fsync", finding);
+                continue;
+            }
+            None => {
+                findings.broken(FindingKind::NoExit, did_not_exit(no_exit));
+                continue;
+            }
+        };
+        let title = format!("{member} did not exit after its removal and was killed: {excuse}");
+        findings.remark(Finding::new(&title, vec![]).about(&[member]).seen(*at));
+        excused.push(title);
+    }
+    excused
+}
+
+fn did_not_exit(no_exit: &NoExit) -> Finding {
+    let NoExit { at, member, .. } = no_exit;
+    let seconds = at.saturating_sub(no_exit.removed_at) / 1_000_000_000;
+    let title = format!("{member} did not exit within {seconds} s of its removal from the cluster");
+    let explanation = format!(
+        "It was removed at {} and logged that. The harness killed it at {}.",
+        ms(no_exit.removed_at),
+        ms(*at)
+    );
+    let finding = Finding::new(title, vec![explanation]);
+    finding.accusing(&[member]).seen(*at)
+}
+
+fn crashed_after_removal(event: &ProcessEvent) -> Finding {
+    let (member, how) = (&event.member, how_it_ended(event));
+    let title = format!("{member} {how} at {}, after its removal", ms(event.at));
+    let lines = event.last_lines.iter().take(LINES_MAX).cloned();
+    let finding = Finding::new(title, lines.collect());
+    finding.about(&[member]).seen(event.at)
 }
 
 fn was_removed(roster: &Roster<'_>, member: &str, at: u64) -> bool {

@@ -114,6 +114,15 @@ impl ProcessEvent {
         causes.find(|cause| self.event != ProcessEventKind::Started && explains(cause.how))
     }
 
+    /// Whether a problem of the machine can explain this exit: it was not planned, no fault had injected errors,
+    /// and the log does not show a programming error such as a nil pointer.
+    pub fn may_be_machine_problem(&self) -> bool {
+        let logged = |text: &str| self.last_lines.iter().any(|line| line.contains(text));
+        !self.is_planned()
+            && self.causes.iter().all(|cause| cause.how != How::Failed)
+            && !is_mistake(logged)
+    }
+
     /// Whether this line is among its last words.
     pub fn logged(&self, line: &str) -> bool {
         self.last_lines.iter().any(|last| last == line)
@@ -148,6 +157,36 @@ pub enum ProcessEventKind {
     Signalled {
         signal: i32,
     },
+}
+
+/// A member that was removed from the cluster and kept running.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NoExit {
+    /// When the harness stopped waiting.
+    pub at: u64,
+    pub member: String,
+    /// When the cluster acknowledged the removal.
+    pub removed_at: u64,
+    /// What kept it from exiting, if the harness knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<ExitObstacle>,
+}
+
+/// What keeps a removed member from exiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExitObstacle {
+    /// It has not logged that it was removed.
+    Unaware,
+    Paused,
+    /// Its links, or a peer that it may be waiting for, had a fault.
+    Network,
+    /// A fault was armed in its process.
+    ArmedFault,
+    /// The machine gave it too little processor time, or its real disk was slow.
+    Machine,
+    /// The plan delays its fsync calls. This is no excuse: a member is often removed because its disk is stuck.
+    SlowFsync,
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 mod bytes;
 mod ended;
 mod file;
+mod machine;
 mod observed;
 mod plain;
 mod reader;
@@ -22,8 +23,9 @@ mod response;
 pub mod words;
 
 pub use bytes::Bytes;
-pub use ended::{Cause, How, ProcessEvent, ProcessEventKind};
+pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
+pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
     Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, Purpose,
 };
@@ -46,7 +48,7 @@ use serde::{Deserialize, Serialize};
 /// unknown fields are ignored.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
-pub const SCHEMA_MINOR: u32 = 7;
+pub const SCHEMA_MINOR: u32 = 8;
 
 /// Whether a field can be left out of a record.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::bytes::id_string;
-use super::ended::ProcessEvent;
+use super::ended::{NoExit, ProcessEvent};
+use super::machine::Exhaustion;
 use super::{Footer, Header, Outcome, Request};
 
 /// One line of `faults.jsonl`.
@@ -64,6 +65,10 @@ pub enum ObservationRecord {
         at: u64,
         members: Vec<String>,
     },
+    /// A removed member did not exit, and the harness is about to kill it.
+    NoExit(NoExit),
+    /// A member failed while the machine lacked a resource.
+    Exhausted(Exhaustion),
     /// Something the harness has to say, for example why a judgement could not be made.
     Note {
         at: u64,

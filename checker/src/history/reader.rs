@@ -161,6 +161,9 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
             found,
         };
         reader.fill()?;
+        if reader.buffer.trim_ascii().is_empty() && !reader.is_blank_to_the_end()? {
+            return Err(no_header("a blank line".into()));
+        }
         let value: serde_json::Value = serde_json::from_slice(&reader.buffer).map_err(|error| {
             match reader.buffer.ends_with(b"\n") {
                 true => no_header(format!("no JSON ({error})")),
@@ -220,6 +223,16 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         Ok(read > 0)
     }
 
+    /// Reads on to the first line that is not blank, and returns whether there is none.
+    fn is_blank_to_the_end(&mut self) -> Result<bool, ReadError> {
+        while self.fill()? {
+            if !self.buffer.trim_ascii().is_empty() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn step(&mut self) -> Result<Option<T>, ReadError> {
         while self.fill()? {
             let record = match T::read(&self.buffer) {
@@ -228,7 +241,18 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
                     self.cut_short = true;
                     break;
                 }
-                Err(error) => return Err(self.malformed(error.column(), error.to_string())),
+                Err(error) => {
+                    let malformed = self.malformed(error.column(), error.to_string());
+                    let is_blank = self.buffer.trim_ascii().is_empty();
+                    // A truncated last line to which an editor has added line ends.
+                    let is_truncated = T::read(self.buffer.trim_ascii_end())
+                        .is_err_and(|error| error.is_eof() && !is_blank);
+                    if !(is_blank || is_truncated) || !self.is_blank_to_the_end()? {
+                        return Err(malformed);
+                    }
+                    self.cut_short = is_truncated;
+                    break;
+                }
             };
             if let Some(again) = record.as_header() {
                 let Some(mark) = &again.mark else {
@@ -240,7 +264,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
             } else if let Some(footer) = record.as_footer() {
                 self.counted(footer.records)?;
                 self.complete = true;
-                if self.fill()? {
+                if !self.is_blank_to_the_end()? {
                     let message = "the records end above this line";
                     return Err(self.malformed(1, message.to_owned()));
                 }

@@ -5,6 +5,7 @@
 //! [`linearizable::verify`](crate::linearizable::verify).
 
 mod class;
+mod exhaustion;
 mod op;
 mod pairing;
 mod recorded;

@@ -169,6 +169,7 @@ finding_kinds! {
 
     // Processes.
     Exit "exit" "a member exited or crashed, and no fault caused it";
+    NoExit "no-exit" "a member logged that it was removed from the cluster, and did not exit";
     FatalLine "fatal-line" "a member logged a panic, a fatal error or a data race";
 
     // Liveness.

@@ -1,11 +1,15 @@
+use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use checker::history::{
-    ClockPair, FaultRecord, Footer, Header, ObservationRecord, ReadError, Record, SCHEMA_MAJOR,
-    Stream,
+    ClockPair, FaultRecord, Folder, Footer, Header, ObservationRecord, ReadError, Record,
+    SCHEMA_MAJOR, Stream,
 };
 use checker::run::Recorded;
 use checker::verdict::Verdict;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use crate::judge;
 use crate::judge::everything_broken;
@@ -110,6 +114,38 @@ fn missing_and_truncated_streams_are_not_complete() {
     std::fs::remove_file(&path).unwrap();
     let missing = Recorded::read(&dir).unwrap();
     assert!(!missing.history.is_whole() && missing.judgeable().is_ok());
+}
+
+#[test]
+fn blank_lines_at_the_end_of_a_stream_mean_nothing() {
+    let dir = directory("blank-end");
+    write(&everything_broken(), &dir);
+    let read = |name: &str, text: &str, is_compressed: bool| {
+        let mut files = BTreeMap::new();
+        if is_compressed {
+            let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+            gzip.write_all(text.as_bytes()).unwrap();
+            files.insert(format!("{name}.gz"), gzip.finish().unwrap());
+        } else {
+            files.insert(name.to_owned(), text.as_bytes().to_vec());
+        }
+        Recorded::read_in(Folder::Files(&files)).unwrap()
+    };
+    for name in ["history.jsonl", "faults.jsonl", "observations.jsonl"] {
+        let whole = std::fs::read_to_string(dir.join(name)).unwrap();
+        let (before_footer, _) = whole.trim_end().rsplit_once('\n').unwrap();
+        let without_footer = format!("{before_footer}\n");
+        for text in [&whole, &without_footer, &whole[..whole.len() - 5], ""] {
+            let expected = read(name, text, false);
+            for (end, is_compressed) in [("\n", false), ("\r\n\r\n", true), ("\n \t\n ", false)] {
+                let found = read(name, &format!("{text}{end}"), is_compressed);
+                assert_eq!(found, expected, "{name} with {end:?}");
+            }
+        }
+        for damaged in [whole.replacen('\n', "\n\n", 1), format!("{whole}\n{{}}\n")] {
+            assert!(read(name, &damaged, false).judgeable().is_err(), "{name}");
+        }
+    }
 }
 
 #[test]

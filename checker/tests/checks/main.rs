@@ -8,6 +8,7 @@ mod judge;
 mod lease;
 mod live;
 mod load;
+mod machine;
 mod membership;
 mod permitted;
 mod process_stays_up;

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::table::Table;
+use crate::process::group_holding;
 use crate::sockets;
 
 /// How long a process that holds the dialling socket may take to be
@@ -59,9 +60,15 @@ fn sight(pids: &[(String, i32)], source: SocketAddr, listener: SocketAddr) -> Si
     if let Some((name, _)) = pids.iter().find(|(_, pid)| sockets::holds(*pid, inode)) {
         return Sighting::Member(name.clone());
     }
-    match i32::try_from(std::process::id()) {
-        Ok(own) if sockets::holds(own, inode) => Sighting::Ourselves,
-        _ => Sighting::Stranger,
+    if i32::try_from(std::process::id()).is_ok_and(|own| sockets::holds(own, inode)) {
+        return Sighting::Ourselves;
+    }
+    // A wrapper script may run the store as its child.
+    let groups: Vec<_> = pids.iter().map(|(_, pid)| *pid).collect();
+    let group = group_holding(&groups, inode);
+    match pids.iter().find(|(_, pid)| Some(*pid) == group) {
+        Some((name, _)) => Sighting::Member(name.clone()),
+        None => Sighting::Stranger,
     }
 }
 

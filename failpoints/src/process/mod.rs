@@ -5,6 +5,7 @@
 //! process group of its own. A [`Process`] owns one: dropping it kills it. A
 //! [`Handle`] may outlive it and is safe to use then.
 
+mod group;
 mod launch;
 mod spawn;
 
@@ -23,6 +24,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use tokio::sync::watch;
 
+pub(crate) use group::group_holding;
 pub use launch::launcher_main;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
 

@@ -307,6 +307,12 @@ impl Admin {
     /// sake, which it does after the read index), a learner answers Status.
     /// Fails when it does not in time.
     pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
+        self.poll_until_ready(member, limit).await?;
+        self.cluster.mark_served(member).await;
+        Ok(())
+    }
+
+    async fn poll_until_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
         let start = Instant::now();
         let voter = self
             .cluster

@@ -22,6 +22,9 @@ use super::{Cluster, find_mut};
 /// How long a killed member may take to end once its disk has lost power.
 const END_LIMIT: Duration = Duration::from_secs(20);
 
+/// A store that writes less than this and never syncs keeps no data on its disk, at most a pid file.
+const USED_FROM_BYTES: u64 = 512;
+
 /// The disks of a cluster, and the process that serves them.
 pub(super) struct Disks {
     server: DiskServer,
@@ -74,6 +77,46 @@ impl Cluster {
     fn disks(&self) -> anyhow::Result<&Disks> {
         let disks = self.inner.disks.as_ref();
         disks.ok_or_else(|| anyhow!("members have no disks: the plan has no disk in [cluster]"))
+    }
+
+    /// Fails if the member has served requests without using its simulated disk.
+    pub(crate) async fn check_disk_is_used(&self, name: &str) -> anyhow::Result<()> {
+        if self.of(name, |member| member.has_served).await != Some(true) {
+            return Ok(());
+        }
+        let stats = self.disks()?.of(name).await?.stats().await?;
+        if stats.syncs == 0 && stats.written < USED_FROM_BYTES {
+            bail!(
+                "{name} does not write to its simulated disk; have the store keep its data in {{data_dir}}"
+            );
+        }
+        Ok(())
+    }
+
+    /// The number of operations that the member's simulated disk has served; 0 if it has none.
+    pub(super) async fn count_disk_operations(&self, name: &str) -> anyhow::Result<u64> {
+        let Some(disks) = &self.inner.disks else {
+            return Ok(0);
+        };
+        let stats = disks.of(name).await?.stats().await?;
+        Ok(stats.reads + stats.writes + stats.syncs)
+    }
+
+    /// Whether a `slow_fsync` fault is holding a call of the member that began at least `min_age` ago.
+    pub(super) async fn is_stuck_in_fsync(
+        &self,
+        name: &str,
+        min_age: Duration,
+    ) -> anyhow::Result<bool> {
+        let faults = self.of(name, |member| member.slow_fsyncs.clone()).await;
+        for (rule, delay) in faults.unwrap_or_default() {
+            let acted = self.disks()?.of(name).await?.acted(rule).await?;
+            let mut ages = acted.into_iter().flat_map(|(first, last)| [first, last]);
+            if ages.any(|age| (min_age..delay).contains(&age)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Takes the power from members at the same time: all their disks are frozen, all are killed,
@@ -129,7 +172,11 @@ impl Cluster {
         };
         let rule = disk.arm(fault.rule.clone()).await?;
         let how = match fault.rule.kind {
-            Effect::SlowFsync { .. } => return Ok(rule),
+            Effect::SlowFsync { for_ms } => {
+                let delay = Duration::from_millis(for_ms);
+                member.slow_fsyncs.push((rule, delay));
+                return Ok(rule);
+            }
             Effect::BitFlip { .. } => How::Damaged,
             Effect::Eio { .. } | Effect::Enospc { .. } => How::Failed,
         };

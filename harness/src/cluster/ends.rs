@@ -1,17 +1,18 @@
 //! Ends of members' processes: what the plan did that can end one, and which end is its doing.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use checker::history::{Cause, How, ObservationRecord, ProcessEvent, ProcessEventKind};
+use checker::history::{Cause, Exhaustion, How, ObservationRecord, ProcessEvent, ProcessEventKind};
 use failpoints::disk::{Disk, RuleId};
 use failpoints::process::{ExitStatus, Handle};
 use failpoints::trace::{ArmId, Tracer, Tracers};
 use scenarios::plan::Act;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
-use super::logs;
+use super::{exhaustion, logs};
 use crate::recorder::Recorder;
 
 /// How long a process may take to end that was killed, and one that cannot read or write its files.
@@ -37,6 +38,7 @@ pub(super) struct Doings {
     recorder: Recorder,
     list: Mutex<Vec<Doing>>,
     injecting: AsyncMutex<()>,
+    has_armed_fault: AtomicBool,
     /// The process's end, once it is written down.
     end: watch::Sender<Option<ProcessEvent>>,
 }
@@ -61,6 +63,7 @@ impl Doings {
             recorder,
             list: Mutex::default(),
             injecting: AsyncMutex::default(),
+            has_armed_fault: AtomicBool::default(),
             end: watch::Sender::new(None),
         }
     }
@@ -90,6 +93,21 @@ impl Doings {
             id,
             tracer,
         });
+    }
+
+    /// Notes that a breakpoint or failpoint was set in the process, which may hold one of its threads.
+    pub(super) fn note_armed_fault(&self) {
+        self.has_armed_fault.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_armed_fault(&self) -> bool {
+        self.has_armed_fault.load(Ordering::Relaxed)
+    }
+
+    /// Whether a fault has made one of its system calls fail.
+    pub(super) async fn had_injected_errors(&self) -> bool {
+        let causes = self.causes().await;
+        causes.iter().any(|cause| cause.how == How::Failed)
     }
 
     pub(super) fn disk(&self, failing: Arc<Failing>) {
@@ -147,7 +165,7 @@ impl Doings {
         tokio::time::timeout(limit, process.exit()).await.is_err()
     }
 
-    /// Writes down how the process ends.
+    /// Waits for the process to exit, and records how and why it did.
     pub(super) async fn watch(
         self: Arc<Self>,
         member: String,
@@ -173,12 +191,24 @@ impl Doings {
             last_lines: Vec::new(),
         };
         let signalled = |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped);
+        let (path, from) = log;
         if !end.excuse().is_some_and(signalled) {
-            let (path, from) = log;
             end.last_lines = logs::last_words(&path, from, LAST_LINES);
         }
         end.planned = end.excuse().is_some();
-        // Tracers and disks may go.
+        if end.may_be_machine_problem()
+            && let Some((problem, evidence)) = exhaustion::find_problem(&path, from)
+        {
+            let exhausted = ObservationRecord::Exhausted(Exhaustion {
+                at,
+                member: end.member.clone(),
+                pid: self.pid,
+                problem,
+                evidence,
+            });
+            let _ = self.recorder.observe(exhausted).await;
+        }
+        // Releases tracers and disks.
         self.list().clear();
         self.end.send_replace(Some(end.clone()));
         let _ = self.recorder.observe(ObservationRecord::Process(end)).await;

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use failpoints::network::{CLIENTS, Effect, Imposed, Link, LinkStats, PeerProxies, shapes};
 
+use super::member::Member;
 use super::{Cluster, find_mut};
 
 /// An effect on links that a step has put in force.
@@ -105,6 +106,57 @@ impl Cluster {
         }
         self.mark_cut().await?;
         Ok(details.join("; "))
+    }
+
+    /// Fails if two members at the ends of one of these links have served, and did so without their peer proxies.
+    /// With `needs_dialler`, connections count only if the proxy knows which member dialled them.
+    pub(crate) async fn check_links_are_used(
+        &self,
+        links: &BTreeSet<Link>,
+        needs_dialler: bool,
+    ) -> anyhow::Result<()> {
+        // Members in namespaces have no other route.
+        if !self.inner.options.plan.peer_proxies {
+            return Ok(());
+        }
+        let mut used = self.proxies()?.stats();
+        used.retain(|link, stats| is_of_members(link) && stats.bytes > 0);
+        // Followers need not talk to each other, so any traffic of a member shows that it uses the proxies.
+        let has_traffic = |member: &String, is_identified: bool| {
+            used.keys().any(|link| {
+                let ends = [link.from.as_ref(), link.to.as_ref()];
+                ends.contains(&Some(member)) && ends.iter().all(Option::is_some) == is_identified
+            })
+        };
+        let served = self.those(|member| member.has_served).await;
+        for link in links {
+            let ends = || link.from.iter().chain(&link.to);
+            if !ends().all(|end| served.contains(end)) {
+                continue;
+            }
+            let Some(member) = ends().find(|end| !has_traffic(end, true)) else {
+                continue;
+            };
+            if !ends().any(|end| has_traffic(end, false)) {
+                bail!(
+                    "no peer traffic of {member} has passed through the proxies; have the store reach its peers at \
+                     the URLs in {{initial_cluster}} and {{advertised_peer_url}}"
+                );
+            }
+            if needs_dialler {
+                bail!(
+                    "the connections of {member} cannot be told from others, since the store runs outside the \
+                     process group of its command; start it directly"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a link has a fault, or a member is paused.
+    pub(super) async fn has_unreachable_member(&self) -> anyhow::Result<bool> {
+        let is_unreachable = |member: &Member| member.is_present() && (member.cut || member.paused);
+        Ok(!self.those(is_unreachable).await.is_empty() || !self.broken_links()?.is_empty())
     }
 
     fn proxies(&self) -> anyhow::Result<&PeerProxies> {

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use checker::history::{How, ProcessEvent};
+use failpoints::disk::RuleId;
 use failpoints::ports::PortLease;
 use failpoints::process::{ExitStatus, Process};
 
@@ -52,6 +54,10 @@ pub(super) struct Member {
     pub(super) damaged: bool,
     /// A write of its may have been cut short.
     pub(super) cut_short: bool,
+    /// It has been ready at least once.
+    pub(super) has_served: bool,
+    /// The `slow_fsync` faults that have been put on its disk, with their delays.
+    pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
     /// It joins while others do not know it yet.
     pub(super) unknown_to_some: bool,
     /// Its processes so far: where the part of the log of each begins, in bytes.

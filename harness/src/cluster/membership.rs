@@ -1,5 +1,7 @@
 //! Adds, promotes and removes members, and keeps the ids that the cluster gives them.
 
+use std::path::PathBuf;
+
 use anyhow::{anyhow, bail};
 use checker::history::{How, MemberInfo, ObservationRecord};
 
@@ -135,22 +137,29 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a removed member for good; its clients end.
+    /// Records that a member has left the cluster, and kills it without waiting for its own exit.
     pub async fn removed(&self, name: &str) -> anyhow::Result<()> {
         if self.is_running(name).await {
             self.kill(name).await?;
         }
+        let data = self.mark_removed(name).await?;
+        // Only saves space, so nothing waits for it.
+        drop(tokio::task::spawn_blocking(move || make_sparse(&data)));
+        Ok(())
+    }
+
+    /// Records the new membership, which stops the member's clients. Returns its data directory.
+    pub(super) async fn mark_removed(&self, name: &str) -> anyhow::Result<PathBuf> {
         let data = {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
             member.life = Life::Removed;
             member.data_dir()
         };
-        // Long runs remove many. Nobody waits for it: their data are the same without.
-        drop(tokio::task::spawn_blocking(move || make_sparse(&data)));
         self.inner
             .present
             .send_modify(|present| present.retain(|known| known != name));
-        self.record_membership().await
+        self.record_membership().await?;
+        Ok(data)
     }
 }

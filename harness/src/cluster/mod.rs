@@ -7,6 +7,7 @@
 
 mod disks;
 mod ends;
+mod exhaustion;
 mod flags;
 mod flip_bit;
 mod functions;
@@ -17,6 +18,7 @@ mod membership;
 mod points;
 mod processes;
 mod releases;
+mod removal;
 mod starved;
 mod template;
 mod tls;
@@ -96,6 +98,8 @@ struct Inner {
     /// After the members: they end before their disks.
     disks: Option<disks::Disks>,
     ports: std::sync::Mutex<Ports>,
+    /// Tasks that wait for removed members to exit.
+    removals: std::sync::Mutex<tokio::task::JoinSet<anyhow::Result<()>>>,
     /// Names of the members that have been started, and not removed.
     present: watch::Sender<Vec<String>>,
 }
@@ -190,6 +194,7 @@ impl Cluster {
                 broken_links: std::sync::Mutex::default(),
                 disks,
                 ports: std::sync::Mutex::new(ports),
+                removals: std::sync::Mutex::default(),
                 present: watch::Sender::new(Vec::new()),
             }),
         };
@@ -291,6 +296,22 @@ impl Cluster {
         self.of(name, process).await?
     }
 
+    /// Whether a process in the member's process group listens on its client port.
+    pub(crate) async fn owns_client_port(&self, name: &str) -> bool {
+        let port = self.of(name, |member| member.client.port()).await;
+        match (self.process(name).await, port) {
+            (Some(process), Some(port)) => process.listens_on(port),
+            _ => false,
+        }
+    }
+
+    /// Notes that the member has served a request, for which it needed its disk and its peers.
+    pub(crate) async fn mark_served(&self, name: &str) {
+        if let Some(member) = self.inner.members.lock().await.get_mut(name) {
+            member.has_served = true;
+        }
+    }
+
     /// The id that the cluster gave to a member; 0 while unknown.
     pub async fn id(&self, name: &str) -> u64 {
         self.of(name, |member| member.id).await.unwrap_or(0)
@@ -354,6 +375,8 @@ fn new_member(options: &Options, name: &str, ports: &mut Ports) -> anyhow::Resul
         flipped: BTreeSet::new(),
         damaged: false,
         cut_short: false,
+        has_served: false,
+        slow_fsyncs: Vec::new(),
         unknown_to_some: false,
         processes: Vec::new(),
         initial_cluster: String::new(),

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use checker::history::How;
 use failpoints::gofail::{Action, Gofail, GofailError, Terms, endpoint};
-use failpoints::process::Handle;
+use failpoints::process::{ExitStatus, Handle};
+use nix::sys::signal::Signal;
 use scenarios::plan::{Act, Arm};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -226,6 +227,7 @@ impl Cluster {
             ));
         }
         let terms: Terms = terms.parse()?;
+        doings.iter().for_each(|doings| doings.note_armed_fault());
         let mut actions = terms.terms().iter().map(|term| &term.action);
         if let (Some(doings), true) = (doings, actions.any(|one| matches!(one, Action::Panic(_)))) {
             doings.done(How::Panicked, failpoint);
@@ -233,6 +235,33 @@ impl Cluster {
         let set = points.set(failpoint, &terms).await;
         set.with_context(|| not_built(name))?;
         Ok(format!("{failpoint} is {terms}"))
+    }
+
+    /// A future that resolves to `Some(true)` when the member's current process first hits the failpoint, to
+    /// `Some(false)` if it is killed before, and to `None` if that cannot be known.
+    pub(crate) async fn first_failpoint_hit(
+        &self,
+        name: &str,
+        failpoint: &str,
+    ) -> anyhow::Result<impl Future<Output = Option<bool>> + use<>> {
+        let points = self.of(name, endpoint_of).await.flatten();
+        let (Some(points), Some(process)) = (points, self.process(name).await) else {
+            bail!("{name} does not serve failpoints");
+        };
+        let failpoint = failpoint.to_owned();
+        Ok(async move {
+            while process.is_running() {
+                match points.count(&failpoint).await {
+                    Ok(Some(1..)) => return Some(true),
+                    Ok(_) | Err(GofailError::Unreachable { .. }) => tokio::time::sleep(POLL).await,
+                    // gofail before 0.2 does not count hits.
+                    Err(_) => return None,
+                }
+            }
+            // The failpoint may have made it panic, or have been hit during its shutdown.
+            let was_killed = process.exit().await == ExitStatus::Signal(Signal::SIGKILL as i32);
+            was_killed.then_some(false)
+        })
     }
 }
 

@@ -15,9 +15,12 @@ use super::member::{Life, Member, Running};
 use super::{Cluster, LogTail, find, find_mut, logs, points};
 use scenarios::plan::{Planted, PlantedBy};
 
-/// How long a terminated member may take to end before it is killed. etcd 3.4 and 3.5 wait for
-/// open watches a while.
-const TERMINATE_LIMIT: Duration = Duration::from_secs(10);
+/// How long a member may take to exit after SIGTERM, in addition to four election timeouts. etcd waits for open
+/// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
+const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
+
+/// How many times that limit a member gets while the machine starves it.
+const STARVED_LIMITS_MAX: u32 = 4;
 
 /// A member that should run has ended.
 #[derive(Debug, thiserror::Error)]
@@ -177,19 +180,29 @@ impl Cluster {
         Ok(handle.pid())
     }
 
-    /// SIGTERM, and waits for the end; SIGKILL if that takes longer than ten seconds. Gives the
-    /// former pid.
+    /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
+    /// Fails if the member does not exit in time; it is then killed.
     pub async fn terminate(&self, name: &str) -> anyhow::Result<i32> {
         let handle = self.plan_end(name, How::Stopped, "terminate").await?;
         handle.terminate()?;
-        if tokio::time::timeout(TERMINATE_LIMIT, handle.exit())
-            .await
-            .is_err()
-        {
-            handle.kill()?;
-            handle.exit().await;
+        if self.is_paused(name).await {
+            self.resume(name).await?;
         }
-        Ok(handle.pid())
+        let election = Duration::from_millis(self.inner.options.plan.election_ms);
+        let (start, limit) = (Instant::now(), TERMINATE_LIMIT + 4 * election);
+        for _ in 0..STARVED_LIMITS_MAX {
+            let waits = self.waits().await;
+            if tokio::time::timeout(limit, handle.exit()).await.is_ok() {
+                return Ok(handle.pid());
+            }
+            if !waits.starved().iter().any(|starved| starved == name) {
+                break;
+            }
+        }
+        let seconds = start.elapsed().as_secs();
+        handle.kill()?;
+        handle.exit().await;
+        bail!("{name} did not exit within {seconds} s of SIGTERM, and was killed")
     }
 
     /// Marks a running member as about to be ended by the plan.
@@ -223,9 +236,10 @@ impl Cluster {
         let Some(running) = &member.running else {
             bail!("{name} is not running")
         };
-        if paused {
+        // The process counts pauses, but healing resumes it only once.
+        if paused && !member.paused {
             running.process.pause()?;
-        } else {
+        } else if !paused {
             running.process.resume()?;
         }
         member.paused = paused;
@@ -303,8 +317,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends every process, by SIGKILL.
+    /// Waits for removed members to exit, then kills every process.
     pub async fn stop(&self) -> anyhow::Result<()> {
+        self.wait_for_removals().await?;
         let names: Vec<_> = self.inner.members.lock().await.keys().cloned().collect();
         let mut ends = Vec::new();
         {

@@ -348,6 +348,7 @@ impl Cluster {
             };
             let (process, binary) = (running.process.handle(), running.binary.clone());
             let doings = running.doings.clone();
+            doings.note_armed_fault();
             member.cut_short |= matches!(arm.act, Act::Short { .. });
             let points = points::endpoint_of(member);
             (process, binary, points, doings, member.paused)

@@ -69,7 +69,11 @@ impl Played {
         if !self.evidence.is_empty() {
             std::fs::write(self.dir.join(EVIDENCE), serde_json::to_vec(&self.evidence)?)?;
         }
-        self.seen = Seen::all_in(&judging::judgement(&self.dir)?);
+        let judgement = judging::judgement(&self.dir)?;
+        if let Some(problem) = checker::judge::machine_problem(&judgement) {
+            anyhow::bail!("run {}: {problem}", self.dir.display());
+        }
+        self.seen = Seen::all_in(&judgement);
         Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 

@@ -10,7 +10,7 @@ use super::Nemesis;
 use super::events::InFlight;
 
 impl Nemesis {
-    /// Acts, and gives what there is to say of it.
+    /// Performs an action and returns the detail to record. Fails if the action had no effect.
     pub(super) async fn act(
         &self,
         step: usize,
@@ -29,22 +29,23 @@ impl Nemesis {
             in_flight: &self.in_flight,
         };
         match action {
-            Action::Defragment { .. } => on.each(|one| self.ask_once(one, Defragment)).await,
-            Action::Kill { .. } => on.each(|one| self.kill(one)).await,
-            Action::Terminate { .. } => on.each(|one| self.terminate(one)).await,
-            Action::Pause { .. } => on.each(|one| silent(cluster.pause(one))).await,
-            Action::Resume { .. } => on.each(|one| silent(cluster.resume(one))).await,
+            Action::Defragment { .. } => on.each(|member| self.ask_once(member, Defragment)).await,
+            Action::Kill { .. } => on.each(|member| self.kill(member)).await,
+            Action::Terminate { .. } => on.each(|member| self.terminate(member)).await,
+            Action::Pause { .. } => on.each(|member| self.pause(member)).await,
+            Action::Resume { .. } => on.each(|member| silent(cluster.resume(member))).await,
             Action::Restart { wait_ready, .. } => {
-                on.each(|one| self.restart(one, None, *wait_ready)).await
+                on.each(|member| self.restart(member, None, *wait_ready))
+                    .await
             }
-            Action::Cut(cut) => self.cut(cut, targets).await,
-            Action::SlowLink(slow) => self.slow_link(slow, targets).await,
-            Action::DropConnections(drop) => self.drop_connections(drop, targets).await,
-            Action::HealNetwork { .. } => on.each(|one| cluster.heal_network(one)).await,
+            Action::Cut(cut) => self.cut(step, cut, targets).await,
+            Action::SlowLink(slow) => self.slow_link(step, slow, targets).await,
+            Action::DropConnections(drop) => self.drop_connections(step, drop, targets).await,
+            Action::HealNetwork { .. } => on.each(|member| cluster.heal_network(member)).await,
             Action::MemberAdd { name, learner } => self.member_add(name, *learner).await,
-            Action::MemberPromote { .. } => on.each(|one| self.member_promote(one)).await,
-            Action::MemberRemove { .. } => on.each(|one| self.member_remove(one)).await,
-            Action::MemberUpdate { .. } => on.each(|one| self.member_update(one)).await,
+            Action::MemberPromote { .. } => on.each(|member| self.member_promote(member)).await,
+            Action::MemberRemove { .. } => on.each(|member| self.member_remove(member)).await,
+            Action::MemberUpdate { .. } => on.each(|member| self.member_update(member)).await,
             Action::Accounts { count } => self.accounts(*count).await,
             Action::GrantPermission { user, prefix } => {
                 self.grant_or_revoke(user, prefix, true).await
@@ -57,7 +58,7 @@ impl Nemesis {
             Action::Compact { behind, physical } => self.compact(*behind, *physical).await,
             Action::WaitCaughtUp { timeout_ms, .. } => {
                 let limit = Duration::from_millis(*timeout_ms);
-                on.each(|one| self.wait_caught_up(one, limit)).await
+                on.each(|member| self.wait_caught_up(member, limit)).await
             }
             Action::Arm(arm) => self.arm(step, arm, targets).await,
             Action::Disarm { fault } if self.has_disk_fault(fault).await => {
@@ -65,20 +66,20 @@ impl Nemesis {
             }
             Action::Disarm { fault } => self.disarm(fault).await,
             Action::Release { fault } => self.release(fault).await,
-            Action::Snapshot { .. } => on.each(|one| self.ask_once(one, Snapshot)).await,
-            Action::Inspect { .. } => on.each(|one| self.inspect(one)).await,
-            Action::MoveLeader { .. } => on.each(|one| self.move_leader(one)).await,
-            Action::AlarmRaise { .. } => on.each(|one| self.alarm(one, true, false)).await,
-            Action::AlarmClear { .. } => on.each(|one| self.alarm(one, false, false)).await,
+            Action::Snapshot { .. } => on.each(|member| self.ask_once(member, Snapshot)).await,
+            Action::Inspect { .. } => on.each(|member| self.inspect(member)).await,
+            Action::MoveLeader { .. } => on.each(|member| self.move_leader(member)).await,
+            Action::AlarmRaise { .. } => on.each(|member| self.alarm(member, true, false)).await,
+            Action::AlarmClear { .. } => on.each(|member| self.alarm(member, false, false)).await,
             Action::CorruptAlarm { for_ms, .. } => {
                 let time = Duration::from_millis(*for_ms);
-                on.each(|one| self.corrupt_alarm(one, time)).await
+                on.each(|member| self.corrupt_alarm(member, time)).await
             }
             Action::AuthDisable => self.auth(false).await,
             Action::AuthEnable => self.auth(true).await,
             Action::LeaseChurn { count, prefix } => self.lease_churn(*count, prefix).await,
             Action::SortedReads { count, .. } => {
-                on.each(|one| self.sorted_reads(one, *count)).await
+                on.each(|member| self.sorted_reads(member, *count)).await
             }
             Action::PowerCycle { down_ms } => {
                 self.power_cycle(Duration::from_millis(*down_ms)).await
@@ -91,18 +92,21 @@ impl Nemesis {
                     }
                 }
                 let flag = Some("--force-new-cluster");
-                on.each(|one| self.restart(one, flag, true)).await
+                on.each(|member| self.restart(member, flag, true)).await
             }
             Action::RollingRestart { .. } => self.rolling_restart(targets).await,
-            Action::Swap { store, .. } => on.each(|one| cluster.swap(one, store)).await,
+            Action::Swap { store, .. } => on.each(|member| cluster.swap(member, store)).await,
             Action::Downgrade { store } => self.downgrade(store).await,
             Action::DowngradeCancel => self.cancel_downgrade().await,
             Action::WaitClusterVersion => self.wait_cluster_version().await,
             Action::Gofail {
                 failpoint, terms, ..
-            } => on.each(|one| cluster.gofail(one, failpoint, terms)).await,
-            Action::PowerLoss(loss) => self.power_loss(loss, targets).await,
-            Action::FlipBit { part, .. } => on.each(|one| cluster.flip_bit(one, *part)).await,
+            } => {
+                on.each(|member| self.gofail(step, member, failpoint, terms))
+                    .await
+            }
+            Action::PowerLoss(loss) => self.power_loss(step, loss, targets).await,
+            Action::FlipBit { part, .. } => on.each(|member| cluster.flip_bit(member, *part)).await,
             Action::DiskFault(fault) => self.disk_fault(step, fault, targets).await,
             Action::DiskHeal { .. } => self.disk_heal(targets).await,
             Action::Heal => self.heal().await,

@@ -180,10 +180,14 @@ impl Nemesis {
         }
     }
 
-    /// Takes every fault back, and records those that never happened though the plan counts on
-    /// them.
+    /// Disarms every fault, and records the planned faults that had no effect.
     pub async fn disarm_all(&self) -> anyhow::Result<()> {
+        // Healing its disk would let a removed member exit that is stuck on it.
+        if self.has_disk_faults().await {
+            self.admin.cluster().wait_for_removals().await?;
+        }
         self.take_all_back().await?;
+        self.verify_deferred().await?;
         let table = self.faults.table.lock().await;
         for (name, fault) in &*table {
             if fault.needed && fault.acted == 0 && !self.has_given_up() {

@@ -12,6 +12,7 @@ use scenarios::plan::{self, DiskFault};
 use tokio::sync::Mutex;
 
 use super::Nemesis;
+use super::verify::Route;
 
 /// Pause between two looks at whether a disk fault has acted.
 const LOOK: Duration = Duration::from_millis(2);
@@ -39,6 +40,7 @@ struct Armed {
 impl Nemesis {
     pub(super) async fn power_loss(
         &self,
+        step: usize,
         loss: &plan::PowerLoss,
         targets: &[String],
     ) -> anyhow::Result<String> {
@@ -46,6 +48,11 @@ impl Nemesis {
         let lost = cluster
             .power_loss(targets, loss.survival, loss.seed)
             .await?;
+        for target in targets {
+            self.verify_down(target, "after the power loss").await?;
+            let disk = Route::Disk(target.clone());
+            self.verify_route(step, "power_loss", disk).await?;
+        }
         let text: Vec<_> = lost
             .iter()
             .map(|(member, lost)| describe(member, lost))
@@ -61,6 +68,10 @@ impl Nemesis {
     ) -> anyhow::Result<String> {
         if self.has_disk_fault(&fault.fault).await {
             self.take_back_disk_fault(&fault.fault).await?;
+        }
+        for target in targets {
+            let disk = Route::Disk(target.clone());
+            self.verify_route(step, "disk_fault", disk).await?;
         }
         let mut rules = Vec::new();
         for target in targets {
@@ -92,6 +103,10 @@ impl Nemesis {
 
     pub(super) async fn has_disk_fault(&self, name: &str) -> bool {
         self.disk_faults.0.lock().await.contains_key(name)
+    }
+
+    pub(super) async fn has_disk_faults(&self) -> bool {
+        !self.disk_faults.0.lock().await.is_empty()
     }
 
     pub(super) async fn take_back_disk_fault(&self, name: &str) -> anyhow::Result<String> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use api::errors::{is_member_not_found, is_member_not_learner};
 use checker::history::{ClusterRequest, Purpose, Request, Response};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::MemberEnded;
@@ -20,12 +20,26 @@ const JOIN_PAUSE: Duration = Duration::from_millis(500);
 impl Nemesis {
     pub(super) async fn kill(&self, member: &str) -> anyhow::Result<String> {
         let pid = self.admin.cluster().kill(member).await?;
+        self.verify_down(member, "after SIGKILL").await?;
         Ok(format!("{member} had pid {pid}"))
     }
 
     pub(super) async fn terminate(&self, member: &str) -> anyhow::Result<String> {
         let pid = self.admin.cluster().terminate(member).await?;
+        self.verify_down(member, "after SIGTERM").await?;
         Ok(format!("{member} had pid {pid}"))
+    }
+
+    pub(super) async fn pause(&self, member: &str) -> anyhow::Result<String> {
+        self.admin.cluster().pause(member).await?;
+        self.verify_paused(member).await?;
+        Ok(String::new())
+    }
+
+    /// Starts a member that is down. Fails if another process serves its port, since the new one then cannot.
+    async fn start(&self, member: &str, flag: Option<&str>) -> anyhow::Result<()> {
+        self.verify_down(member, "before it is started").await?;
+        self.admin.cluster().restart(member, flag).await
     }
 
     pub(super) async fn restart(
@@ -34,10 +48,10 @@ impl Nemesis {
         flag: Option<&str>,
         wait_ready: bool,
     ) -> anyhow::Result<String> {
-        // What was to end it may not have come: the plan's rules let nobody be started whom nothing can end.
+        // A member need not exit after a disk fault or an armed fault. Those faults are verified on their own.
         let runs = self.admin.cluster().runs_on(member).await?;
         if !runs {
-            self.admin.cluster().restart(member, flag).await?;
+            self.start(member, flag).await?;
         }
         let waited = match wait_ready {
             true => self.serves_again(member).await?,
@@ -234,11 +248,11 @@ impl Nemesis {
                 is_member_not_found,
             )
             .await?;
-        cluster.removed(target).await?;
+        cluster.follow_removal(target).await?;
         Ok(String::new())
     }
 
-    /// SIGKILL of all members at the same time; gives those that ran.
+    /// Kills all members at the same time, and returns those that were running.
     pub(super) async fn kill_all(&self) -> anyhow::Result<Vec<String>> {
         let cluster = self.admin.cluster();
         let mut running = Vec::new();
@@ -247,7 +261,8 @@ impl Nemesis {
                 running.push(member);
             }
         }
-        try_join_all(running.iter().map(|member| cluster.kill(member))).await?;
+        let killed = join_all(running.iter().map(|member| self.kill(member))).await;
+        killed.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
         Ok(running)
     }
 
@@ -259,7 +274,7 @@ impl Nemesis {
         // Also those that had ended before.
         let members = cluster.names().await;
         for member in &members {
-            cluster.restart(member, None).await?;
+            self.start(member, None).await?;
         }
         for member in &members {
             self.serves_again(member).await?;
@@ -273,10 +288,9 @@ impl Nemesis {
 
     /// SIGTERM and restart of one member after the other.
     pub(super) async fn rolling_restart(&self, members: &[String]) -> anyhow::Result<String> {
-        let cluster = self.admin.cluster();
         for member in members {
-            cluster.terminate(member).await?;
-            cluster.restart(member, None).await?;
+            self.terminate(member).await?;
+            self.start(member, None).await?;
             self.serves_again(member).await?;
         }
         Ok(format!("restarted {}", members.join(", ")))

@@ -11,6 +11,7 @@ mod network;
 mod releases;
 mod requests;
 mod targets;
+mod verify;
 
 pub use accounts::account;
 
@@ -43,6 +44,9 @@ pub struct Nemesis {
     in_flight: events::InFlight,
     faults: armed::Faults,
     disk_faults: disk::DiskFaults,
+    deferred: verify::Deferred,
+    /// The last step before which a member may still join.
+    last_join: Option<usize>,
     /// In one of many rounds a fault may fail to be armed.
     one_round: bool,
     given_up: Arc<AtomicBool>,
@@ -53,7 +57,7 @@ pub struct Nemesis {
 /// The outcomes of the steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Steps that did what they say.
+    /// Steps that had their effect.
     pub done: u64,
     /// Steps that were tried and failed.
     pub failed: u64,
@@ -79,6 +83,8 @@ impl Nemesis {
             in_flight: events::InFlight::default(),
             faults: armed::Faults::default(),
             disk_faults: disk::DiskFaults::default(),
+            deferred: verify::Deferred::default(),
+            last_join: last_join(plan),
             one_round: plan.rounds.is_empty(),
             given_up: Arc::default(),
             last_round: Arc::default(),
@@ -173,6 +179,14 @@ impl Nemesis {
             .fault(index, action.name(), targets, phase, detail)
             .await
     }
+}
+
+fn last_join(plan: &Plan) -> Option<usize> {
+    let steps = plan.steps.iter().enumerate();
+    let joins = steps.filter(|(_, step)| matches!(step.action, Action::MemberAdd { .. }));
+    joins
+        .map(|(index, step)| if step.background { usize::MAX } else { index })
+        .max()
 }
 
 /// Whether a run says nothing without this fault.

@@ -7,21 +7,32 @@ use failpoints::network::{CLIENTS, Effect, How, Link, shapes};
 use scenarios::plan::{Clients, Cut, DropConnections, Shape, SlowLink, Target};
 
 use super::Nemesis;
+use super::verify::Route;
 
 impl Nemesis {
-    pub(super) async fn cut(&self, cut: &Cut, targets: &[String]) -> anyhow::Result<String> {
+    pub(super) async fn cut(
+        &self,
+        step: usize,
+        cut: &Cut,
+        targets: &[String],
+    ) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
+        let (to, shape) = (cut.to.as_ref(), cut.shape);
+        let links = self.links(targets, to, shape, cut.clients).await;
         if let (How::Reset, Shape::Isolate, None, Clients::Spared) =
-            (cut.how, cut.shape, &cut.to, cut.clients)
+            (cut.how, shape, to, cut.clients)
         {
-            // All their peer connections, known and still to come, of members that may yet join too.
+            // This kind of cut also covers the links to members that join later.
+            if links.is_ok() || self.last_join.is_none_or(|join| join < step) {
+                self.verify_links(step, "cut", &links?).await?;
+            }
             for target in targets {
                 cluster.cut(target).await?;
             }
             return Ok(String::new());
         }
-        let (to, shape) = (cut.to.as_ref(), cut.shape);
-        let links = self.links(targets, to, shape, cut.clients).await?;
+        let links = links?;
+        self.verify_links(step, "cut", &links).await?;
         let spelled = spell(&links);
         cluster
             .break_links(targets, links, Effect::Cut(cut.how))
@@ -31,6 +42,7 @@ impl Nemesis {
 
     pub(super) async fn slow_link(
         &self,
+        step: usize,
         slow: &SlowLink,
         targets: &[String],
     ) -> anyhow::Result<String> {
@@ -40,6 +52,11 @@ impl Nemesis {
         };
         let to = slow.to.as_ref();
         let links = self.links(targets, to, shape, slow.clients).await?;
+        let route = Route::Links {
+            links: links.clone(),
+            needs_dialler: true,
+        };
+        self.verify_route(step, "slow_link", route).await?;
         let spelled = spell(&links);
         let cluster = self.admin.cluster();
         cluster
@@ -50,6 +67,7 @@ impl Nemesis {
 
     pub(super) async fn drop_connections(
         &self,
+        step: usize,
         drop: &DropConnections,
         targets: &[String],
     ) -> anyhow::Result<String> {
@@ -57,10 +75,25 @@ impl Nemesis {
         let links = self
             .links(targets, to, Shape::Isolate, drop.clients)
             .await?;
+        self.verify_links(step, "drop_connections", &links).await?;
         self.admin.cluster().drop_connections(&links).await?;
         Ok(format!("dropped the connections of {}", spell(&links)))
     }
 
+    async fn verify_links(
+        &self,
+        step: usize,
+        action: &'static str,
+        links: &BTreeSet<Link>,
+    ) -> anyhow::Result<()> {
+        let route = Route::Links {
+            links: links.clone(),
+            needs_dialler: false,
+        };
+        self.verify_route(step, action, route).await
+    }
+
+    /// The links between current members, or to their clients, that a step selects. Fails if there are none.
     async fn links(
         &self,
         subjects: &[String],
@@ -68,14 +101,17 @@ impl Nemesis {
         shape: Shape,
         clients: Clients,
     ) -> anyhow::Result<BTreeSet<Link>> {
-        let to = match to {
+        let names = self.admin.cluster().names().await;
+        let mut to = match to {
             Some(to) => Some(self.resolve(to).await?),
             None => None,
         };
-        let names = self.admin.cluster().names().await;
+        if let Some(to) = &mut to {
+            to.retain(|name| names.contains(name));
+        }
         let links = links(&names, subjects, to.as_deref(), shape, clients);
         if links.is_empty() {
-            bail!("there are no such links");
+            bail!("there is no link to act on");
         }
         Ok(links)
     }

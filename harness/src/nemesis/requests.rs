@@ -33,8 +33,8 @@ pub(super) async fn has_ended(process: Option<Handle>) -> bool {
 }
 
 impl Nemesis {
-    /// Asks one member, once. That has come about when it was answered, and when the member ended while it was
-    /// at it: a crash in the middle is what plans are after.
+    /// Sends one request to a member. It had its effect if the member responded, or exited while it handled the
+    /// request: many plans aim for a crash at that moment.
     pub(super) async fn ask_once(
         &self,
         member: &str,
@@ -42,6 +42,9 @@ impl Nemesis {
     ) -> anyhow::Result<String> {
         let request = Request::Maintenance(request);
         let process = self.admin.cluster().process(member).await;
+        if !process.as_ref().is_some_and(Handle::is_running) {
+            bail!("{member} is not running");
+        }
         let asked = self.admin.ask(Purpose::Nemesis, 0, member, request.clone());
         let outcome = asked.await?;
         if let Outcome::Ok { response } = &outcome {
@@ -60,11 +63,14 @@ impl Nemesis {
         bail!("{member} {did}: {}", error_text(&outcome))
     }
 
-    /// Asks leaders to hand over to this member until it leads.
+    /// Transfers leadership to this member, unless it is the leader already.
     pub(super) async fn move_leader(&self, to: &str) -> anyhow::Result<String> {
         let target = self.admin.cluster().id(to).await;
         if target == 0 {
             bail!("the id of {to} is not known");
+        }
+        if self.admin.cluster().voters().await.len() < 2 {
+            bail!("there is no other voter to transfer leadership from");
         }
         let request = Request::Maintenance(MaintenanceRequest::MoveLeader { target });
         let until = Instant::now() + STEP_LIMIT;
@@ -73,11 +79,16 @@ impl Nemesis {
             if leader == to {
                 return Ok(format!("{to} leads"));
             }
+            let before = self.admin.status(Purpose::Watchdog, 0, &leader).await?;
             let asked = self
                 .admin
                 .ask(Purpose::Nemesis, round, &leader, request.clone());
             let outcome = asked.await?;
             if outcome.response().is_some() {
+                if let Some(before) = before {
+                    self.verify_leader_moved(to, &leader, before.header.raft_term)
+                        .await?;
+                }
                 return Ok(format!("{leader} handed over to {to}"));
             }
             if is_last_word(&request, &outcome) || Instant::now() > until {
@@ -109,6 +120,9 @@ impl Nemesis {
             .insist(Purpose::Nemesis, request, STEP_LIMIT)
             .await?;
         Ok(match answer {
+            Response::Alarms { alarms, .. } if raise && alarms.is_empty() => {
+                bail!("the store acknowledged the request, but raised no alarm")
+            }
             Response::Alarms { alarms, .. } => format!("answered with {} alarms", alarms.len()),
             other => bail!("the answer to an alarm call was {other:?}"),
         })

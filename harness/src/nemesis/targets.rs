@@ -1,17 +1,28 @@
 //! Resolves the target of a step to members.
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use scenarios::plan::{Action, Target};
 
 use super::{Nemesis, STEP_LIMIT};
 
 impl Nemesis {
+    /// The members that a step acts on. Fails if its target selects no current member.
     pub(super) async fn targets(&self, action: &Action) -> anyhow::Result<Vec<String>> {
-        match (action, action.target()) {
-            (_, Some(target)) => self.resolve(target).await,
-            (Action::MemberAdd { name, .. }, None) => Ok(vec![name.clone()]),
-            (_, None) => Ok(Vec::new()),
+        let target = match (action, action.target()) {
+            (_, Some(target)) => target,
+            (Action::MemberAdd { name, .. }, None) => return Ok(vec![name.clone()]),
+            (_, None) => return Ok(Vec::new()),
+        };
+        let targets = self.resolve(target).await?;
+        let undoes_a_fault = matches!(action, Action::HealNetwork { .. } | Action::DiskHeal { .. });
+        let members = self.admin.cluster().names().await;
+        if !undoes_a_fault && !targets.iter().any(|name| members.contains(name)) {
+            match targets.first() {
+                Some(name) => bail!("{name} is not a member of the cluster at this step"),
+                None => bail!("the target selects no member"),
+            }
         }
+        Ok(targets)
     }
 
     pub(super) async fn resolve(&self, target: &Target) -> anyhow::Result<Vec<String>> {

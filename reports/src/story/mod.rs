@@ -71,6 +71,9 @@ pub struct Story {
     pub command: Option<String>,
     #[serde(default)]
     pub requests: u64,
+    /// How many faults took effect.
+    #[serde(default)]
+    pub faults: u64,
     /// How long the run took, in nanoseconds.
     #[serde(default)]
     pub took: u64,
@@ -100,6 +103,7 @@ impl Story {
             bugs,
             command: commands::run_again(report),
             requests: report.run.traffic().len() as u64,
+            faults: crate::faults::count_effective(report.plan, &recorded.faults),
             took: recorded.end,
             ..Self::by_verdict(&as_it_ran(report), judgement)
         };

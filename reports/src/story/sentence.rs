@@ -67,6 +67,7 @@ fn of_kind(
     kind: FindingKind,
 ) -> Option<String> {
     match check.guarantee {
+        Guarantee::ProcessStaysUp if kind == FindingKind::NoExit => None,
         Guarantee::ProcessStaysUp => ended(recorded, finding),
         Guarantee::Live => not_back(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),

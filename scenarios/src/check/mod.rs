@@ -1,5 +1,6 @@
 //! Checks the rules of a plan that its types do not state.
 
+pub(crate) mod cluster_fit;
 mod ineffective;
 mod steps;
 

@@ -1,0 +1,77 @@
+//! Finds the processes that failed because of the test machine.
+
+use super::Run;
+use crate::history::{
+    Exhaustion, How, MachineProblem, ObservationRecord, ProcessEvent, ProcessEventKind,
+};
+use crate::verdict::Finding;
+
+const SIGKILL: i32 = 9;
+
+impl Run<'_> {
+    /// The machine problems that the records show, earliest first. Errors that a planned fault injected, such as
+    /// `enospc`, are not among them.
+    pub(crate) fn exhaustion(&self) -> Vec<Exhaustion> {
+        let observations = self.recorded.observations.list.iter();
+        let observed = observations.filter_map(|record| match record {
+            ObservationRecord::Exhausted(exhaustion) => Some(exhaustion.clone()),
+            _ => None,
+        });
+        let logged = self.fatal_lines().filter_map(|line| {
+            let pid = line.pid?;
+            let problem = MachineProblem::in_log_line(&line.line)?;
+            let mut events = self.processes().filter(|event| event.pid == pid);
+            (!events.any(had_injected_errors)).then(|| Exhaustion {
+                at: line.at,
+                member: line.member.clone(),
+                pid,
+                problem,
+                evidence: line.line.clone(),
+            })
+        });
+        let exits = self.processes().filter_map(shown_by_exit);
+        let mut all: Vec<_> = exits.chain(logged).chain(observed).collect();
+        all.sort_by_key(|exhaustion| exhaustion.at);
+        all
+    }
+}
+
+impl Exhaustion {
+    /// The reason for an inconclusive verdict.
+    pub(crate) fn finding(&self) -> Finding {
+        let title = self.problem.describe(&self.member);
+        let finding = Finding::new(title, vec![self.evidence.clone()]);
+        finding.about(&[&self.member]).seen(self.at)
+    }
+}
+
+fn had_injected_errors(event: &ProcessEvent) -> bool {
+    event.causes.iter().any(|cause| cause.how == How::Failed)
+}
+
+fn shown_by_exit(event: &ProcessEvent) -> Option<Exhaustion> {
+    let (problem, evidence) = match event.event {
+        ProcessEventKind::Started => return None,
+        _ if event.is_planned() => return None,
+        ProcessEventKind::Signalled { signal: SIGKILL } => {
+            (MachineProblem::Killed, "It exited on signal 9.".to_owned())
+        }
+        // A shell that wraps the store reports the signal in its own status.
+        ProcessEventKind::Exited { code } if code == 128 + SIGKILL => (
+            MachineProblem::Killed,
+            format!("It exited with status {code}."),
+        ),
+        _ if !event.may_be_machine_problem() => return None,
+        _ => event
+            .last_lines
+            .iter()
+            .find_map(|line| Some((MachineProblem::in_log_line(line)?, line.clone())))?,
+    };
+    Some(Exhaustion {
+        at: event.at,
+        member: event.member.clone(),
+        pid: event.pid,
+        problem,
+        evidence,
+    })
+}
