@@ -1,5 +1,6 @@
 //! Reads bbolt files: two meta pages that point to the root, and pages of keys and values.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
@@ -24,7 +25,7 @@ pub(crate) const LEAF: u16 = 2;
 /// A value that is a bucket.
 pub(crate) const BUCKET: u32 = 1;
 /// No tree of bbolt is as deep.
-const DEPTH_MAX: usize = 64;
+pub(crate) const DEPTH_MAX: usize = 64;
 /// What `etcdctl snapshot save` puts behind a database.
 const CHECKSUM: u64 = 32;
 
@@ -51,20 +52,20 @@ pub struct Database {
     pub checksum: Option<bool>,
 }
 
-type Page = Rc<Vec<u8>>;
+pub(crate) type Page = Rc<Vec<u8>>;
 
-fn u16_at(bytes: &[u8], at: usize) -> u16 {
+pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     bytes
         .get(at..at + 2)
         .map_or(0, |b| u16::from_le_bytes([b[0], b[1]]))
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
+pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     let four = bytes.get(at..at + 4).and_then(|b| b.try_into().ok());
     u32::from_le_bytes(four.unwrap_or_default())
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
+pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     let eight = bytes.get(at..at + 8).and_then(|b| b.try_into().ok());
     u64::from_le_bytes(eight.unwrap_or_default())
 }
@@ -189,8 +190,47 @@ impl Database {
         }
     }
 
-    /// A page with all that flows over from it.
-    fn page(&self, id: u64) -> Result<Page, Error> {
+    pub(crate) fn damaged_page(&self, id: u64, why: String) -> Error {
+        self.damaged(id.saturating_mul(self.meta.page_size), why)
+    }
+
+    pub(crate) fn reached_twice(&self, id: u64) -> Error {
+        let why = format!("page {id} is referenced twice, so another page is lost");
+        self.damaged_page(id, why)
+    }
+
+    /// The root page of the list of buckets.
+    pub(crate) fn root(&self) -> u64 {
+        self.meta.root
+    }
+
+    /// What is wrong with the file as a whole.
+    pub(crate) fn file_defects(&self) -> Vec<Error> {
+        let size = self.meta.page_size;
+        let is_cut = !self.length.is_multiple_of(size) || self.length / size < self.meta.high_water;
+        let defects = [
+            (
+                self.torn,
+                0,
+                "a meta page is damaged, so the last transaction may be lost",
+            ),
+            (
+                self.checksum == Some(false),
+                self.length,
+                "the snapshot's checksum is wrong, so any key or value may have changed",
+            ),
+            (
+                is_cut,
+                self.length,
+                "the file is truncated or has extra bytes, so a snapshot's checksum cannot be verified",
+            ),
+        ];
+        let found = defects.into_iter().filter(|(applies, ..)| *applies);
+        found.map(|(_, at, why)| self.damaged(at, why)).collect()
+    }
+
+    /// Reads a page with its overflow pages.
+    pub(crate) fn page(&self, id: u64) -> Result<Page, Error> {
         let size = self.meta.page_size;
         let at = id.saturating_mul(size);
         if id >= self.meta.high_water || at.saturating_add(size) > self.length {
@@ -238,7 +278,7 @@ impl Database {
         Ok(Rows {
             database: self,
             open: Vec::new(),
-            left: 0,
+            visited: HashSet::new(),
         })
     }
 }
@@ -249,10 +289,14 @@ pub struct Row {
     page: Page,
     key: Range<usize>,
     value: Range<usize>,
-    is_bucket: bool,
+    pub(crate) is_bucket: bool,
 }
 
 impl Row {
+    pub(crate) fn page_id(&self) -> u64 {
+        u64_at(&self.page, 0)
+    }
+
     pub fn key(&self) -> &[u8] {
         &self.page[self.key.clone()]
     }
@@ -268,16 +312,16 @@ pub struct Rows<'d> {
     database: &'d Database,
     /// Pages from the root down, and the next element of each.
     open: Vec<(Page, usize)>,
-    /// Pages that may still come: a tree has each once.
-    left: u64,
+    /// A tree has each page once.
+    visited: HashSet<u64>,
 }
 
 impl<'d> Rows<'d> {
-    fn from(database: &'d Database, root: Page) -> Self {
+    pub(crate) fn from(database: &'d Database, root: Page) -> Self {
         Self {
             database,
             open: vec![(root, 0)],
-            left: database.meta.high_water,
+            visited: HashSet::new(),
         }
     }
 
@@ -328,10 +372,12 @@ impl<'d> Rows<'d> {
                 BRANCH => {
                     let id = u64_at(&page, at + 8);
                     let place = u64_at(&page, 0).saturating_mul(self.database.meta.page_size);
-                    if self.left == 0 || self.open.len() > DEPTH_MAX {
+                    if self.open.len() > DEPTH_MAX {
                         return Err(self.database.damaged(place, "pages lead in a circle"));
                     }
-                    self.left -= 1;
+                    if !self.visited.insert(id) {
+                        return Err(self.database.reached_twice(id));
+                    }
                     self.open.push((self.database.page(id)?, 0));
                 }
                 kind => {

@@ -25,7 +25,7 @@ pub use bolt::{Database, Row, Rows};
 pub use compare::{Compared, Difference, compare};
 pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision, is_member};
-pub use salvage::{Salvaged, salvage};
+pub use salvage::{Salvaged, left_in_wal, salvage, salvage_into};
 pub use writer::Writer;
 
 /// Why files cannot be read.

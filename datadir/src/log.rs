@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::{BufRead as _, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -13,8 +13,8 @@ use crate::Error;
 
 /// Kinds of records.
 const METADATA: i64 = 1;
-const ENTRY: i64 = 2;
-const STATE: i64 = 3;
+pub(crate) const ENTRY: i64 = 2;
+pub(crate) const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
@@ -64,6 +64,11 @@ impl Log {
     /// Reads the files of a directory, in order.
     /// Fails when there are none, or the first cannot be read. Damage is no failure: see [`Log::damage`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
+        Ok(Self::read(dir, false)?.0)
+    }
+
+    /// With `verify_end`, also returns why the end of the WAL may not be its real end.
+    pub(crate) fn read(dir: &Path, verify_end: bool) -> Result<(Self, Option<Error>), Error> {
         let files = std::fs::read_dir(dir).map_err(Error::io(dir))?;
         let files = files.filter_map(|file| Some(file.ok()?.path()));
         let mut files: Vec<PathBuf> = files
@@ -91,20 +96,26 @@ impl Log {
             loop {
                 match log.take(&mut reader, &mut crc) {
                     Ok(true) => {}
+                    Ok(false) if number == last && verify_end => {
+                        return Ok((log, reader.verify_end().err()));
+                    }
                     Ok(false) => break,
                     // What a crash leaves has nothing behind it; a start cuts off all that is behind a flipped bit.
                     Err(Problem::Torn) if number == last && !reader.is_flipped(crc) => {
                         log.torn = true;
-                        return Ok(log);
+                        return Ok((
+                            log,
+                            Some(reader.damaged_by("the last record is incomplete")),
+                        ));
                     }
                     Err(problem) => {
                         log.damage = Some(reader.damaged(problem));
-                        return Ok(log);
+                        return Ok((log, None));
                     }
                 }
             }
         }
-        Ok(log)
+        Ok((log, None))
     }
 
     /// The last entry.
@@ -194,10 +205,35 @@ impl Frames<'_> {
             Problem::Unreadable => "a record is none of etcd's",
             Problem::Io(source) => return Error::io(self.path)(source),
         };
+        self.damaged_by(why)
+    }
+
+    fn damaged_by(&self, why: &str) -> Error {
         Error::Damaged {
             path: self.path.to_owned(),
             at: self.at,
             why: why.into(),
+        }
+    }
+
+    /// Checks that only zeros follow the last record: etcd preallocates the file that it writes to, and truncates it
+    /// when it starts the next one.
+    fn verify_end(&mut self) -> Result<(), Error> {
+        if self.length - self.at < 8 {
+            let why =
+                "the file has no preallocated space: it was truncated, or the next file is missing";
+            return Err(self.damaged_by(why));
+        }
+        loop {
+            let rest = self.file.fill_buf().map_err(Error::io(self.path))?;
+            let length = rest.len();
+            if length == 0 {
+                return Ok(());
+            }
+            if rest.iter().fold(0, |bits, byte| bits | byte) != 0 {
+                return Err(self.damaged_by("a record is zeroed, and more data follows it"));
+            }
+            self.file.consume(length);
         }
     }
 
@@ -260,11 +296,11 @@ impl Frames<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A log's file with these records, each behind its length and padded to eight bytes.
-    fn file(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
+    pub(crate) fn file(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
         let (mut bytes, mut crc) = (Vec::new(), 0);
         for (kind, data) in records {
             if *kind != CRC {

@@ -186,6 +186,13 @@ pub fn is_member(dir: &Path) -> bool {
     DATABASES.iter().any(|place| dir.join(place).is_file())
 }
 
+impl Database {
+    /// Opens only the database of what [`Member::open`] takes, whatever state its WAL and its buckets are in.
+    pub fn find(path: &Path) -> Result<Self, Error> {
+        Self::open(&find(path)?)
+    }
+}
+
 fn find(path: &Path) -> Result<PathBuf, Error> {
     if path.is_file() {
         return Ok(path.to_owned());
@@ -207,13 +214,13 @@ fn find(path: &Path) -> Result<PathBuf, Error> {
 }
 
 /// The log of the member whose database this is.
-fn log_beside(database: &Path) -> Option<PathBuf> {
+pub(crate) fn log_beside(database: &Path) -> Option<PathBuf> {
     let snap = database.parent().filter(|dir| dir.ends_with("snap"))?;
     Some(snap.parent()?.join("wal")).filter(|dir| dir.is_dir())
 }
 
 impl Meta {
-    fn read(database: &Database) -> Result<Self, Error> {
+    pub(crate) fn read(database: &Database) -> Result<Self, Error> {
         let mut meta = Self::default();
         let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_be_bytes);
         let revision = |bytes: &[u8]| bytes.get(..8).map_or(0, number).cast_signed();

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
@@ -23,10 +24,15 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Fails where there is a file already.
+    /// Creates a file that only its owner can read, like etcd's own databases. Fails if it exists.
     pub fn create(to: &Path) -> io::Result<Self> {
         let mut options = File::options();
-        let file = options.read(true).write(true).create_new(true).open(to)?;
+        options.read(true).write(true).create_new(true).mode(0o600);
+        Self::new(options.open(to)?)
+    }
+
+    /// Writes to an empty file that is open for reading and writing.
+    pub(crate) fn new(file: File) -> io::Result<Self> {
         let mut file = BufWriter::new(file);
         // The first three pages are written when all else is known.
         file.write_all(&[0; 3 * PAGE])?;

@@ -18,7 +18,7 @@ use scenarios::bugs;
 use scenarios::plan::{Action, Plan};
 use scenarios::stores::{Feature, lacks};
 
-use crate::run_dir::write_whole;
+use crate::output::{self, OutputKind};
 use crate::{BUILD, excerpt, inspect};
 
 /// Judges the records of a run directory. Writes nothing.
@@ -175,6 +175,8 @@ pub(crate) fn quota(plan: &Plan) -> Option<i64> {
 pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
+    output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
+    output::check_in(dir, &PAGES)?;
     let mut run = Run::of(&recorded, about(&plan));
     let judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     write_verdict(dir, &judgement)?;
@@ -184,8 +186,9 @@ pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, St
 
 /// Writes `verdict.json`.
 fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
-    write_whole(
+    output::write(
         &dir.join("verdict.json"),
+        OutputKind::RunVerdict,
         &serde_json::to_vec_pretty(judgement)?,
     )
 }
@@ -203,6 +206,7 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
 /// Fails when the directory cannot be read or written.
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    output::check_in(dir, &PAGES)?;
     write_pages(
         dir,
         &plan,
@@ -273,6 +277,13 @@ fn is_broken(judgement: &Judgement, guarantee: Guarantee) -> bool {
     checks.any(|check| check.guarantee == guarantee && check.verdict == Verdict::Violated)
 }
 
+/// The files that [`write_pages`] writes.
+const PAGES: [(&str, OutputKind); 3] = [
+    ("story.json", OutputKind::RunStory),
+    ("witness.txt", OutputKind::RunWitness),
+    ("report.html", OutputKind::RunReport),
+];
+
 fn write_pages(
     dir: &Path,
     plan: &Plan,
@@ -290,12 +301,13 @@ fn write_pages(
     if typed {
         story.command = Some(reports::typed(plan));
     }
-    write_whole(&dir.join("story.json"), &serde_json::to_vec_pretty(&story)?)?;
-    let witness = reports::witness_text(&report, &story);
-    write_whole(&dir.join("witness.txt"), witness.as_bytes())?;
-    write_whole(
-        &dir.join("report.html"),
-        reports::html(&report, &story).as_bytes(),
-    )?;
+    let contents = [
+        serde_json::to_string_pretty(&story)?,
+        reports::witness_text(&report, &story),
+        reports::html(&report, &story),
+    ];
+    for ((name, kind), content) in PAGES.into_iter().zip(contents) {
+        output::write(&dir.join(name), kind, content.as_bytes())?;
+    }
     Ok(story)
 }

@@ -31,6 +31,7 @@ pub mod judging;
 mod launcher;
 mod log_time;
 pub mod nemesis;
+mod output;
 pub mod progress;
 pub mod recorder;
 pub mod rpc;

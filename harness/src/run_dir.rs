@@ -3,9 +3,9 @@
 //! `runs/<scenario>/<UTC to the millisecond>-<seed>-<pid>/`, with `runs/latest` and
 //! `runs/latest-violated` beside the scenarios.
 
-use std::fs::{DirBuilder, File, Permissions};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::fs::{DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -14,6 +14,27 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use crate::console::errln;
+use crate::output::{self, OutputKind};
+
+/// The file in `--out` that lists the runs of the last `gauntlet run`.
+pub(crate) const SUMMARY: &str = "summary.json";
+
+/// Everything that gauntlet puts at the top of a run directory.
+const CONTENTS: [&str; 13] = [
+    "evidence.json",
+    "faults.jsonl",
+    "history.jsonl",
+    "history.jsonl.gz",
+    "members",
+    "observations.jsonl",
+    "plan.toml",
+    "report.html",
+    "requests.jsonl",
+    "story.json",
+    "tls",
+    "verdict.json",
+    "witness.txt",
+];
 
 /// Makes a fresh run directory, which its owner alone can read if it is `private`.
 /// Fails when it cannot be made.
@@ -52,44 +73,81 @@ pub fn named(name: &str) -> Option<(SystemTime, &str)> {
     Some((time, seed))
 }
 
-/// Points `out/<name>` at a run directory, atomically. Where that fails it is reported, once: the link is for
-/// comfort, and no run is worth less without it.
+fn has_run_name(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str());
+    name.and_then(named).is_some()
+}
+
+/// Whether `dir` is a run directory that still has the name that [`create`] gave it.
+pub(crate) fn is_run(dir: &Path) -> bool {
+    has_run_name(dir) && dir.join("plan.toml").is_file()
+}
+
+/// Whether `link` is a symbolic link to a run directory, which may have been deleted.
+pub(crate) fn is_run_link(link: &Path) -> bool {
+    std::fs::read_link(link).is_ok_and(|target| has_run_name(&target))
+}
+
+/// The paths in `dir`; none if it cannot be read.
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
+}
+
+/// A file or directory that someone else put at the top of a run directory.
+pub(crate) fn added_file(dir: &Path) -> Option<PathBuf> {
+    entries(dir).find(|path| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        !CONTENTS.contains(&&*name) && !name.starts_with(output::PARTIAL_PREFIX)
+    })
+}
+
+/// Deletes the runs below a scratch directory, the links to them, and the directories that are empty then.
+/// Everything else stays.
+pub(crate) fn remove_scratch(dir: &Path) {
+    for path in entries(dir) {
+        if is_run_link(&path) {
+            let _ = std::fs::remove_file(&path);
+        } else if path.is_symlink() || !path.is_dir() {
+            continue;
+        } else if has_run_name(&path) {
+            let _ = std::fs::remove_dir_all(&path);
+        } else {
+            remove_scratch(&path);
+        }
+    }
+    let _ = std::fs::remove_dir(dir);
+}
+
+/// Atomically points the link `out/<name>` at a run directory, unless something else than such a link has that name.
+/// The link is only a convenience, so a failure is reported once and is not an error.
 pub fn point(out: &Path, name: &str, dir: &Path) {
     static WARNED: AtomicBool = AtomicBool::new(false);
     let target = dir.strip_prefix(out).unwrap_or(dir);
     let link = out.join(name);
-    let pointed = tempfile::Builder::new()
-        .prefix(&format!(".{name}-"))
-        .make_in(out, |fresh| std::os::unix::fs::symlink(target, fresh))
-        .and_then(|fresh| fresh.persist(&link).map_err(|error| error.error));
-    let Err(error) = pointed else { return };
-    if WARNED.swap(true, Ordering::Relaxed) {
-        return;
-    }
-    let link = link.display();
-    match error.kind() {
-        // Archives and many copies make one of the link.
-        ErrorKind::IsADirectory => errln!(
-            "gauntlet: {link} is a folder, and not the link to the last run: delete it or give it another name, and the next run makes the link"
-        ),
-        _ => errln!("gauntlet: {link} does not lead to the last run: {error}"),
+    let problem = if link.symlink_metadata().is_ok() && !is_run_link(&link) {
+        // Archives and many copy tools turn the link into a directory.
+        let what = if link.is_dir() { "folder" } else { "file" };
+        format!(
+            "is a {what}, and not the link to the last run: delete it or give it another name, and the next run makes the link"
+        )
+    } else {
+        let pointed = tempfile::Builder::new()
+            .prefix(&format!(".{name}-"))
+            .make_in(out, |fresh| std::os::unix::fs::symlink(target, fresh))
+            .and_then(|fresh| fresh.persist(&link).map_err(|error| error.error));
+        let Err(error) = pointed else { return };
+        format!("does not lead to the last run: {error}")
+    };
+    if !WARNED.swap(true, Ordering::Relaxed) {
+        errln!("gauntlet: {} {problem}", link.display());
     }
 }
 
-/// Writes a file so that it is there whole or not at all, whoever else writes it at the same time.
-/// Links are replaced, not followed: the directory may be a stranger's.
+/// Atomically writes a file in a directory that gauntlet created. Whatever has that name is replaced, and links are
+/// not followed.
 pub fn write_whole(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    tempfile::Builder::new()
-        .prefix(".part-")
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(dir)
-        .and_then(|mut fresh| {
-            fresh.write_all(content)?;
-            fresh.persist(path).map_err(|error| error.error)
-        })
-        .map(drop)
-        .with_context(|| format!("cannot write {}", path.display()))
+    output::write_own(path, content)
 }
 
 /// Marks a run directory as one that a harness is writing to, until the file is dropped.
@@ -106,7 +164,7 @@ pub fn claim(dir: &Path) -> std::io::Result<File> {
 pub fn summarize(out: &Path, began: SystemTime, runs: &[impl Serialize]) -> anyhow::Result<()> {
     let turn = File::open(out)?;
     turn.lock()?;
-    let path = out.join("summary.json");
+    let path = out.join(SUMMARY);
     let written = std::fs::metadata(&path).and_then(|summary| summary.modified());
     let mut all: Vec<serde_json::Value> = match written.is_ok_and(|written| written > began) {
         true => serde_json::from_slice(&std::fs::read(&path)?)?,
@@ -115,7 +173,11 @@ pub fn summarize(out: &Path, began: SystemTime, runs: &[impl Serialize]) -> anyh
     for run in runs {
         all.push(serde_json::to_value(run)?);
     }
-    write_whole(&path, &serde_json::to_vec_pretty(&all)?)
+    output::write(
+        &path,
+        OutputKind::Summary,
+        &serde_json::to_vec_pretty(&all)?,
+    )
 }
 
 /// A time as `20261122T133015.123Z`: sorts by time, and holds no colon.
@@ -126,6 +188,8 @@ fn utc(time: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]

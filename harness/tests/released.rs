@@ -2,6 +2,8 @@
 //! named after the mains' commits.
 #![allow(clippy::unwrap_used)]
 
+#[path = "released/output_files.rs"]
+mod output_files;
 #[path = "serve/server.rs"]
 mod server;
 

@@ -497,7 +497,7 @@ pub(super) fn made(out: &Path) -> anyhow::Result<PathBuf> {
 pub(super) fn tidy(out: &Path, scenarios: &[Scenario]) {
     for link in ["latest", "latest-violated"] {
         let link = out.join(link);
-        if !link.exists() {
+        if !link.exists() && crate::run_dir::is_run_link(&link) {
             let _ = std::fs::remove_file(link);
         }
     }

@@ -158,7 +158,7 @@ fn disk(out: &Path) -> anyhow::Result<String> {
         "{} has {free_mib} MiB free; a run may need 500",
         place()
     );
-    let probe = out.join(".doctor");
+    let probe = tempfile::NamedTempFile::new_in(out).with_context(place)?;
     let start = Instant::now();
     for _ in 0..20 {
         std::fs::write(&probe, [0; 512])
@@ -166,7 +166,6 @@ fn disk(out: &Path) -> anyhow::Result<String> {
             .with_context(place)?;
     }
     let fsync_ms = start.elapsed().as_secs_f64() * 1000.0 / 20.0;
-    let _ = std::fs::remove_file(&probe);
     Ok(format!(
         "{free_mib} MiB free in {}, a synced write takes {fsync_ms:.2} ms",
         place()

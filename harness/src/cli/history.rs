@@ -1,10 +1,8 @@
 //! `gauntlet history`: conversions between formats.
 
-use std::fs::File;
 use std::io::BufWriter;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use clap::Subcommand;
 use foreign::Error;
 use foreign::export::{jepsen_edn, own_jsonl};
@@ -13,7 +11,7 @@ use foreign::import::{Format, read_path};
 use super::usage;
 use crate::BUILD;
 use crate::conclusion::Conclusion;
-use crate::console::outln;
+use crate::output::{Output, OutputKind};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -46,42 +44,33 @@ pub(super) struct ConvertArgs {
 
 pub(super) fn main(verb: &Verb) -> anyhow::Result<Conclusion> {
     let Verb::Convert(args) = verb;
-    let (to, output) = (args.to, args.output.display());
-    if args.output.exists() {
-        return Err(usage(format!(
-            "{output} is there already: give the name of a new file"
-        )));
-    }
+    let (to, path) = (args.to, args.output.display());
     if !matches!(to, Format::JepsenEdn | Format::HistoryJsonl) {
         return Err(usage(format!(
             "{to} cannot be written; jepsen-edn and history-jsonl can"
         )));
     }
+    let inputs = std::slice::from_ref(&args.input);
+    let output = Output::create(&args.output, OutputKind::History, inputs)?;
     let (from, history) = read_path(&args.input, args.from).map_err(|e| usage(e.to_string()))?;
-    let mut beside = args.output.clone().into_os_string();
-    beside.push(".part");
-    let beside = PathBuf::from(beside);
-    let cannot = || format!("cannot write {}", beside.display());
-    let file = BufWriter::new(File::create(&beside).with_context(cannot)?);
+    let file = BufWriter::new(output.file());
     let exported = match to {
         Format::HistoryJsonl => own_jsonl(&history, from, BUILD, file),
         _ => jepsen_edn(&history, file),
     };
-    let exported = exported.map_err(|error| {
-        let _ = std::fs::remove_file(&beside);
-        match error {
-            Error::Unfit(why) => usage(why),
-            Error::Write(error) => anyhow::Error::new(error).context(cannot()),
-        }
+    let exported = exported.map_err(|error| match error {
+        Error::Unfit(why) => usage(why),
+        Error::Write(error) => anyhow::Error::new(error).context(format!("cannot write {path}")),
     })?;
-    std::fs::rename(&beside, &args.output).with_context(cannot)?;
+    let messages = output.messages();
+    output.commit()?;
     let count = exported.operations;
-    outln!("{output}: {from} to {to}, {count} operations");
+    messages.line(format_args!("{path}: {from} to {to}, {count} operations"));
     for (what, number) in &exported.left_out {
-        outln!("  not expressed: {number} {what}");
+        messages.line(format_args!("  not expressed: {number} {what}"));
     }
     if let Some(cut) = history.cut() {
-        outln!("  cut short, as its source: {cut}");
+        messages.line(format_args!("  cut short, as its source: {cut}"));
     }
     Ok(Conclusion::DONE)
 }

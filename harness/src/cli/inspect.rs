@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use reports::inspection::Verdict;
@@ -9,9 +10,9 @@ use semver::Version;
 
 use super::{runtime, usage};
 use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{out, outln};
+use crate::console::outln;
 use crate::inspect::{Access, entry, inspect, inspect_running};
-use crate::run_dir::write_whole;
+use crate::output::{Messages, Output, OutputKind};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -56,13 +57,14 @@ pub(super) struct Args {
     /// Show an entry of the log.
     #[arg(long, value_name = "N")]
     entry: Option<u64>,
-    /// Write what can still be read of one database to this file, as a snapshot for `etcdutl snapshot restore`.
+    /// Write what can still be read of one database to this new file, as a snapshot for `etcdutl snapshot restore`.
+    /// Exits with 1 if anything is lost or doubtful.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["entry", "json", "html"])]
     salvage: Option<PathBuf>,
     /// Print everything as one JSON object.
     #[arg(long)]
     json: bool,
-    /// Write a page, too.
+    /// Also write an HTML page to this file. It shows keys and values, so only its owner can read it.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -75,8 +77,11 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         return Ok(Conclusion::DONE);
     }
     if let Some(to) = &args.salvage {
-        return salvage(&args.files, to);
+        return salvage(args, to);
     }
+    let create = |path| Output::create(path, OutputKind::InspectionPage, &args.files);
+    let page = args.html.as_deref().map(create).transpose()?;
+    let messages = page.as_ref().map_or(Messages::Stdout, Output::messages);
     let found = match args.endpoints.as_slice() {
         [] => inspect(&args.files, args.release.as_ref(), args.json).map_err(wrong)?,
         endpoints => {
@@ -84,12 +89,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             asked.map_err(|error| usage(format!("{error:#}")))?
         }
     };
-    if let Some(path) = &args.html {
-        write_whole(path, found.html().as_bytes())?;
+    if let Some(page) = page {
+        page.write(found.html().as_bytes())?;
     }
-    match args.json {
-        true => outln!("{}", serde_json::to_string(&found)?),
-        false => out(format_args!("{}", found.text(args.keys))),
+    if args.json {
+        messages.line(serde_json::to_string(&found)?);
+    } else {
+        messages.line(found.text(args.keys).trim_end());
     }
     let exit = match found.verdict {
         Verdict::Same => Exit::Holds,
@@ -97,7 +103,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         Verdict::Unknown => Exit::Inconclusive,
     };
     let members = Coverage::some(found.members.len(), "member(s)");
-    Ok(Conclusion::new(exit, members).json(args.json))
+    Ok(Conclusion::new(exit, members).json(args.json || messages.is_stderr()))
 }
 
 impl Args {
@@ -116,27 +122,74 @@ impl Args {
     }
 }
 
-fn salvage(files: &[PathBuf], to: &Path) -> anyhow::Result<Conclusion> {
-    let [file] = files else {
+fn salvage(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
+    let [source] = args.files.as_slice() else {
         return Err(usage("--salvage takes the files of one member"));
     };
-    let wrong = |error: datadir::Error| usage(error.to_string());
-    let member = datadir::Member::open(file).map_err(wrong)?;
-    let saved = datadir::salvage(&member.database, to).map_err(wrong)?;
-    let to = to.display();
-    outln!("{to} has {} revisions of keys.", saved.revisions);
-    if saved.damages == 0 {
-        outln!("Nothing is missing. Restore it: etcdutl snapshot restore {to} --data-dir NEW");
-        let revisions = Coverage::any(saved.revisions, "revision(s)");
-        return Ok(Conclusion::new(Exit::Holds, Coverage::some(1, "database(s)")).and(revisions));
+    let output = Output::create(to, OutputKind::Snapshot, &args.files)?;
+    let database = datadir::Database::find(source).map_err(|error| usage(error.to_string()))?;
+    let salvaged = output.file().try_clone();
+    let salvaged = salvaged.and_then(|file| datadir::salvage_into(&database, file));
+    let salvaged = salvaged.with_context(|| format!("cannot write {}", to.display()))?;
+
+    let mut problems = datadir::left_in_wal(&database);
+    problems.extend(salvaged.damaged.iter().map(ToString::to_string));
+    if let unlisted @ 1.. = salvaged.damages - salvaged.damaged.len() as u64 {
+        problems.push(format!("Further damaged places: {unlisted}."));
     }
-    outln!(
-        "{} places could not be read, and what was there is missing:",
-        saved.damages
+    problems.extend(inspection_problems(source, args.release.as_ref()));
+
+    let messages = output.messages();
+    output.commit()?;
+    let name = to.display().to_string();
+    messages.line(format_args!(
+        "{name} has {} revisions of keys.",
+        salvaged.revisions
+    ));
+    let restore = format!(
+        "etcdutl snapshot restore {} --data-dir NEW",
+        reports::quoted(&name)
     );
-    saved.damaged.iter().for_each(|error| outln!("  {error}"));
-    outln!(
-        "Look whether your keys are there before you restore it: etcdutl snapshot restore {to} --data-dir NEW"
-    );
+    if problems.is_empty() {
+        messages.line(if database.checksum.is_some() {
+            "Nothing is missing from the snapshot: its checksum and all its pages are intact."
+        } else {
+            "Nothing is missing from this member: its pages are intact, and its WAL has no later writes.\n\
+             Other members of its cluster may have later writes."
+        });
+        messages.line(format_args!("Restore it: {restore}"));
+        let revisions = Coverage::any(salvaged.revisions, "revision(s)");
+        let database = Coverage::some(1, "database(s)");
+        return Ok(Conclusion::new(Exit::Holds, database)
+            .and(revisions)
+            .json(messages.is_stderr()));
+    }
+    messages.line("It may be incomplete or wrong. Lost or doubtful:");
+    for problem in &problems {
+        messages.line(format_args!("  {problem}"));
+    }
+    messages.line(format_args!(
+        "Keep the original files, and prefer a healthy member or backup. Otherwise restore it and check your keys: {restore}"
+    ));
     Ok(Conclusion::failure(Exit::Violated))
+}
+
+/// Why a plain `inspect` of one member would not exit with 0.
+fn inspection_problems(source: &Path, release: Option<&Version>) -> Vec<String> {
+    let problems = match inspect(&[source.to_owned()], release, false) {
+        Ok(found) if found.verdict == Verdict::Same => return Vec::new(),
+        Ok(found) => {
+            let mut problems = [found.findings(), found.missing.clone()].concat();
+            if problems.is_empty() {
+                problems.push(found.sentence());
+            }
+            problems
+        }
+        Err(error) => vec![error.to_string()],
+    };
+    Vec::from_iter(
+        problems
+            .iter()
+            .map(|problem| format!("`gauntlet inspect` reports: {problem}")),
+    )
 }

@@ -17,7 +17,7 @@ use crate::BUILD;
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, outln};
 use crate::install;
-use crate::run_dir::write_whole;
+use crate::output::{self, OutputKind};
 use crate::subject::Subject;
 
 pub(super) const EXAMPLES: &str = "\
@@ -71,6 +71,8 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     made(&args.out)?;
     let mut runs = Runs::new();
     let path = args.out.join("ledger.jsonl");
+    output::check(&path, OutputKind::LedgerJournal)?;
+    output::check(&args.page, OutputKind::LedgerPage)?;
     let mut journal = Journal::open(path, |outcome| note(&mut runs, outcome))?;
     let mut shelf = Shelf::new()?;
     let mut rows = Vec::new();
@@ -120,7 +122,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     })?;
 
     let page = page(&rows, &runs, args.runs);
-    write_whole(&args.page, page.text.as_bytes())?;
+    output::write(&args.page, OutputKind::LedgerPage, page.text.as_bytes())?;
     let (count, wrong, path) = (rows.len(), page.wrong, args.page.display());
     outln!("{count} rows, {wrong} not as recorded; {path}");
     let decided = rows.iter().filter(|row| {

@@ -285,6 +285,7 @@ fn exit_code(exit: Exit) -> ExitCode {
 fn exit_of(error: &anyhow::Error) -> Exit {
     let user = error.chain().any(|cause| {
         cause.is::<Usage>()
+            || cause.is::<crate::output::BadDestination>()
             || cause.is::<scenarios::Error>()
             || cause.is::<failpoints::symbol::SymbolError>()
             || matches!(cause.downcast_ref(), Some(MemberEnded::FlagRefused { .. }))

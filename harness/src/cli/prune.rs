@@ -17,8 +17,8 @@ Examples:
   gauntlet prune --max-size 2GiB
   gauntlet prune --max-size 0 --violated     delete everything
 
-Runs that violated a guarantee are kept unless --violated is given, whatever their size. Those that are
-still going on are left alone.";
+Runs that violated a guarantee are kept unless --violated is given, whatever their size. Runs that are
+still in progress, that you renamed, or to which you added files are always kept.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
@@ -63,7 +63,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut runs = Vec::new();
     for scenario in directories(&args.out)? {
         for dir in directories(&scenario)? {
-            if dir.join("plan.toml").is_file() && run_dir::claim(&dir).is_ok() {
+            if run_dir::is_run(&dir) && run_dir::claim(&dir).is_ok() {
                 runs.push((bytes(&dir)?, dir));
             }
         }
@@ -77,6 +77,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             break;
         }
         if !args.violated && violated() {
+            continue;
+        }
+        if let Some(added) = run_dir::added_file(dir) {
+            outln!(
+                "kept a run with a file that gauntlet did not write: {}",
+                added.display()
+            );
             continue;
         }
         std::fs::remove_dir_all(dir).with_context(|| format!("cannot delete {}", dir.display()))?;

@@ -16,9 +16,10 @@ use super::{KnownBugs, resolve};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out, out_painted, outln};
 use crate::judging;
+use crate::output::{self, OutputKind};
 use crate::progress::Progress;
 use crate::run::Interrupted;
-use crate::run_dir::summarize;
+use crate::run_dir::{SUMMARY, summarize};
 use crate::signals;
 use crate::subject::EMBEDDED;
 
@@ -171,6 +172,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let subject = resolve(&args.store, &args.without)?;
     let out_dir = made(&args.out)?;
+    output::check(&args.out.join(SUMMARY), OutputKind::Summary)?;
 
     let first_runs = (0..scenarios.len()).map(|scenario| Next {
         scenario,

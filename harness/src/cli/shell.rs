@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use super::usage;
 use crate::conclusion::Conclusion;
 use crate::console::out;
+use crate::output::{Output, OutputKind};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Completions {
@@ -30,7 +31,24 @@ pub(super) fn completions(args: &Completions, command: &mut Command) -> anyhow::
 
 pub(super) fn man(args: &Man, command: Command) -> anyhow::Result<Conclusion> {
     std::fs::create_dir_all(&args.dir)
-        .and_then(|()| clap_mangen::generate_to(command, &args.dir))
         .map_err(|error| usage(format!("{}: {error}", args.dir.display())))?;
+    let mut command = command.disable_help_subcommand(true);
+    command.build();
+    let (mut commands, mut pages) = (vec![&command], Vec::new());
+    while let Some(command) = commands.pop() {
+        commands.extend(command.get_subcommands().filter(|sub| !sub.is_hide_set()));
+        let page = clap_mangen::Man::new(command.clone());
+        let output = Output::create(
+            &args.dir.join(page.get_filename()),
+            OutputKind::ManPage,
+            &[],
+        )?;
+        pages.push((page, output));
+    }
+    for (page, output) in pages {
+        let mut text = Vec::new();
+        page.render(&mut text)?;
+        output.write(&text)?;
+    }
     Ok(Conclusion::DONE)
 }

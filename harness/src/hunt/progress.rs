@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::session::{Tally, add};
-use crate::run_dir::write_whole;
+use crate::output::{self, OutputKind};
 
 /// The file, in the hunt's directory.
 pub(crate) const FILE: &str = "hunt.json";
@@ -152,7 +152,11 @@ impl Progress {
             .began
             .map_or(0.0, |began| began.elapsed().as_secs_f64());
         self.spent_s = self.before_s + now;
-        write_whole(&self.path, &serde_json::to_vec_pretty(self)?)
+        output::write(
+            &self.path,
+            OutputKind::HuntProgress,
+            &serde_json::to_vec_pretty(self)?,
+        )
     }
 
     pub(crate) fn finish(&mut self) -> anyhow::Result<()> {

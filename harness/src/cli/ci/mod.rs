@@ -19,6 +19,7 @@ use super::upload::{self, Uploader};
 use super::{KnownBugs, exit_of, hunt, resolve};
 use crate::conclusion::Conclusion;
 use crate::console::causes;
+use crate::output;
 use crate::signals;
 use crate::subject::EMBEDDED;
 use work::{Board, Work};
@@ -86,6 +87,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let mut uploader = Uploader::new(&args.upload, args.shard)?;
     args.known.read()?;
     let out_dir = made(&args.out)?;
+    output::check_in(&args.out, &publish::REPORT_FILES)?;
     let subjects = args.store.iter().map(|spec| resolve(spec, &[]));
     let subjects = subjects.collect::<anyhow::Result<Vec<_>>>()?;
     let mut scenarios = super::scenarios(&args.scenarios)?;
@@ -96,6 +98,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     // The hunt gets the last third of the time.
     let hunts = args.scenarios.is_empty() && args.suite == Choice::Nightly;
+    if hunts {
+        output::check_in(&args.out.join("hunt"), &hunt::STATE_FILES)?;
+    }
     let of_suite = |time: Duration| if hunts { time * 2 / 3 } else { time };
     let mut work = Work {
         args,

@@ -9,7 +9,14 @@ use reports::suite::{self, Suite, github};
 
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, outln};
-use crate::run_dir::write_whole;
+use crate::output::{self, OutputKind};
+
+/// The files that [`write_files`] writes.
+pub(super) const REPORT_FILES: [(&str, OutputKind); 3] = [
+    ("results.json", OutputKind::Results),
+    (suite::JUNIT_FILE, OutputKind::Junit),
+    ("index.html", OutputKind::Page),
+];
 
 /// Sets the suite's exit code, and writes its files into `dir`.
 pub(super) fn write_files(suite: &mut Suite, dir: &Path) -> anyhow::Result<Conclusion> {
@@ -19,12 +26,11 @@ pub(super) fn write_files(suite: &mut Suite, dir: &Path) -> anyhow::Result<Concl
     let runs = Coverage::any(suite.runs().0, "run(s)");
     let conclusion = Conclusion::new(suite.exit_code(strict), cells).and(runs);
     suite.exit = conclusion.exit().code();
-    write_whole(
-        &dir.join("results.json"),
-        &serde_json::to_vec_pretty(suite)?,
-    )?;
-    write_whole(&dir.join(suite::JUNIT_FILE), suite::junit(suite).as_bytes())?;
-    write_whole(&dir.join("index.html"), suite::html(suite).as_bytes())?;
+    let results = serde_json::to_string_pretty(suite)?;
+    let contents = [results, suite::junit(suite), suite::html(suite)];
+    for ((name, kind), content) in REPORT_FILES.into_iter().zip(contents) {
+        output::write(&dir.join(name), kind, content.as_bytes())?;
+    }
     Ok(conclusion)
 }
 

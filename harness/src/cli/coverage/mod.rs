@@ -15,7 +15,7 @@ use super::{KnownBugs, resolve, usage};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out};
 use crate::install::{self, Block, Store};
-use crate::run_dir::write_whole;
+use crate::output::{self, OutputKind};
 use crate::subject::Subject;
 use tally::Tally;
 
@@ -63,6 +63,11 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if scenarios.is_empty() {
         scenarios = scenarios::library().to_vec();
     }
+    let files = [
+        ("coverage.json", OutputKind::Results),
+        ("coverage.html", OutputKind::Page),
+    ];
+    output::check_in(&args.out, &files)?;
     let store = with_coverage(&args.store)?;
     install::coverage_tool()
         .map_err(|missing| usage(format!("coverage is measured by Go's tools: {missing}")))?;
@@ -76,9 +81,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     tidy(&out_dir, &scenarios);
     let name = args.store.replace('@', " ").replace("+cover", "");
     let coverage = tally.describe(&name, began, start.elapsed());
-    let json = serde_json::to_vec(&coverage)?;
-    write_whole(&args.out.join("coverage.json"), &json)?;
-    write_whole(&args.out.join("coverage.html"), html(&coverage).as_bytes())?;
+    let contents = [serde_json::to_string(&coverage)?, html(&coverage)];
+    for ((name, kind), content) in files.into_iter().zip(contents) {
+        output::write(&args.out.join(name), kind, content.as_bytes())?;
+    }
     let place = args.out.display().to_string();
     out(format_args!("{}", text(&coverage, &place)));
     Ok(conclusion)

@@ -32,6 +32,7 @@ use crate::hunt::find::Find;
 use crate::hunt::finds::{Finds, by_cause};
 use crate::hunt::sequence::{Sequence, Setup};
 use crate::hunt::session::Player;
+use crate::output::{self, OutputKind};
 use crate::run::Interrupted;
 use crate::{run_dir, signals};
 
@@ -46,6 +47,12 @@ on with a hunt that was stopped.
 
 Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested, 5 only known bugs
 (0 with --allow-known).";
+
+/// The files in which a hunt keeps its state.
+pub(super) const STATE_FILES: [(&str, OutputKind); 2] = [
+    (crate::hunt::progress::FILE, OutputKind::HuntProgress),
+    (schedule::PLACES, OutputKind::HuntPlaces),
+];
 
 /// How long another hunt may take to leave the directory.
 const CLAIM_LIMIT: Duration = Duration::from_secs(3);
@@ -179,9 +186,10 @@ fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
 pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summary> {
     let out = made(&args.out)?;
     let _claim = claim(&args.out)?;
+    output::check_in(&args.out, &STATE_FILES)?;
     let sessions = out.join("hunt-sessions");
     // A hunt that was killed has left its last ones.
-    let _ = std::fs::remove_dir_all(&sessions);
+    run_dir::remove_scratch(&sessions);
     let players = players(args, &sessions)?;
     let _held = signals::held();
     let hunt = RefCell::new(Hunt::open(args, &players, &out, uploader)?);
@@ -248,7 +256,7 @@ pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summa
         let kind = if finds.is_empty() { "" } else { " new" };
         outln!("Nothing{kind} was found.");
     }
-    let _ = std::fs::remove_dir_all(sessions);
+    run_dir::remove_scratch(&sessions);
     let covered = hunt.progress.sum_up();
     if let Some(shard) = args.shard {
         let complete = is_complete && hunt.progress.tested > 0;

@@ -20,7 +20,7 @@ use crate::hunt::places::{self, Place};
 use crate::hunt::progress::Progress;
 use crate::hunt::session::Player;
 use crate::hunt::sign::{Seen, Sign};
-use crate::run_dir::write_whole;
+use crate::output::{self, OutputKind};
 
 /// How long new finds may be shrunk once the time is over.
 const AFTERWARDS: Duration = Duration::from_secs(15);
@@ -38,7 +38,7 @@ const SIGHTINGS_MAX: u64 = 3;
 /// Failed searches for places, after which the hunt goes on without a sweep.
 const SEARCHES_MAX: u32 = 3;
 /// The file with the places of the sweep.
-const PLACES: &str = "places.json";
+pub(super) const PLACES: &str = "places.json";
 
 pub(super) enum Work {
     Requests {
@@ -351,7 +351,11 @@ impl<'a> Hunt<'a> {
                 shown.remove()?;
             }
             (Done::Reached(places), _) => {
-                write_whole(&self.out.join(PLACES), &serde_json::to_vec(&places)?)?;
+                output::write(
+                    &self.out.join(PLACES),
+                    OutputKind::HuntPlaces,
+                    &serde_json::to_vec(&places)?,
+                )?;
                 self.sweep_of(places);
             }
             (Done::Finished(run), Work::Finish(entry, _)) => {

@@ -13,9 +13,9 @@ use super::campaign::{Cell, Jobs, Outcome, made, median, run};
 use super::usage;
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
+use crate::output::{self, OutputKind};
 use crate::progress::spinner;
 use crate::run::Interrupted;
-use crate::run_dir::write_whole;
 use crate::subject::{self, EMBEDDED};
 use matrix::{Marks, Selection, Standing, Test, tests};
 
@@ -116,6 +116,8 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     };
     let tests = tests(&selection);
     made(&args.out)?;
+    let path = args.out.join("selftest.json");
+    output::check(&path, OutputKind::Results)?;
     let out = made(&args.out.join("selftest"))?;
     if !args.json {
         outln!("bug            scenario                  as expected       median  broken");
@@ -172,8 +174,11 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         "rows": rows,
         "exit": conclusion.exit().code(),
     });
-    let path = args.out.join("selftest.json");
-    write_whole(&path, &serde_json::to_vec_pretty(&results)?)?;
+    output::write(
+        &path,
+        OutputKind::Results,
+        &serde_json::to_vec_pretty(&results)?,
+    )?;
     if !args.json {
         let left_out = selection.left_out();
         if !left_out.is_empty() {
