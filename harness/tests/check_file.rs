@@ -315,3 +315,17 @@ fn the_corpora() {
     }
     assert_eq!(checked, 58);
 }
+
+#[test]
+fn a_pass_says_how_many_lines_of_a_log_were_events() {
+    let log = "INFO jepsen.core - Running\n0 :invoke :write 1\n0 :ok :write 1\n";
+    let dir = files(&[("jepsen.log", log)]);
+    let output = gauntlet(&["check", "."], dir.path());
+    assert_eq!(code(&output), 0, "{}", stderr(&output));
+    assert!(stdout(&output).contains("2 of 3 lines were read"));
+    let object = json(&gauntlet(&["check", "jepsen.log", "--json"], dir.path()));
+    assert_eq!(
+        (&object["lines_read"], &object["lines_total"]),
+        (&2.into(), &3.into())
+    );
+}

@@ -10,7 +10,8 @@ use crate::import::{
     Atom, EtcdHistory, History, MicroOp, OTHER_VALUE, Objects, Transaction, TransactionOutcome,
 };
 use crate::models::{Access, CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
-use checker::history::Bytes;
+use checker::history::{Bytes, Record};
+use checker::run::OperationId;
 use checker::zones::{self, Kind, Value};
 
 /// Writes a history such that it can be [read](crate::import::jepsen_edn) again.
@@ -324,8 +325,15 @@ fn etcd(all: &EtcdHistory, events: &mut Vec<Words>, exported: &mut Exported) {
         counts.local_or_past,
     );
     exported.leave_out("absences of keys that may vanish", counts.absences);
+    let origins = projection.origins.iter();
+    let expressed = origins.filter(|id| matches!(id, OperationId::History(_)));
+    let expressed = expressed.collect::<HashSet<_>>().len() as u64;
     exported.leave_out(
-        "other requests, such as leases and compactions",
-        (all.lines.len() as u64).saturating_sub(counts.recorded) + all.left_out,
+        "requests in all, including leases, compactions, watches, counts and failed requests",
+        (all.lines.len() as u64).saturating_sub(expressed) + all.left_out,
     );
+    let records = all.records().iter();
+    let deliveries = records.filter(|record| matches!(record, Record::Watch(_)));
+    exported.leave_out("watch responses", deliveries.count() as u64);
+    exported.leave_out("requests' revisions and guards", expressed);
 }

@@ -16,6 +16,8 @@ use checker::linearizable::Dense;
 #[derive(Serialize, Deserialize)]
 struct Line<'a> {
     call: u64,
+    /// Required here: the other reader decides what a line without it means.
+    #[serde(deserialize_with = "Option::deserialize")]
     ret: Option<u64>,
     op: Kind,
     #[serde(borrow)]

@@ -8,7 +8,7 @@
 
 use std::io::BufRead;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::etcd_report::{EtcdHistory, Lines};
 use super::history::LEAST;
@@ -25,13 +25,25 @@ use checker::history::{
 struct Line {
     c: u32,
     call: u64,
-    ret: Option<u64>,
+    /// `None` if the field is absent, `Some(None)` if it is null.
+    #[serde(rename = "ret", default, deserialize_with = "present")]
+    ret_field: Option<Option<u64>>,
     op: Kind,
     k: Scalar,
     v: Option<Scalar>,
     #[serde(rename = "mod")]
     mod_revision: Option<i64>,
     rev: Option<i64>,
+}
+
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<u64>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
+
+impl Line {
+    fn ret(&self) -> Option<u64> {
+        self.ret_field.flatten()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
@@ -71,13 +83,18 @@ pub fn compact_jsonl(input: impl BufRead) -> Result<History, ImportError> {
     let mut lines: Vec<(Place, Line)> = Vec::new();
     let mut revisions: Option<bool> = None;
     while let Some((place, line)) = objects.next_until_cut::<Line>(&mut cut)? {
-        if line.ret.is_some_and(|ret| ret < line.call) {
+        if line.ret().is_some_and(|ret| ret < line.call) {
             return Err(place.error("the operation returns before it is called: ret < call"));
+        }
+        let has_response = line.rev.is_some() || line.op == Kind::Get && line.v.is_some();
+        if has_response && line.ret_field.is_none() {
+            let what = "the operation has a response but no field \"ret\": add its return time, or null if the result is unknown";
+            return Err(place.error(what));
         }
         if line.op == Kind::Put && line.v.is_none() {
             return Err(place.error("a put needs a value v"));
         }
-        if line.ret.is_some() {
+        if line.ret().is_some() {
             let has = line.rev.is_some();
             if *revisions.get_or_insert(has) != has {
                 let what = "some answers have a revision rev and some have none: give all of \
@@ -113,7 +130,8 @@ fn registers(
     };
     let mut numbers = std::collections::HashMap::new();
     for (place, line) in lines {
-        if line.op == Kind::Get && line.ret.is_none() {
+        let ret = line.ret();
+        if line.op == Kind::Get && ret.is_none() {
             all.left_out += 1;
             continue;
         }
@@ -135,7 +153,7 @@ fn registers(
                 Kind::Get => CasRegisterOp::Read(value),
             },
             call: line.call,
-            ret: line.ret,
+            ret,
         });
         all.objects.push(object);
         all.origins.push(Origin {
@@ -154,6 +172,7 @@ fn etcd(lines: Vec<(Place, Line)>, cut: Option<ImportError>) -> EtcdHistory {
         ..EtcdHistory::new(String::new())
     };
     for (id, (place, line)) in (0..).zip(lines) {
+        let ret = line.ret();
         history.lines.push(Lines {
             id,
             file: 0,
@@ -211,7 +230,7 @@ fn etcd(lines: Vec<(Place, Line)>, cut: Option<ImportError>) -> EtcdHistory {
             user: None,
             request,
         }));
-        if let Some(at) = line.ret {
+        if let Some(at) = ret {
             history.is_whole |= line.rev.is_some_and(|rev| rev <= 2);
             let outcome = Outcome::Ok { response };
             history.record(Record::Return(Return { id, at, outcome }));

@@ -168,7 +168,7 @@ impl<R: BufRead> Reader<R> {
         let mut in_comment = false;
         loop {
             match self.peek()? {
-                Some(byte) if in_comment => in_comment = byte != b'\n',
+                Some(byte) if in_comment => in_comment = !matches!(byte, b'\n' | b'\r'),
                 Some(b';') => in_comment = true,
                 Some(b' ' | b'\t' | b'\r' | b'\n' | b',') => {}
                 Some(b':') if self.is_json => {}

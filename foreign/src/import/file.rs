@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use checker::history::{self, ObservationRecord, StreamRecord as _, is_tar, read_all};
 
 use super::compact_jsonl::compact_jsonl;
-use super::events::message;
+use super::log::has_event;
 use super::{
     Format, History, ImportError, Place, etcd_report, jepsen, own_jsonl, porcupine_kv, unreadable,
     workload, wrong,
@@ -141,10 +141,7 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
         );
     }
     let is_logged = |line: &str| line.contains("INFO") && line.contains("jepsen");
-    if text
-        .lines()
-        .any(|line| is_logged(line) || message(line).is_some())
-    {
+    if text.lines().any(|line| is_logged(line) || has_event(line)) {
         return Ok(Format::JepsenLog);
     }
     Err(unrecognised("its beginning is of no kind that is known"))

@@ -37,6 +37,7 @@ mod history;
 mod jepsen;
 mod json;
 pub mod judge;
+mod log;
 mod own_jsonl;
 mod porcupine_kv;
 mod transactions;
@@ -52,6 +53,7 @@ pub use history::{
 pub(crate) use jepsen::OTHER_VALUE;
 pub use jepsen::{jepsen, jepsen_log};
 pub use judge::judge;
+pub use log::{LogLines, log_lines};
 pub(crate) use own_jsonl::WHOLE;
 pub use own_jsonl::own_jsonl;
 pub use porcupine_kv::porcupine_kv;

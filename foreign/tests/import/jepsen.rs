@@ -289,3 +289,89 @@ fn transactions_of_registers_are_atomic() {
     assert_eq!(from(Some("0")).unwrap().verdict(), Verdict::Holds);
     assert_eq!(from(Some("nil")).unwrap().verdict(), Verdict::Violated);
 }
+
+/// A stale read whose completion is spelled as `last`.
+fn stale_read(last: &str) -> String {
+    format!("5 :invoke :write 7\n5 :ok :write 7\n6 :invoke :read nil\n{last}\n")
+}
+
+#[test]
+fn decorated_log_lines_are_read() {
+    for last in [
+        "\x1b[32m6\x1b[0m :ok :read nil",
+        "\x1b[1;34mINFO\x1b[m jepsen.\x1b[Kutil - 6\t:ok\t:read\tnil\x1b[0m",
+        "6\u{202f}:ok\u{3000}:read\u{a0}nil\u{a0}",
+        "\u{feff}6 :o\u{200b}k :read nil",
+        "\0\0\x006 :ok :read nil",
+    ] {
+        assert_eq!(of(&stale_read(last)), Verdict::Violated, "{last:?}");
+    }
+    let in_strings = "1 :invoke :write \"a b\"\n1 :ok :write \"a b\"\n1 :invoke :read nil\n1 :ok :read \"a\u{a0}b\"\n";
+    assert_eq!(of(in_strings), Verdict::Violated);
+}
+
+#[test]
+fn a_log_line_that_resembles_an_event_is_never_ignored() {
+    for last in [
+        "2026-03-01T10:00:00Z 6 :ok :read nil",
+        "17:6 :ok :read nil",
+        "> 6 :ok :read nil",
+        "INFO my.logger - 6 :ok :read nil",
+        "6:ok:read nil",
+        "6, :ok, :read, nil",
+        "6 ok read nil",
+        "p6 :ok :read nil",
+        ":ok :read nil",
+        "{:process 6, :type :ok, :f :read, :value nil}",
+        "7 :invoke :read nil\r6 :ok :read nil",
+        ":nemesis :info :start nil 6 :ok :read nil",
+        "6 :ok :read nil INFO jepsen.util - 7 :invoke :read nil",
+    ] {
+        let error = refused(&stale_read(last));
+        assert!(
+            error.starts_with("line 4,") && error.contains("looks like an event"),
+            "{last:?}: {error}"
+        );
+    }
+}
+
+#[test]
+fn other_log_lines_are_ignored_and_counted() {
+    let others = [
+        "2026-03-01 10:00:00,123 INFO read configuration",
+        "INFO jepsen.util - :nemesis :info :add nil",
+        "INFO jepsen.core - 200 OK from n1; 3 ok, 2 fail",
+        "{:valid? true, :op {:process 5, :type :ok, :f :write}}",
+        " {:process 5, :type :ok, :f :write, :value 7}",
+        "",
+    ];
+    let log = stale_read("6 :ok :read 7") + &others.join("\n") + "\n";
+    assert_eq!(of(&log), Verdict::Holds);
+    let lines = foreign::import::log_lines(log.as_bytes()).unwrap();
+    assert_eq!((lines.events, lines.total), (4, 10));
+}
+
+#[test]
+fn other_formats_drop_no_operation() {
+    let named = "{:process :c1, :type :invoke, :f :read, :value nil}\n";
+    assert!(refused(named).contains("must be a number"));
+    let named = r#"{"process": "c1", "type": "invoke", "value": [["r", 1, null]]}"#;
+    assert!(refused(named).contains("must be a number"));
+    let misspelt = r#"{"c":1,"call":6,"return":7,"op":"get","k":"a","v":2}"#;
+    assert!(refused(misspelt).contains("no field \"ret\""));
+    let after_comment = edn(&register("7"))
+        .replacen('\n', " ; note\n", 2)
+        .replace('\n', "\r");
+    assert_eq!(of(&after_comment), of(&edn(&register("7"))));
+
+    for name in ["client-02/operations.json", "client-2/operations.json.gz"] {
+        let report = tempfile::tempdir().unwrap();
+        for name in ["client-1/operations.json", name] {
+            let path = report.path().join(name);
+            std::fs::create_dir(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        let error = read_path(report.path(), None).unwrap_err().to_string();
+        assert!(error.contains(name), "{error}");
+    }
+}

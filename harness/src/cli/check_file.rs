@@ -1,6 +1,7 @@
 //! `gauntlet check FILE`: histories that other tools recorded.
 
 use std::fmt::Write as _;
+use std::io::{self, BufRead};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,9 @@ use checker::history::words::printable;
 use checker::history::{Folder, open_lines};
 use checker::verdict::{Exit, Verdict};
 use foreign::import::judge::{Judged, MODELS, Options, judge_bare};
-use foreign::import::{Format, History, OF_JEPSEN, judge, read_from, read_path};
+use foreign::import::{
+    Format, History, LogLines, OF_JEPSEN, judge, log_lines, of_jepsen, read_from, read_path,
+};
 
 use super::{runtime, usage};
 use crate::archive::Archive;
@@ -99,16 +102,18 @@ pub(super) fn check(
             format: Format::CompactJsonl,
             operations,
             cut: None,
+            lines: None,
             judged,
         }
     } else {
-        let (format, history) = match archive {
+        let (format, history, lines) = match archive {
             Some(archive) => in_archive(path, archive, args.format)?,
-            None => read_path(path, args.format).map_err(|e| usage(e.to_string()))?,
+            None => read_file(path, args.format)?,
         };
         Read {
             format,
             operations: history.len(),
+            lines,
             cut: history.cut().map(ToString::to_string),
             judged: judge(&history, &options).map_err(|e| usage(e.to_string()))?,
         }
@@ -129,7 +134,33 @@ struct Read {
     operations: usize,
     /// The place where it was cut short, and why.
     cut: Option<String>,
+    /// Only for a Jepsen log, the one format in which lines may be ignored.
+    lines: Option<LogLines>,
     judged: Judged,
+}
+
+/// Reads a history from a file or a directory; for a Jepsen log, also counts its lines.
+pub(super) fn read_file(
+    path: &Path,
+    format: Option<Format>,
+) -> anyhow::Result<(Format, History, Option<LogLines>)> {
+    let (format, history) = read_path(path, format).map_err(|error| usage(error.to_string()))?;
+    let file = of_jepsen(path).unwrap_or_else(|| path.to_owned());
+    Ok((format, history, count_lines(format, || open_lines(&file))?))
+}
+
+fn count_lines<R: BufRead>(
+    format: Format,
+    open: impl Fn() -> io::Result<R>,
+) -> anyhow::Result<Option<LogLines>> {
+    if format != Format::JepsenLog {
+        return Ok(None);
+    }
+    Ok(Some(log_lines(open()?)?))
+}
+
+pub(super) fn describe_lines(LogLines { events, total }: LogLines) -> String {
+    format!("  {events} of {total} lines were read as client events")
 }
 
 /// Files of bare puts and gets need not be kept as records where they hold.
@@ -147,7 +178,7 @@ fn in_archive(
     path: &Path,
     archive: &Archive,
     format: Option<Format>,
-) -> anyhow::Result<(Format, History)> {
+) -> anyhow::Result<(Format, History, Option<LogLines>)> {
     let folder = Folder::Files(&archive.files);
     let mut names = ["history.jsonl"].into_iter().chain(OF_JEPSEN);
     let sole = archive.files.keys().next();
@@ -160,7 +191,8 @@ fn in_archive(
         ))
     })?;
     let read = read_from(&path.join(name), || folder.open(name), format);
-    read.map_err(|error| usage(error.to_string()))
+    let (format, history) = read.map_err(|error| usage(error.to_string()))?;
+    Ok((format, history, count_lines(format, || folder.open(name))?))
 }
 
 fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
@@ -172,6 +204,8 @@ fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
         "model": judged.model,
         "operations": read.operations,
         "cut": read.cut,
+        "lines_read": read.lines.map(|lines| lines.events),
+        "lines_total": read.lines.map(|lines| lines.total),
         "verdict": judged.verdict(),
         "exit": exit.code(),
         "harness_fault": judged.fault,
@@ -186,6 +220,9 @@ fn text(path: &Path, read: &Read) -> String {
     let (path, format, count, model) =
         (path.display(), read.format, read.operations, &judged.model);
     let mut text = format!("{path}: {format}, {count} operations, model {model}\n");
+    if let (Some(lines), Verdict::Holds) = (read.lines, judged.verdict()) {
+        let _ = writeln!(text, "{}", describe_lines(lines));
+    }
     if let Some(cut) = &read.cut {
         let _ = writeln!(text, "  cut short: {}", printable(cut));
     }

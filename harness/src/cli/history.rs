@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use foreign::Error;
 use foreign::export::{jepsen_edn, own_jsonl};
-use foreign::import::{Format, read_path};
+use foreign::import::Format;
 
+use super::check_file::{describe_lines, read_file};
 use super::usage;
 use crate::BUILD;
 use crate::conclusion::Conclusion;
+use crate::console::errln;
 use crate::output::{Output, OutputKind};
 
 const EXAMPLES: &str = "\
@@ -52,7 +54,7 @@ pub(super) fn main(verb: &Verb) -> anyhow::Result<Conclusion> {
     }
     let inputs = std::slice::from_ref(&args.input);
     let output = Output::create(&args.output, OutputKind::History, inputs)?;
-    let (from, history) = read_path(&args.input, args.from).map_err(|e| usage(e.to_string()))?;
+    let (from, history, lines) = read_file(&args.input, args.from)?;
     let file = BufWriter::new(output.file());
     let exported = match to {
         Format::HistoryJsonl => own_jsonl(&history, from, BUILD, file),
@@ -68,6 +70,9 @@ pub(super) fn main(verb: &Verb) -> anyhow::Result<Conclusion> {
     messages.line(format_args!("{path}: {from} to {to}, {count} operations"));
     for (what, number) in &exported.left_out {
         messages.line(format_args!("  not expressed: {number} {what}"));
+    }
+    if let Some(lines) = lines.filter(|lines| lines.events < lines.total) {
+        errln!("{}", describe_lines(lines));
     }
     if let Some(cut) = history.cut() {
         messages.line(format_args!("  cut short, as its source: {cut}"));

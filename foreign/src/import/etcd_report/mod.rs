@@ -32,6 +32,8 @@ use convert::Converter;
 /// Bytes of one watch with all that it delivered, at most.
 const WATCH_BYTES_MAX: usize = 64 << 20;
 
+const CLIENT_FILES: [&str; 2] = ["operations.json", "watch.json"];
+
 /// A history of etcd's key-value API.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EtcdHistory {
@@ -165,14 +167,42 @@ fn clients(dir: &Path) -> std::io::Result<Vec<u32>> {
     Ok(numbers)
 }
 
+/// Fails if a client's records are present under a name that is not read, such as `client-02/operations.json` or, in
+/// place of the original, `client-2/operations.json.gz`. The history would silently lack them.
+fn reject_unread_files(dir: &Path, clients: &[u32]) -> Result<(), Error> {
+    let names = |dir: &Path| {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
+    };
+    for client in names(dir).filter(|name| name.to_lowercase().starts_with("client")) {
+        let is_read = clients
+            .iter()
+            .any(|number| client == format!("client-{number}"));
+        let client = dir.join(client);
+        for name in names(&client) {
+            let expected = CLIENT_FILES
+                .iter()
+                .find(|file| name.to_lowercase().starts_with(**file));
+            if let Some(expected) = expected
+                && !(is_read && client.join(expected).exists())
+            {
+                let why = format!("only client-N/{expected} is read: rename or remove this file");
+                return Err(wrong(&client.join(name), why));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Reads a report directory.
 pub fn read_dir(dir: &Path) -> Result<EtcdHistory, Error> {
     let clients = clients(dir).map_err(|error| unreadable(dir, &error))?;
+    reject_unread_files(dir, &clients)?;
     let mut converter = Converter::new();
     let mut cut = None;
     let mut has_operations = false;
     for client in clients {
-        for name in ["operations.json", "watch.json"] {
+        for name in CLIENT_FILES {
             let file = format!("client-{client}/{name}");
             let path = dir.join(&file);
             let input = match open_lines(&path) {
