@@ -164,6 +164,10 @@ impl Bug {
         self.releases.range_of(&release)
     }
 
+    fn has_id(&self, id: &str) -> bool {
+        self.id == id || self.id == canonical_id(id)
+    }
+
     /// The scenario to show it by; none where none shows it, or too rarely.
     pub fn shown_by(&self) -> Option<&str> {
         // What is known by its kind may show rarely: it is certain when it does.
@@ -225,6 +229,37 @@ fn etcd() -> String {
 /// The release that the embedded store imitates.
 static EMBEDDED: Version = Version::new(3, 5, 16);
 
+/// Other IDs that are accepted for a bug: those of merged entries, and further names of advisories.
+const ALIASES: [(&str, &str); 2] = [
+    ("range-to-the-end", "empty-range-end"),
+    ("CVE-2026-73500", "GHSA-6vch-q96h-7gc3"),
+];
+
+/// Entries that were added after `--known` was released. A user's file may have its own entry with such an ID, and
+/// must keep working: that entry replaces the built-in one.
+const REPLACEABLE: [&str; 13] = [
+    "14338",
+    "15919",
+    "22294",
+    "CVE-2026-33186",
+    "PR 13701",
+    "PR 14087",
+    "PR 16048",
+    "PR 17151",
+    "PR 18439",
+    "PR 20942",
+    "PR 21550",
+    "PR 22161",
+    "PR 22163",
+];
+
+/// An ID without its `#`, and with aliases resolved.
+fn canonical_id(id: &str) -> &str {
+    let id = id.trim_start_matches('#');
+    let alias = ALIASES.iter().find(|(alias, _)| *alias == id);
+    alias.map_or(id, |(_, canonical)| canonical)
+}
+
 static RECORD: OnceLock<Vec<Bug>> = OnceLock::new();
 
 /// Every known bug, the worst first.
@@ -271,18 +306,21 @@ pub fn load(
             path: file.into(),
             source,
         })?;
-        for bug in read::parse_beside(&bugs, file, &text)? {
+        let mut reserved = bugs.clone();
+        reserved.retain(|bug| !REPLACEABLE.contains(&bug.id.as_str()));
+        for bug in read::parse_beside(&reserved, file, &text)? {
             let messages = lint::unknown_values(bug.get_ref(), methods).into_iter();
             warnings.extend(
                 messages
                     .map(|message| format!("{file}:{}", Problem::at(&text, bug.span(), message))),
             );
+            bugs.retain(|built_in| built_in.id != bug.get_ref().id);
             bugs.push(bug.into_inner());
         }
     }
     for id in forgotten {
-        let id = id.trim_start_matches('#');
-        let Some(at) = bugs.iter().position(|bug| bug.id == id) else {
+        if !bugs.iter().any(|bug| bug.has_id(id)) {
+            let id = id.trim_start_matches('#');
             let hint = nearest(
                 id,
                 &bugs.iter().map(|bug| bug.id.as_str()).collect::<Vec<_>>(),
@@ -291,9 +329,9 @@ pub fn load(
                 "--forget {id}: there is no such bug{hint}; `gauntlet list --bugs` has all"
             );
             return Err(Error::Plan(vec![unknown]));
-        };
-        bugs.remove(at);
+        }
     }
+    bugs.retain(|bug| !forgotten.iter().any(|id| bug.has_id(id)));
     let changed = RECORD.set(worst_first(bugs));
     assert!(changed.is_ok(), "the record is changed before it is read");
     Ok(warnings)
@@ -323,10 +361,9 @@ fn built_in() -> Vec<Bug> {
     files.into_iter().flat_map(parse).collect()
 }
 
-/// The bug of this id, which may have a `#` before its number.
+/// The bug with this ID or alias. A number may have a `#` before it.
 pub fn find(id: &str) -> Option<&'static Bug> {
-    let id = id.trim_start_matches('#');
-    record().iter().find(|bug| bug.id == id)
+    record().iter().find(|bug| bug.has_id(id))
 }
 
 /// The bugs of all stores that this plan runs, each with its range in the first store that has it.
@@ -405,6 +442,20 @@ mod tests {
             let has = of(&plan).iter().any(|(bug, _)| bug.id == "22209");
             assert_eq!(has, known, "{version}");
         }
+    }
+
+    #[test]
+    fn an_alias_names_an_entry_and_is_not_one_itself() {
+        for (alias, id) in ALIASES {
+            assert_eq!(find(alias).unwrap().id, id);
+            assert!(record().iter().all(|bug| bug.id != alias), "{alias}");
+        }
+        assert!(
+            !find("range-to-the-end")
+                .unwrap()
+                .releases
+                .affects(&Version::new(3, 6, 18))
+        );
     }
 
     #[test]
