@@ -1,9 +1,13 @@
-//! What released mains wrote, and what was written for them, as docs/compatibility.md promises. Directories are
-//! named after the mains' commits.
+//! Tests docs/compatibility.md with files that earlier releases wrote, or that were written for them. Directories are
+//! named after the releases' commits.
 #![allow(clippy::unwrap_used)]
 
 #[path = "released/output_files.rs"]
 mod output_files;
+#[path = "released/public_paths.rs"]
+mod public_paths;
+#[path = "released/release_6a309f8.rs"]
+mod release_6a309f8;
 #[path = "serve/server.rs"]
 mod server;
 
@@ -17,7 +21,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 use server::Server;
 
-const MAINS: [&str; 2] = ["3e0c0f3", "d33d18f"];
+const MAINS: [&str; 3] = ["3e0c0f3", "d33d18f", "6a309f8"];
 
 fn released(path: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -25,9 +29,13 @@ fn released(path: &str) -> std::path::PathBuf {
         .join(path)
 }
 
-/// The run of a released main.
-fn unpack(main: &str, into: &Path) {
-    let packed = File::open(released(&format!("{main}/run.tar.gz"))).unwrap();
+/// Unpacks the stored run of a release.
+fn unpack(release: &str, into: &Path) {
+    unpack_archive(&format!("{release}/run.tar.gz"), into);
+}
+
+fn unpack_archive(archive: &str, into: &Path) {
+    let packed = File::open(released(archive)).unwrap();
     std::fs::create_dir_all(into).unwrap();
     tar::Archive::new(GzDecoder::new(packed))
         .unpack(into)
@@ -96,6 +104,8 @@ fn runs_of_released_mains_are_judged_and_reported_again() {
         reported(dir.path(), &["report", main], 0);
         let page = std::fs::read_to_string(dir.path().join(main).join("report.html")).unwrap();
         assert!(reports::plan_in(&page).is_some(), "{main}");
+        unpack(main, &dir.path().join(main));
+        reported(dir.path(), &["check", main, "--write"], 0);
     }
 }
 
@@ -105,6 +115,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
     let places = [
         "tiny/20261223T234158.409Z-1-20202",
         "nights/of/the/year/2026/12/24/copied from there",
+        "short/20261226T190235.476Z-6-1",
     ];
     for (main, place) in MAINS.iter().zip(places) {
         unpack(main, &runs.path().join(place));
@@ -117,6 +128,8 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
     std::fs::create_dir(runs.path().join("suite")).unwrap();
     std::fs::copy(results, runs.path().join("suite/results.json")).unwrap();
 
+    unpack_archive("6a309f8/suite.tar.gz", &runs.path().join("other-shard"));
+
     let server = Server::over(runs.path());
     let get = |path: &str| {
         let mut stream = TcpStream::connect(&server.address).unwrap();
@@ -127,7 +140,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
     };
     let list = get("/");
     assert!(
-        list.contains("3 runs") && !list.contains("cut short"),
+        list.contains("5 runs") && !list.contains("cut short"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");
