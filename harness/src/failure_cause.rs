@@ -28,6 +28,9 @@ const FLAG_ERRORS: [&str; 7] = [
     "error verifying flags",
 ];
 
+/// With assertions enabled, etcd logs this between the error that stopped it and the fatal line, which repeats it.
+const VERIFICATION_ERROR: &str = "verification of persisted state failed";
+
 /// Words that mark an unstructured line as an error message.
 const ERROR_WORDS: [&str; 12] = [
     "error",
@@ -93,6 +96,9 @@ pub(crate) fn failure_cause(lines: impl IntoIterator<Item = impl AsRef<str>>) ->
             return before.into_iter().chain([text]).collect();
         }
         if is_indented(line) && last.is_some() {
+            continue;
+        }
+        if line.contains(VERIFICATION_ERROR) {
             continue;
         }
         let entry = Some((number, text));
@@ -207,8 +213,9 @@ mod tests {
     fn a_fatal_line_comes_with_the_error_before_it() {
         let error = "{\"level\":\"error\",\"msg\":\"bootstrap failed\",\"error\":\"full\"}\n";
         let fatal = r#"{"level":"fatal","msg":"failed","path":"d","stacktrace":"main.main"}"#;
+        let repeated = format!("{{\"level\":\"error\",\"msg\":\"{VERIFICATION_ERROR}\"}}\n");
         assert_eq!(
-            cause(&[error, INFO, fatal]),
+            cause(&[error, INFO, &repeated, fatal]),
             [
                 "error: bootstrap failed: full",
                 r#"fatal: failed {"path":"d"}"#

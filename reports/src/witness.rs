@@ -230,7 +230,7 @@ fn head(text: &mut Text<'_>, recorded: &Recorded<'_>) {
     if !plan.issue.is_empty() {
         fact("issue", &plan.issue);
     }
-    let pin = &plan.store;
+    let pin = plan.tested_store();
     let version = Some(pin.version.as_str()).filter(|version| !version.is_empty());
     let version = version.unwrap_or("version unknown");
     let sum = match pin.sha256.as_str() {

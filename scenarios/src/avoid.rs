@@ -33,6 +33,14 @@ impl Trigger {
     }
 }
 
+impl Bug {
+    /// Whether the entry names this scenario as one that reproduces the bug, always or sometimes.
+    pub(crate) fn lists_scenario(&self, scenario: &str) -> bool {
+        let mut names = self.scenarios.iter().chain(&self.sometimes);
+        names.any(|name| name == scenario)
+    }
+}
+
 impl Plan {
     /// Restricts traffic that would trigger a minor known bug of the plan's releases, unless the scenario is about
     /// that bug. The stores must be pinned.
@@ -87,8 +95,7 @@ impl Plan {
 
     fn is_about(&self, bug: &Bug) -> bool {
         let cited = self.issue.split('#').next().unwrap_or_default();
-        bug.scenarios.contains(&self.scenario)
-            || bug.sometimes.contains(&self.scenario)
+        bug.lists_scenario(&self.scenario)
             || bug.url().as_deref() == Some(cited.trim_end_matches('/'))
             || self.issue.trim_start_matches('#') == bug.id
     }

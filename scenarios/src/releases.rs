@@ -2,6 +2,7 @@
 
 use semver::Version;
 
+use crate::bugs;
 use crate::plan::{Action, Plan};
 use crate::stores::pin::{StoreKind, StorePin};
 
@@ -26,8 +27,8 @@ impl Plan {
     /// Replaces `store` and `previous` in the steps, and returns the spec of the store that members start on. The error
     /// is the reason to skip the scenario.
     ///
-    /// If the store has no previous release, or cannot be downgraded as the plan requires, the plan starts on the
-    /// store and goes to the next minor release instead.
+    /// The plan starts on the store and goes to the next minor release instead if the store has no previous release,
+    /// cannot be downgraded as the plan requires, or has a known bug that this scenario reproduces when it starts there.
     pub fn bind_releases(&mut self, tested: &StorePin) -> Result<String, String> {
         let mut uses = |name: &str| self.step_stores().any(|store| store == name);
         let upgrades = uses(UNDER_TEST);
@@ -45,10 +46,14 @@ impl Plan {
         let mut steps = self.steps.iter();
         let downgrades = steps.any(|step| matches!(step.action, Action::Downgrade { .. }));
         let too_old = downgrades && (release.major, release.minor) < FIRST_WITH_DOWNGRADE;
+        let mut known = bugs::of_release(&release).into_iter();
+        let has_bug = known.any(|(bug, _)| bug.lists_scenario(&self.scenario));
+        let starts_on_store = upgrades && (too_old || has_bug);
         let previous = baseline(release.minor.checked_sub(1));
         let (older, newer) = match (previous, baseline(release.minor.checked_add(1))) {
-            (Some(previous), _) if !(too_old && upgrades) => (previous, tested.spec.clone()),
-            (_, Some(next)) if upgrades => (tested.spec.clone(), next),
+            (_, Some(next)) if starts_on_store => (tested.spec.clone(), next),
+            (Some(previous), _) => (previous, tested.spec.clone()),
+            (None, Some(next)) if upgrades => (tested.spec.clone(), next),
             _ => {
                 return Err(format!(
                     "no minor release before {release} is known; pass the older release as --store and the newer one as --releases"
@@ -195,9 +200,12 @@ mod tests {
                 etcd(scenario, "3.8.0-alpha.0").unwrap(),
                 "etcd@3.7.4 ./etcd"
             );
-            assert_eq!(etcd(scenario, "3.6.2").unwrap(), "etcd@3.5.37 ./etcd");
+            assert_eq!(etcd(scenario, "3.6.9").unwrap(), "etcd@3.5.37 ./etcd");
             assert_eq!(etcd(scenario, "3.4.30").unwrap(), "./etcd etcd@3.5.37");
         }
+        // 3.5.16 saves promotions where 3.6 does not read them.
+        assert_eq!(etcd("upgrade", "3.5.16").unwrap(), "./etcd etcd@3.6.17");
+        assert_eq!(etcd("upgrade", "3.5.37").unwrap(), "etcd@3.4.23 ./etcd");
         let downgrade = |version| etcd("downgrade", version).unwrap();
         assert_eq!(downgrade("3.7.1"), "etcd@3.6.17 ./etcd etcd@3.6.17");
         assert_eq!(downgrade("3.5.16"), "./etcd etcd@3.6.17 ./etcd");

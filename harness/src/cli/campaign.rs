@@ -320,11 +320,18 @@ impl Outcome {
         };
         let expected = plan.expected().filter(|_| as_expected == Some(false));
         let millis = u64::try_from(summary.time_to_verdict.as_millis());
+        let story = &summary.story;
+        // A pass also says what the run left out.
+        let sentence = if story.verdict == Verdict::Holds && !story.about.is_empty() {
+            format!("{} {}", story.sentence, story.about)
+        } else {
+            story.sentence.clone()
+        };
         Self {
             as_expected,
             expected: expected.cloned(),
             missing_bugs,
-            sentence: summary.story.sentence.clone(),
+            sentence,
             ops: summary.operations,
             faults: summary.faults.done,
             faults_failed: summary.faults.failed,

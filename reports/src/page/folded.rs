@@ -138,7 +138,7 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let mut rows = vec![
         (
             "Store",
-            format!("{}, sha256 {:.12}", story.store, plan.store.sha256),
+            format!("{}, sha256 {:.12}", story.store, plan.tested_store().sha256),
         ),
         ("Members", members),
         ("Clients", clients),
