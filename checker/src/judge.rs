@@ -171,7 +171,8 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
     let recorded = cut.as_ref().unwrap_or(run.recorded);
     let (history, observations) = (&recorded.history.list, &recorded.observations.list);
     let (mut report, rest) = linearizable::report(history, observations, options);
-    if report.verdict != Verdict::Holds {
+    add_coverage(&mut report, rest.as_ref());
+    if matches!(report.verdict, Verdict::Violated | Verdict::Inconclusive) {
         let options = transactions::Options::default();
         let opinion = transactions::second_opinion(history, observations, &options);
         report.figures.extend(opinion.named_figures());
@@ -181,6 +182,27 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
         report,
         rest.map_or_else(LeftOut::default, |rest| rest.left_out),
     )
+}
+
+/// Applies the coverage rule of the other checks to the linearizability engine's report.
+fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
+    let mut figures = report.figures.iter();
+    let operations = figures.find(|(name, _)| name == "operations");
+    let operations = operations.map_or(0, |(_, count)| *count as usize);
+    let is_ordered =
+        |rest: &linearizable::Rest| rest.order.is_ok() && rest.left_out.from().is_none();
+    let coverage = &mut report.coverage;
+    if report.verdict == Verdict::Holds || rest.is_some_and(is_ordered) {
+        coverage.add_judged(operations, "operation");
+    } else {
+        coverage.add_not_judged(operations, "operation", "no order of all of them was found");
+    }
+    if report.verdict == Verdict::Holds {
+        (report.verdict, report.summary) = coverage.verdict(std::mem::take(&mut report.summary));
+    }
+    if report.verdict == Verdict::NotRun {
+        report.findings.push(Finding::new(&report.summary, vec![]));
+    }
 }
 
 /// Takes the second opinion on transactions where there is no order: its findings are listed after

@@ -12,6 +12,7 @@ use checker::linearizable;
 use checker::run::{About, Recorded, Run};
 use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
 use failpoints::disk::Effect;
+use failpoints::trace::Act;
 use reports::inspection::{self, Inspection};
 use reports::{Report, Story};
 use scenarios::bugs;
@@ -137,6 +138,7 @@ fn about(plan: &Plan) -> About {
         rounds: plan.rounds.clone(),
         undisturbed: plan.steps.iter().all(|step| step.action.about().quiet),
         flips: flips(plan),
+        undelaying: undelaying(plan),
         clients: !plan.traffic.clients.is_empty(),
         partial: lacks(plan, Feature::Details),
         tls: plan.cluster.tls,
@@ -148,6 +150,14 @@ fn about(plan: &Plan) -> About {
 fn compacts_by_itself(plan: &Plan) -> bool {
     let flags = &plan.cluster.flags;
     flags.iter().any(|flag| flag.contains("auto-compaction"))
+}
+
+/// The steps whose armed faults only skip or count calls.
+fn undelaying(plan: &Plan) -> Vec<usize> {
+    let is_undelaying = |action: &Action| matches!(action, Action::Arm(arm) if matches!(arm.act, Act::Skip { .. } | Act::Report));
+    let steps = plan.steps.iter().enumerate();
+    let undelaying = steps.filter(|(_, step)| is_undelaying(&step.action));
+    undelaying.map(|(index, _)| index).collect()
 }
 
 /// The steps that flip bits of what members read.

@@ -1,6 +1,8 @@
 //! The end of a run: everything healed, liveness and auth asked for, the store brought to rest, and
 //! every member's state read. Nothing is judged here: the checker judges what is recorded.
 
+mod leases;
+
 use std::time::{Duration, Instant};
 
 use api::errors::{
@@ -328,7 +330,7 @@ fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
     prefixes
 }
 
-/// Brings the store to rest and reads every member's state: auth off, leases revoked, a last put,
+/// Brings the store to rest and reads every member's state: auth off, leases expired or revoked, a last put,
 /// two equal rounds of Status, then hashes and contents.
 /// Fails when the recorder is gone. What cannot be done is recorded as a note: the checks that needed it are then
 /// inconclusive.
@@ -344,6 +346,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
                 .await?;
         }
     }
+    leases::wait_for_expiry(admin, plan, leases).await?;
     revoke(admin, leases).await?;
     let put = Request::Put(PutRequest {
         key: Bytes::from("gauntlet/last"),

@@ -11,6 +11,8 @@ mod armed;
 mod bad_input;
 #[path = "real/builds.rs"]
 mod builds;
+#[path = "real/checks.rs"]
+mod checks;
 #[path = "real/ci.rs"]
 mod ci;
 #[path = "real/cluster.rs"]

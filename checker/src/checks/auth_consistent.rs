@@ -40,11 +40,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
     lists(run, &roster, &mut findings);
     let refused = refused_liveness(run, &roster, &mut findings);
-    if probes.is_empty() && refused == 0 {
-        if !run.auth_was_on() {
+    if probes.is_empty() && !findings.is_broken() {
+        if refused == 0 && !run.auth_was_on() {
             return Found::NotRun("auth was off in this run: nobody logged in");
         }
-        if is_switched_off(run) {
+        if refused == 0 && is_switched_off(run) {
             return Found::NotRun(
                 "the plan switched auth off: there was nobody to log in at the end",
             );
@@ -55,14 +55,19 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ));
     }
     let asked: usize = probes.values().map(BTreeMap::len).sum();
+    let is_conclusive = |answers: &&BTreeMap<&str, Answer<'_>>| {
+        answers.values().any(|answer| answer.conclusive.is_some())
+    };
+    let judged = probes.values().filter(is_conclusive).count();
+    findings.judged(judged, "probe");
     let figures = [
         ("probes", probes.len() as u64),
         ("answers", asked as u64),
         ("voters", roster.voters.len() as u64),
     ];
     let holds = format!(
-        "{} asked of {}: every voter gave the same, expected answer",
-        count(probes.len(), "probe"),
+        "{} sent to {}: every response was the expected one",
+        count(judged, "probe"),
         and(&roster.voters),
     );
     findings.found(holds, &figures)
@@ -87,7 +92,13 @@ fn compare(
     findings: &mut Findings,
 ) {
     // Old tokens are tried while the run goes on, and only of those who answer then.
-    if probe.kind != Kind::Outdated {
+    if probe.kind == Kind::Outdated {
+        let inconclusive = answers
+            .values()
+            .filter(|answer| answer.conclusive.is_none());
+        let why = "neither served nor rejected by the auth layer";
+        findings.not_judged(inconclusive.count(), "invalid-token request", why);
+    } else {
         without_answer(roster, probe, answers, findings);
     }
     let conclusive = || {
@@ -305,9 +316,16 @@ fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
             let question = request(&asked.request, Detail::SHORT);
             let answers = questions.entry(question).or_default();
             answers.insert(&asked.member, (listed, asked));
+        } else if asked.outcome.response().is_none() {
+            findings.not_judged(1, "account list", "the request failed");
         }
     }
     for (question, answers) in &questions {
+        if answers.len() > 1 {
+            findings.judged(answers.len(), "account list");
+        } else {
+            findings.not_judged(1, "account list", "no other voter returned it");
+        }
         let alike = |listed: &[String]| {
             let same = answers.values().filter(|(other, _)| *other == listed);
             same.count()

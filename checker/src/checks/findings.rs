@@ -1,13 +1,16 @@
-//! The findings of a check.
+//! Collects the findings and the coverage of a check, and derives its verdict.
 
-use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict};
+use crate::verdict::{
+    CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict,
+};
 
-/// The findings of a check so far. Proofs come before hindrances, hindrances before remarks.
+/// The findings of a check so far. Reports list violations first, then reasons for an inconclusive result, then remarks.
 #[derive(Default)]
 pub(super) struct Findings {
     broken: Vec<Finding>,
     undecided: Vec<Finding>,
     remarks: Vec<Finding>,
+    coverage: Coverage,
 }
 
 impl Findings {
@@ -40,11 +43,21 @@ impl Findings {
         self.remarks.push(finding);
     }
 
-    /// Violated if anything is broken, else inconclusive if anything is undecided, else it holds, for
-    /// which `holds` is the summary.
+    /// Counts cases that were judged. A check that judged none cannot hold. `what` is a singular noun.
+    pub(super) fn judged(&mut self, count: usize, what: &str) {
+        self.coverage.add_judged(count, what);
+    }
+
+    /// Counts cases that the records cannot decide. They appear in the summary and change no verdict; use
+    /// [`Self::undecided`] if the guarantee must not hold without them.
+    pub(super) fn not_judged(&mut self, count: usize, what: &str, why: &str) {
+        self.coverage.add_not_judged(count, what, why);
+    }
+
+    /// Returns the verdict and the summary. `holds` is the summary if the guarantee holds.
     fn verdict(&self, holds: String) -> (Verdict, String) {
         let (verdict, decisive) = match (self.broken.as_slice(), self.undecided.as_slice()) {
-            ([], []) => return (Verdict::Holds, holds),
+            ([], []) => return self.coverage.verdict(holds),
             ([], undecided) => (Verdict::Inconclusive, undecided),
             (broken, _) => (Verdict::Violated, broken),
         };
@@ -56,7 +69,7 @@ impl Findings {
         (verdict, summary)
     }
 
-    /// The outcome of the check: `holds` is its summary where nothing is broken or undecided.
+    /// Finishes the check. `holds` is its summary if the guarantee holds.
     pub(super) fn found(self, holds: String, figures: &[(&str, u64)]) -> Found {
         let figures = figures.iter();
         Found::Judged {
@@ -90,28 +103,31 @@ impl Found {
             rest: None,
             findings: Vec::new(),
             findings_omitted: 0,
-            coverage: Default::default(),
+            coverage: Coverage::default(),
             figures: Vec::new(),
         };
         match self {
-            Self::NotRun(why) => {
-                report.summary = why.to_owned();
-                report.findings.push(Finding::new(why, vec![]));
-            }
+            Self::NotRun(why) => report.summary = why.to_owned(),
             Self::Judged {
                 findings,
                 holds,
                 figures,
             } => {
                 (report.verdict, report.summary) = findings.verdict(holds);
-                let rest = match findings.undecided.is_empty() {
-                    true => Verdict::Holds,
-                    false => Verdict::Inconclusive,
+                let rest = if findings.undecided.is_empty() {
+                    Verdict::Holds
+                } else {
+                    Verdict::Inconclusive
                 };
                 report.rest = (report.verdict == Verdict::Violated).then_some(rest);
                 report.findings = [findings.broken, findings.undecided, findings.remarks].concat();
                 report.figures = figures;
+                report.coverage = findings.coverage;
             }
+        }
+        if report.verdict == Verdict::NotRun {
+            let reason = Finding::new(&report.summary, vec![]);
+            report.findings.insert(0, reason);
         }
         report.findings_omitted = report.findings.len().saturating_sub(FINDINGS_MAX) as u64;
         report.findings.truncate(FINDINGS_MAX);
@@ -122,6 +138,28 @@ impl Found {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_check_holds_only_if_it_judged_something_and_names_what_it_did_not() {
+        let report = |judged| {
+            let mut findings = Findings::default();
+            findings.judged(judged, "read");
+            findings.not_judged(1, "read", "no response");
+            findings.not_judged(2, "read", "no response");
+            findings.not_judged(0, "write", "no response");
+            let found = findings.found("reads are correct".to_owned(), &[]);
+            found.report(Guarantee::Serializable, "test")
+        };
+        let holds = report(4);
+        assert_eq!(holds.verdict, Verdict::Holds);
+        let summary = "reads are correct; not judged: 3 reads (no response)";
+        assert_eq!(holds.summary, summary);
+        assert_eq!(holds.coverage.judged[0].count, 4);
+        let empty = report(0);
+        assert_eq!(empty.verdict, Verdict::NotRun);
+        assert!(!empty.summary.contains("correct"), "{}", empty.summary);
+        assert_eq!(empty.coverage.not_judged[0].count, 3);
+    }
 
     #[test]
     fn a_flood_of_remarks_pushes_out_no_proof_and_is_counted() {

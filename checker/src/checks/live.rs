@@ -72,6 +72,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     {
         catches_up(run, member, began, deadline, &mut findings);
     }
+    findings.judged(roster.members().len(), "member");
     let figures = [
         ("voters", roster.voters.len() as u64),
         ("members", roster.members().len() as u64),

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::{Findings, Found};
-use crate::history::words::count;
+use crate::history::words::{count, verb};
 use crate::history::{
     Asked, FaultPhase, FaultRecord, Member, MemberInfo, ObservationRecord, Purpose, Response,
 };
@@ -28,27 +28,58 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             lists.insert(&asked.member, Listed { asked, members });
         }
     }
-    let Some((first, reference)) = lists.first_key_value() else {
+    let asked = run.asked_for(Purpose::MemberLists);
+    let asked: BTreeSet<_> = asked.map(|asked| asked.member.as_str()).collect();
+    if asked.is_empty() {
         return Found::NotRun("no member listed the members in the end");
-    };
+    }
     let mut findings = Findings::default();
+    findings.not_judged(
+        asked.len() - lists.len(),
+        "member list",
+        "the request failed",
+    );
+    let Some((first, reference)) = lists.first_key_value() else {
+        return findings.found(String::new(), &[]);
+    };
     for (member, list) in lists.iter().skip(1) {
         if let Some(how) = difference([first, member], [&reference.members, &list.members]) {
             let title = format!("{first} and {member} list different members: {how}");
             findings.broken(FindingKind::Differs, finding(title, &[reference, list]));
         }
     }
-    if let Some((now, before)) = known(run) {
-        for (member, list) in &lists {
-            if let Some((kind, how)) = wrong(&list.members, now, &before) {
-                let title = format!("{member} {how}");
-                findings.broken(kind, finding(title, &[list]));
+    match known(run) {
+        // A proxy lists itself instead of the cluster.
+        Some((now, _)) if now.iter().all(|member| member.id == 0) => {
+            let why = "no entry is a member that the harness started";
+            findings.not_judged(lists.len(), "member list", why);
+        }
+        Some((now, before)) => {
+            findings.judged(lists.len(), "member list");
+            for (member, list) in &lists {
+                if let Some((kind, how)) = wrong(&list.members, now, &before) {
+                    let title = format!("{member} {how}");
+                    findings.broken(kind, finding(title, &[list]));
+                }
             }
+            let is_known =
+                |id: &u64| before.contains(id) || now.iter().any(|known| known.id == *id);
+            let unknown = reference.members.keys().filter(|id| !is_known(id));
+            let why = "the harness does not know the ID";
+            findings.not_judged(unknown.count(), "listed member", why);
+        }
+        None => {
+            if lists.len() > 1 {
+                findings.judged(lists.len(), "member list");
+            }
+            let why = "the harness does not know the correct membership";
+            findings.not_judged(reference.members.len(), "listed member", why);
         }
     }
     let holds = format!(
-        "{} list the same {}",
+        "{} {} the same {}",
         count(lists.len(), "member"),
+        verb(lists.len(), "lists", "list"),
         count(reference.members.len(), "member")
     );
     findings.found(holds, &[("lists", lists.len() as u64)])
@@ -116,25 +147,30 @@ fn difference(by: [&str; 2], lists: [&BTreeMap<u64, &Member>; 2]) -> Option<Stri
         })
 }
 
-/// What in a list is not as the cluster had acknowledged.
+/// Finds a difference between a list and the membership changes that the cluster acknowledged.
 fn wrong(
     list: &BTreeMap<u64, &Member>,
     now: &[MemberInfo],
     before: &BTreeSet<u64>,
 ) -> Option<(FindingKind, String)> {
-    for one in now.iter().filter(|one| one.id != 0) {
-        match list.get(&one.id) {
+    for member in now {
+        // The harness learns IDs from a member list, by name. An ID is 0 if that list lacked the name.
+        let by_name = || {
+            list.values()
+                .find(|listed| member.id == 0 && listed.name == member.name)
+        };
+        match list.get(&member.id).or_else(by_name) {
             None => {
                 return Some((
                     FindingKind::Missing,
-                    format!("does not list {}, which is a member", one.name),
+                    format!("does not list {}, which is a member", member.name),
                 ));
             }
-            Some(listed) if listed.learner != one.learner => {
-                let (is, listed) = (role(one.learner), role(listed.learner));
+            Some(listed) if listed.learner != member.learner => {
+                let (is, listed) = (role(member.learner), role(listed.learner));
                 return Some((
                     FindingKind::Role,
-                    format!("lists {} as {listed}, and it is {is}", one.name),
+                    format!("lists {} as {listed}, and it is {is}", member.name),
                 ));
             }
             Some(_) => {}

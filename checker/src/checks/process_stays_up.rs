@@ -86,6 +86,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             vec![],
         ));
     }
+    findings.judged(events.len(), "process event");
     let figures = [
         ("process_ends", ends as u64),
         ("fatal_lines", lines.len() as u64),

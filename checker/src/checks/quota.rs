@@ -22,9 +22,11 @@ use crate::verdict::{Finding, FindingKind};
 pub(super) fn judge(run: &Run<'_>) -> Found {
     let alarms = Alarms::of(run);
     let sizes = Sizes::of(run);
-    if alarms.are_none() && sizes.are_none() {
+    let is_rejected = |op: &Op<'_>| matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is_no_space(*code, message));
+    if alarms.are_none() && sizes.are_none() && !run.ops.iter().any(is_rejected) {
         return Found::NotRun("the store was not out of space in this run");
     }
+    let mut findings = Findings::default();
     let mut judged = 0;
     let mut wrong: Vec<(FindingKind, Full<'_>, &Op<'_>, usize)> = Vec::new();
     for op in &run.ops {
@@ -33,12 +35,12 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 None => continue,
                 Some(what) => Some(what),
             },
-            Some(Outcome::Error { code, message, .. }) if is_no_space(*code, message) => {
-                frees(op.request).then_some(FindingKind::Refused)
-            }
+            _ if is_rejected(op) => frees(op.request).then_some(FindingKind::Refused),
             _ => continue,
         };
         let Some(full) = alarms.during(op).or_else(|| sizes.during(op)) else {
+            let why = "no alarm or database size proves that the store was full";
+            findings.not_judged(usize::from(is_rejected(op)), "rejected request", why);
             continue;
         };
         judged += 1;
@@ -55,13 +57,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             }
         }
     }
-    let mut findings = Findings::default();
     for (what, full, op, times) in wrong {
         findings.broken(what, describe(&full, op, times - 1));
     }
-    if judged == 0 {
-        return Found::NotRun("nobody wrote anything while the store was out of space");
-    }
+    findings.judged(judged, "request");
     let holds = format!(
         "{} refused while the store was out of space, and nothing else was",
         count(judged, "write")

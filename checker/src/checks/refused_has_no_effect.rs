@@ -52,11 +52,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     values.sort_by_key(|(value, traced)| (traced.op.call, traced.op.id, *value));
     let mut findings = Findings::default();
     let traceable = values.len();
-    if traceable == 0 {
-        return Found::NotRun(
-            "no refused write carried a value of its own that would show its effect",
-        );
-    }
+    let traced_writes = values.chunk_by(|(_, a), (_, b)| a.op.id == b.op.id).count();
+    findings.judged(traced_writes, "rejected write");
+    let why = "no unique value that would show an effect";
+    findings.not_judged(refused.len() - traced_writes, "rejected write", why);
     values.retain(|(_, traced)| !traced.seen.is_empty());
     for of_one in values.chunk_by(|(_, one), (_, other)| one.op.id == other.op.id) {
         if let Some((value, traced)) = of_one.first() {
@@ -72,7 +71,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     ];
     let holds = format!(
         "{} refused; none of their {} was ever seen",
-        count(refused.len(), "write"),
+        count(traced_writes, "write"),
         count(traceable, "value"),
     );
     findings.found(holds, &figures)

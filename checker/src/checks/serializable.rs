@@ -22,11 +22,19 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
     // By member and process: its answers, each with the time it arrived and its revision.
     let mut lives: BTreeMap<(&str, usize), Vec<Answer<'_>>> = BTreeMap::new();
+    let mut findings = Findings::default();
+    let mut has_local_reads = false;
     for op in &run.ops {
         let (Some(revision), Some(ret), Class::Ok) = (op.revision(), op.ret, op.class) else {
             continue;
         };
-        if !is_of_keys(op) || run.left_out.contains(op.id) {
+        if !is_of_keys(op) {
+            continue;
+        }
+        has_local_reads |= is_local(op);
+        let local = usize::from(is_local(op));
+        if run.left_out.contains(op.id) {
+            findings.not_judged(local, "local read", "already reported by `linearizable`");
             continue;
         }
         let process = |at| match changes.get(op.member) {
@@ -37,16 +45,19 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         if process(op.call) == process(ret) {
             let life = lives.entry((op.member, process(ret))).or_default();
             life.push(Answer { op, ret, revision });
+        } else {
+            findings.not_judged(local, "local read", "concurrent with a restart");
         }
     }
+    if !has_local_reads {
+        return Found::NotRun("no member was asked for a local read in this run");
+    }
 
-    let mut findings = Findings::default();
     let mut reads = 0;
     for answers in lives.values_mut() {
         answers.sort_by_key(|answer| answer.ret);
         let mut local: Vec<_> = answers.iter().filter(|a| is_local(a.op)).collect();
         local.sort_by_key(|answer| answer.op.call);
-        reads += local.len();
         let mut before = answers.iter().peekable();
         let mut newest: Option<&Answer<'_>> = None;
         let mut back = Vec::new();
@@ -55,6 +66,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 if newest.is_none_or(|newest| answer.revision > newest.revision) {
                     newest = Some(answer);
                 }
+            }
+            if newest.is_some() {
+                reads += 1;
+            } else {
+                findings.not_judged(1, "local read", "the first response of a process");
             }
             back.extend(
                 newest
@@ -69,9 +85,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             );
         }
     }
-    if reads == 0 {
-        return Found::NotRun("no member was asked for a local read in this run");
-    }
+    findings.judged(reads, "local read");
     let holds = format!("{} never went back on a member", count(reads, "local read"));
     findings.found(holds, &[("local_reads", reads as u64)])
 }

@@ -13,8 +13,8 @@ const SECOND: u64 = 1_000_000_000;
 pub(super) struct Served(Vec<u64>);
 
 impl Served {
-    /// By these operations. Seconds in which an armed fault acted on the member, or on any where none is named, do not
-    /// count: the thread that it held may be the one that the time limit waits for.
+    /// Counts the seconds in which one of `ops` succeeded. Seconds in which an armed fault held a thread of `member`
+    /// (or of any member, if `None`) do not count: the time limit may be waiting for that thread.
     pub(super) fn of<'a>(
         run: &Run<'_>,
         member: Option<&str>,
@@ -52,7 +52,12 @@ impl Served {
     }
 }
 
-/// For each step's armed fault, the times of its first hit and of its last hit or release.
+/// Whether an armed fault may have held a thread of the member at some time.
+pub(super) fn was_held(run: &Run<'_>, member: &str) -> bool {
+    hits(run, Some(member)).next().is_some()
+}
+
+/// For each armed fault that can hold a thread, the times of its first hit and of its last hit or release.
 fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)> + use<> {
     let mut spans = BTreeMap::new();
     for record in &run.recorded.faults.list {
@@ -64,6 +69,7 @@ fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)>
             ..
         } = record
             && action == "hit"
+            && !run.about.undelaying.contains(step)
             && member.is_none_or(|member| targets.iter().any(|one| one == member))
         {
             spans.entry(*step).or_insert((*at, *at)).1 = *at;

@@ -76,6 +76,7 @@ impl Signature {
         "limit",
         "revision",
         "sort_order",
+        "default_sort_order",
         "min_mod_revision",
         "max_mod_revision",
         "min_create_revision",
@@ -90,6 +91,7 @@ impl Signature {
     pub const FIELDS: &[&str] = &[
         "mod_revision",
         "create_revision",
+        "compact_revision",
         "version",
         "value",
         "lease",

@@ -172,7 +172,8 @@ impl RangeAnswer {
     /// Compares with a recorded range answer.
     pub fn agrees_with(&self, response: &RangeResponse) -> Result<(), Difference> {
         if !self.agrees_one_by_one(response) {
-            self.find_difference(response)?;
+            self.find_difference(response)
+                .map_err(|difference| self.classify(difference, response))?;
         }
         if response.count != self.count {
             let answered = Side::Number(response.count);
@@ -183,6 +184,26 @@ impl RangeAnswer {
             return differ(DifferenceKind::More, side(self.more()), side(response.more));
         }
         Ok(())
+    }
+
+    /// Recognizes a wrong order that results from reading one key more than the limit and sorting only those keys,
+    /// as etcd does if a request has a sort target but no sort order.
+    fn classify(&self, difference: Difference, response: &RangeResponse) -> Difference {
+        if difference.kind != DifferenceKind::Order || self.kvs.len() <= self.kept + 1 {
+            return difference;
+        }
+        let mut kvs = self.kvs.clone();
+        kvs.sort_by(|a, b| a.key.cmp(&b.key));
+        kvs.truncate(self.kept + 1);
+        kvs.sort_by(|a, b| self.compare(a, b));
+        match (Self { kvs, ..*self }).find_difference(response) {
+            Ok(()) => Difference {
+                kind: DifferenceKind::LimitBeforeSort,
+                ..difference
+            },
+            Err(other) if other.kind == DifferenceKind::Content => other,
+            Err(_) => difference,
+        }
     }
 
     /// The common case: the same key-values in the model's order.

@@ -28,6 +28,8 @@ pub enum DifferenceKind {
     Branch,
     /// An answer to another kind of request.
     Shape,
+    /// The limit was applied before the sort, so the response has the wrong keys.
+    LimitBeforeSort,
 }
 
 impl DifferenceKind {
@@ -48,6 +50,7 @@ impl DifferenceKind {
             Self::Refusal => FindingKind::Refusal,
             Self::Branch => FindingKind::Branch,
             Self::Shape => FindingKind::Shape,
+            Self::LimitBeforeSort => FindingKind::LimitBeforeSort,
         }
     }
 }

@@ -123,11 +123,6 @@ fn finish(request: &RangeRequest, mut kvs: Vec<Rc<KeyValue>>) -> RangeAnswer {
     let limit = usize::try_from(request.limit)
         .ok()
         .filter(|limit| *limit > 0);
-    // Where no order is asked for, etcd reads one more than the limit, and sorts only these.
-    if let (Some(limit), SortOrder::None, false) = (limit, request.sort_order, is_bounded(request))
-    {
-        kvs.truncate(limit.saturating_add(1));
-    }
     match (request.sort_target, request.sort_order) {
         (SortTarget::Key, SortOrder::None | SortOrder::Ascend) => {}
         (target, SortOrder::Descend) => kvs.sort_by(|a, b| compare(target, b, a)),
@@ -136,16 +131,6 @@ fn finish(request: &RangeRequest, mut kvs: Vec<Rc<KeyValue>>) -> RangeAnswer {
     answer.kept = kvs.len().min(limit.unwrap_or(usize::MAX));
     answer.kvs = kvs;
     answer
-}
-
-fn is_bounded(request: &RangeRequest) -> bool {
-    let bounds = [
-        request.min_mod_revision,
-        request.max_mod_revision,
-        request.min_create_revision,
-        request.max_create_revision,
-    ];
-    bounds.iter().any(|bound| *bound != 0)
 }
 
 impl Store {

@@ -49,6 +49,8 @@ pub struct About {
     pub rounds: Vec<usize>,
     /// The steps that flip bits of what members read.
     pub flips: Vec<usize>,
+    /// The steps whose armed faults delay no thread, because they only skip or count calls.
+    pub undelaying: Vec<usize>,
     /// The plan has clients: no guarantee holds unless one of them was answered.
     pub clients: bool,
     /// No step of the plan disturbs anybody: nothing had to be healed.

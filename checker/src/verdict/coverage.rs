@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Verdict;
 use crate::history::is_default;
 
 /// The cases that a check judged, and the cases that it left out. Empty in verdicts of format 1.7 and older.
@@ -36,8 +37,17 @@ impl Coverage {
         add(&mut self.not_judged, count, what, why);
     }
 
-    /// Appends the cases that were not judged to a check's summary.
-    pub(crate) fn qualify(&self, summary: String) -> String {
+    /// The verdict and summary of a check that found nothing wrong. It holds only if it judged something.
+    pub(crate) fn verdict(&self, holds: String) -> (Verdict, String) {
+        if self.judged.is_empty() {
+            let summary = "the run has nothing that this check can judge".to_owned();
+            return (Verdict::NotRun, self.qualify(summary));
+        }
+        (Verdict::Holds, self.qualify(holds))
+    }
+
+    /// Appends the cases that were not judged to a summary.
+    fn qualify(&self, summary: String) -> String {
         if self.not_judged.is_empty() {
             return summary;
         }

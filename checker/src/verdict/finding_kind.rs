@@ -119,6 +119,7 @@ finding_kinds! {
     PrevKv "prev-kv" "an event has a wrong or missing previous key-value";
     IsCreate "is-create" "an event's version or create revision is wrong about whether it created the key";
     Prompt "prompt" "a member that serves other requests delayed a watch for seconds";
+    ProgressIgnored "progress-ignored" "a member responded to none of many progress requests";
     CanceledTwice "canceled-twice" "a watch was canceled again after its cancellation (field `compact_revision` if both were for compaction)";
     AfterCancel "after-cancel" "a watch received events or progress after its cancellation";
     UnknownWatch "unknown-watch" "a stream delivered a response for a watch that it does not have";

@@ -322,7 +322,7 @@ fn a_refusal_of_roots_liveness_requests_is_serving_but_proves_the_disagreement()
     );
     let live = expect(&run(true), Live, Holds);
     assert!(live.findings[0].title.contains("counts as serving"));
-    expect(&run(false), AuthConsistent, Holds);
+    expect(&run(false), AuthConsistent, Inconclusive);
 }
 
 #[test]

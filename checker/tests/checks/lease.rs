@@ -1,3 +1,5 @@
+mod expiry;
+
 use checker::history::{
     Outcome, PutResponse, RangeRequest, Record, Request, Response, Return, TxnOp, TxnOpResponse,
     TxnRequest, TxnResponse,
@@ -141,7 +143,7 @@ fn a_lease_ends_soon_after_its_time_is_over_while_the_store_takes_writes() {
     let report = expect(&ends(aged(61, 8), End::Ok).finish(), Lease, Violated);
     says(
         &report,
-        &["lease 7 was still there", "after its time was over"],
+        &["lease 7 still existed", "after it should have expired"],
     );
     expect(&ends(aged(61, 3), End::Ok).finish(), Lease, Holds);
     expect(&ends(aged(50, 8), End::Ok).finish(), Lease, Holds);
@@ -159,20 +161,6 @@ fn a_lease_ends_soon_after_its_time_is_over_while_the_store_takes_writes() {
         renewed.now += SECOND;
     });
     expect(&ends(renewed, End::Ok).finish(), Lease, Holds);
-
-    // A new leader gives every lease its whole time again.
-    let mut changed = ends(aged(61, 8), End::Ok);
-    let Some(Record::Return(Return { outcome, .. })) = changed.history.last_mut() else {
-        panic!("the revocation was answered");
-    };
-    let Outcome::Ok {
-        response: Response::LeaseRevoke { header },
-    } = outcome
-    else {
-        panic!("{outcome:?}");
-    };
-    header.raft_term += 1;
-    expect(&changed.finish(), Lease, Holds);
 }
 
 #[test]

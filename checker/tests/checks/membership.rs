@@ -1,6 +1,8 @@
 //! All members list the same members.
 
-use checker::history::{ClusterRequest, Member, Outcome, Purpose, Request, Response};
+use checker::history::{
+    ClusterRequest, Member, ObservationRecord, Outcome, Purpose, Request, Response,
+};
 use checker::verdict::Guarantee::Membership;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
@@ -82,4 +84,31 @@ fn all_may_be_wrong_together() {
     lists(&mut removed, |_| all());
     let report = expect(&removed.finish(), Membership, Violated);
     says(&report, &["m1 lists m3, which was removed"]);
+}
+
+/// The harness learns IDs from a list, so it has none for members that the list lacks.
+fn forget_ids(sim: &mut Sim, names: &[&str]) {
+    for record in &mut sim.observations {
+        if let ObservationRecord::Membership { members, .. } = record {
+            let named = members
+                .iter_mut()
+                .filter(|member| names.contains(&&*member.name));
+            named.for_each(|member| member.id = 0);
+        }
+    }
+}
+
+#[test]
+fn a_list_that_never_had_the_members_does_not_hold() {
+    let mut partial = Sim::new();
+    forget_ids(&mut partial, &["m2", "m3"]);
+    lists(&mut partial, |_| all()[..1].to_vec());
+    let report = expect(&partial.finish(), Membership, Violated);
+    says(&report, &["does not list m2"]);
+
+    let mut proxied = Sim::new();
+    forget_ids(&mut proxied, ALL);
+    lists(&mut proxied, |_| vec![Member::default()]);
+    let report = expect(&proxied.finish(), Membership, NotRun);
+    says(&report, &["not judged: 3 member lists"]);
 }

@@ -126,7 +126,7 @@ fn a_value_that_another_request_carried_proves_nothing() {
     sim.client("m1", None, put("b1", "twice"), ALL, End::Ok);
     says(
         &expect(&sim.finish(), RefusedHasNoEffect, NotRun),
-        &["no refused write carried a value"],
+        &["1 rejected write (no unique value"],
     );
 }
 

@@ -1,8 +1,10 @@
 //! The guarantees of a watch, each with a history where it holds and one that violates it.
 
+mod progress;
 mod prompt;
 mod rewrites;
 mod script;
+mod stray;
 
 use checker::history::{
     Asked, ErrorOrigin, Event, EventKind, Meanwhile, ObservationRecord, Outcome, Purpose,
@@ -260,12 +262,12 @@ fn a_cancel_needs_a_compaction_above_the_next_revision() {
 
     let mut script = Script::usual();
     script.compact(6);
-    script.watch(since(6), vec![created(8), canceled(6), progress(0)]);
+    script.watch(since(6), vec![created(8), canceled(6)]);
     let report = script.broken(&["resumable"]);
     assert!(report.findings[0].explanation[0].contains("keeps revision 6"));
 
     let mut script = Script::usual();
-    script.watch(since(2), vec![created(8), canceled(6), progress(0)]);
+    script.watch(since(2), vec![created(8), canceled(6)]);
     script.compact(6);
     let report = script.broken(&["resumable"]);
     assert!(report.findings[0].explanation[0].contains("Nobody had asked"));

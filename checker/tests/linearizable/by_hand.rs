@@ -486,9 +486,8 @@ fn a_malformed_answer_is_left_out() {
     assert!(finding.title.starts_with("stale read"), "{finding:?}");
 }
 
-/// Without an order asked for, etcd sorts what it has read: the first keys, one more than the limit.
 #[test]
-fn a_limit_comes_before_sorting_where_no_order_is_asked_for() {
+fn a_limit_applies_after_sorting_even_without_a_sort_order() {
     let mut ok = Builder::default();
     ok.op((0, 10), 1, put("a", "3"), put_at(2));
     ok.op((11, 20), 1, put("b", "2"), put_at(3));
@@ -512,12 +511,24 @@ fn a_limit_comes_before_sorting_where_no_order_is_asked_for() {
         }))
     };
     let (b, c) = (kv("b", "2", 3, 3, 1), kv("c", "1", 4, 4, 1));
-    let mut bad = ok.clone();
-    ok.op((31, 40), 2, least(SortOrder::None), first(b.clone()));
+    let kind = |sort_order, shown| {
+        let mut bad = ok.clone();
+        bad.op((31, 40), 2, least(sort_order), first(shown));
+        let kind = bad.violated().kind.unwrap();
+        let is_default = kind.options.contains(&"default_sort_order".to_owned());
+        (kind.what, is_default)
+    };
+    let limit_first = "limit-before-sort".to_owned();
+    assert_eq!(
+        kind(SortOrder::None, b.clone()),
+        (limit_first.clone(), true)
+    );
+    assert_eq!(kind(SortOrder::Ascend, b), (limit_first, false));
+    let a = kv("a", "3", 2, 2, 1);
+    assert_eq!(kind(SortOrder::None, a), ("order".to_owned(), true));
+    ok.op((31, 40), 2, least(SortOrder::None), first(c.clone()));
     ok.op((41, 50), 2, least(SortOrder::Ascend), first(c));
     ok.holds();
-    bad.op((31, 40), 2, least(SortOrder::Ascend), first(b));
-    bad.violated();
 }
 
 /// To tell two states apart takes a look at every key. A search over many keys has to end in time, too.

@@ -521,7 +521,7 @@ impl Client {
     }
 }
 
-/// Opens a watch and records what arrives until the sequence is over.
+/// Opens a watch and records what arrives until the sequence is over, even after a cancellation.
 async fn follow(
     session: Session,
     call: &'static Call,
@@ -535,6 +535,7 @@ async fn follow(
     let mut complete = shared.complete.subscribe();
     let mut count = 0;
     let mut begun = Some(begun);
+    let mut is_canceled = false;
     let reading = async {
         let mut stream = session.stream(&call.path, messages).await?;
         while let Some(message) = stream.message().await? {
@@ -551,8 +552,11 @@ async fn follow(
             if let Some(id) = id.filter(|_| is_whole) {
                 let _ = recorder.delivered(id, watch_response(message)).await;
             }
-            if canceled {
-                break;
+            if canceled
+                && !std::mem::replace(&mut is_canceled, true)
+                && let Some(id) = id
+            {
+                let _ = recorder.returned(id, watch_end(count)).await;
             }
         }
         Ok::<_, Status>(())
@@ -561,15 +565,20 @@ async fn follow(
         end = reading => end,
         _ = stop.wait_for(|stop| *stop) => Ok(()),
     };
-    let Some(id) = id else { return };
+    let Some(id) = id.filter(|_| !is_canceled) else {
+        return;
+    };
     let outcome = match end {
-        Ok(()) => Outcome::Ok {
-            response: Response::WatchEnd {
-                messages: count,
-                meanwhile: Meanwhile::default(),
-            },
-        },
+        Ok(()) => watch_end(count),
         Err(status) => error_outcome(&status),
     };
     let _ = recorder.returned(id, outcome).await;
+}
+
+fn watch_end(messages: u64) -> Outcome {
+    let response = Response::WatchEnd {
+        messages,
+        meanwhile: Meanwhile::default(),
+    };
+    Outcome::Ok { response }
 }

@@ -63,6 +63,8 @@ pub(super) struct Playing<'a> {
     evidence: Evidence,
     look: Look,
     is_mixed: bool,
+    /// Members compact on a timer, which changes their hashes.
+    compacts_by_itself: bool,
 }
 
 impl<'a> Playing<'a> {
@@ -118,6 +120,11 @@ impl<'a> Playing<'a> {
             evidence: Vec::new(),
             look,
             is_mixed: sequence.setup.mixed.is_some(),
+            compacts_by_itself: sequence
+                .setup
+                .flags
+                .iter()
+                .any(|flag| flag.contains("auto-compaction")),
         })
     }
 
@@ -479,6 +486,9 @@ impl<'a> Playing<'a> {
                 ..Line::new(call, request)
             };
             if call == "Maintenance/HashKV" {
+                if self.compacts_by_itself {
+                    continue;
+                }
                 self.end_compaction(member).await?;
             }
             let mut answer = self.clients[0].read(&line).await?;

@@ -1,11 +1,12 @@
 //! Decodes the calls and responses on one client connection.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use api::pb::etcdserverpb as pb;
+use api::pb::etcdserverpb::watch_request::RequestUnion;
 use checker::history::{ErrorOrigin, Meanwhile, Outcome, Request, Response, WatchResponse};
 use failpoints::network::{Conversation, Side};
 use prost::Message as _;
@@ -23,6 +24,9 @@ const SERVICES: &str =
     "a client uses the Lock or Election service, which write keys that no request names";
 const UNKNOWN: &str = "a client sent a change that records have no form for";
 const DAMAGED: &str = "a client sent what is no HTTP/2";
+
+/// Canceled watches that a stream remembers.
+const CANCELED_MAX: usize = 65_536;
 
 pub(super) struct Connection {
     tap: Arc<Tap>,
@@ -62,6 +66,12 @@ struct Watches {
     asked: VecDeque<Option<Operation>>,
     /// By the id that the store gave them, with the number of their messages.
     open: BTreeMap<i64, (Operation, u64)>,
+    /// The IDs of open watches that the client has asked to cancel.
+    canceling: BTreeSet<i64>,
+    /// The history's IDs of the most recently canceled watches, by the store's ID.
+    canceled: BTreeMap<i64, u64>,
+    /// Some watch is not recorded, or no longer remembered. No ID can be called unknown then.
+    has_unrecorded: bool,
 }
 
 impl Connection {
@@ -190,14 +200,17 @@ impl Connection {
         let user = stream.user.as_deref();
         if stream.call == "Watch/Watch" {
             let asked = pb::WatchRequest::decode(message).unwrap_or_default();
-            let creates = matches!(
-                asked.request_union,
-                Some(pb::watch_request::RequestUnion::CreateRequest(_))
-            );
-            if !creates {
-                return;
-            }
             let watches = &mut stream.watches;
+            match asked.request_union {
+                Some(RequestUnion::CreateRequest(_)) => {}
+                Some(RequestUnion::CancelRequest(cancel))
+                    if watches.open.contains_key(&cancel.watch_id) =>
+                {
+                    watches.canceling.insert(cancel.watch_id);
+                    return;
+                }
+                _ => return,
+            }
             if let (Some(Request::Watch(watch)), Some(first)) = (&mut request, watches.first) {
                 watch.stream = Some(first.id);
             }
@@ -242,23 +255,51 @@ impl Connection {
         }
     }
 
+    /// Records a message for the watches that it is addressed to. A message for an unknown ID is recorded for the
+    /// stream's first watch.
     async fn delivers(&self, watches: &mut Watches, message: WatchResponse) {
-        if message.created {
-            let asked = watches.asked.pop_front().flatten();
-            watches
-                .open
-                .extend(asked.map(|operation| (message.watch_id, (operation, 0))));
-        }
-        let (canceled, of) = (message.canceled, message.watch_id);
-        for (id, (operation, count)) in &mut watches.open {
-            // Progress that was asked for is that of all.
-            if *id == of || of == -1 && !message.created {
+        let (watch_id, canceled) = (message.watch_id, message.canceled);
+        if message.created
+            && let Some(asked) = watches.asked.pop_front()
+        {
+            let Some(operation) = asked else {
+                watches.has_unrecorded = true;
+                return;
+            };
+            self.tap.delivers(operation.id, message).await;
+            if canceled {
+                // The response to a rejected creation may carry the ID of another watch.
+                self.tap.gets(operation, watch_end(1)).await;
+            } else {
+                watches.open.insert(watch_id, (operation, 1));
+            }
+        } else if watch_id == -1 && !watches.open.contains_key(&watch_id) {
+            // The store may already have removed a watch that is being canceled, and then does not speak for it.
+            let open = watches.open.iter_mut();
+            for (_, (operation, count)) in open.filter(|(id, _)| !watches.canceling.contains(id)) {
                 *count += 1;
                 self.tap.delivers(operation.id, message.clone()).await;
             }
-        }
-        if canceled && let Some((operation, messages)) = watches.open.remove(&of) {
-            self.tap.gets(operation, watch_end(messages)).await;
+        } else if let Some((operation, count)) = watches.open.get_mut(&watch_id) {
+            *count += 1;
+            self.tap.delivers(operation.id, message).await;
+            if canceled && let Some((operation, count)) = watches.open.remove(&watch_id) {
+                watches.canceling.remove(&watch_id);
+                watches.canceled.insert(watch_id, operation.id);
+                if watches.canceled.len() > CANCELED_MAX {
+                    watches.canceled.pop_first();
+                    watches.has_unrecorded = true;
+                }
+                self.tap.gets(operation, watch_end(count)).await;
+            }
+        } else if let Some(id) = watches.canceled.get(&watch_id) {
+            self.tap.delivers(*id, message).await;
+        } else if let Some(first) = watches.first.filter(|_| !watches.has_unrecorded) {
+            let mut open = watches.open.values_mut();
+            if let Some((_, count)) = open.find(|(operation, _)| operation.id == first.id) {
+                *count += 1;
+            }
+            self.tap.delivers(first.id, message).await;
         }
     }
 }
@@ -378,7 +419,55 @@ fn status(fields: &Fields) -> Option<(i32, String)> {
 
 #[cfg(test)]
 mod tests {
+    use checker::history::WatchRequest;
+    use checker::run::{About, Recorded, Run};
+
     use super::*;
+    use crate::clock::RunClock;
+    use crate::recorder::Recorder;
+
+    #[tokio::test]
+    async fn messages_for_canceled_and_unknown_watches_are_recorded() {
+        let dir = tempfile::tempdir().unwrap();
+        let (recorder, writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
+        let connection = Connection::new(Tap::new(recorder, true), "m1");
+        let mut watches = Watches::default();
+        for _ in 0..2 {
+            let request = Request::Watch(WatchRequest::default());
+            let operation = connection.tap.asks(None, "m1", None, request).await;
+            watches.first = watches.first.or(operation);
+            watches.asked.push_back(operation);
+        }
+        let (created, canceled, progress) = ((true, false), (false, true), (false, false));
+        let messages = [
+            (3, created),
+            (4, created),
+            (4, canceled),
+            (4, canceled),
+            (-1, progress),
+            (9, progress),
+        ];
+        for (watch_id, (created, canceled)) in messages {
+            let message = WatchResponse {
+                watch_id,
+                created,
+                canceled,
+                ..WatchResponse::default()
+            };
+            connection.delivers(&mut watches, message).await;
+        }
+        drop(connection);
+        writer.finish().unwrap();
+
+        let recorded = Recorded::read(dir.path()).unwrap();
+        let run = Run::of(&recorded, About::default());
+        let ids = |index: usize| {
+            let messages = run.watches[index].messages.iter();
+            Vec::from_iter(messages.map(|message| message.response.watch_id))
+        };
+        assert_eq!((ids(0), ids(1)), (vec![3, -1, 9], vec![4, 4, 4]));
+        assert_eq!(run.watches[1].counted(), Some(2));
+    }
 
     #[test]
     fn a_read_that_records_have_no_form_for_does_not_end_them() {

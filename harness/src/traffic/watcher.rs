@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::watch_request::RequestUnion;
-use api::pb::mvccpb::Event;
 use checker::history::{
     ErrorOrigin, Meanwhile, Outcome, Request, Response, WatchRequest, WatchResponse,
 };
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 
@@ -23,6 +22,9 @@ const OUTGOING_MAX: usize = 4;
 
 /// The number of a message that is for all watches of its stream.
 const FOR_ALL: i64 = -1;
+
+/// How long a stream is read after its last watch was canceled, so that messages after the cancellation are recorded.
+const LINGER: Duration = Duration::from_millis(50);
 
 /// Who watches, through which session.
 pub(super) struct Who<'a> {
@@ -52,28 +54,34 @@ pub(super) struct Ended {
     /// The revision for the next watch to go on from: after the last event, or the progress that was notified
     /// since. 0 where that is compacted.
     pub(super) next: i64,
+    /// When the last watch of the stream ended.
+    pub(super) at: Instant,
 }
 
-/// One of a stream's watches.
-struct One {
-    /// The number of its invocation.
+/// A watch on a stream.
+struct StreamWatch {
+    /// The ID of its invocation in the history.
     id: u64,
-    /// The store's number for it.
-    number: Option<i64>,
+    /// The ID that the store assigned.
+    watch_id: Option<i64>,
     messages: u64,
     next: i64,
     meanwhile: Meanwhile,
     outcome: Option<Outcome>,
 }
 
-impl One {
+impl StreamWatch {
     fn is_open(&self) -> bool {
         self.outcome.is_none()
     }
 
-    /// Every other one is taken back at the end of its life; the rest just leave.
-    fn takes_back(&self) -> bool {
-        self.id.is_multiple_of(2) && self.number.is_some() && self.meanwhile.taken_back == 0
+    fn is_canceling(&self) -> bool {
+        self.meanwhile.taken_back > 0
+    }
+
+    /// Every second watch is canceled at the end of its lifetime. The others end with the stream.
+    fn should_cancel(&self) -> bool {
+        self.id.is_multiple_of(2) && self.watch_id.is_some() && !self.is_canceling()
     }
 
     fn ended(&self) -> Outcome {
@@ -83,77 +91,97 @@ impl One {
         };
         Outcome::Ok { response }
     }
+
+    /// Records a message. One that arrives after the end of the watch, or is for an unknown ID, changes nothing else.
+    async fn record(
+        &mut self,
+        recorder: &Recorder,
+        mut response: WatchResponse,
+        is_addressee: bool,
+    ) -> Result<(), RecorderGone> {
+        self.messages += u64::from(self.is_open());
+        if !self.is_open() || !is_addressee {
+            return recorder.delivered(self.id, response).await;
+        }
+        self.next = match response.compact_revision {
+            0 => self.next.max(complete_revision(&response) + 1),
+            _ => 0,
+        };
+        let canceled = response.canceled;
+        response.meanwhile = std::mem::take(&mut self.meanwhile);
+        if !canceled {
+            self.meanwhile.taken_back = response.meanwhile.taken_back;
+        }
+        recorder.delivered(self.id, response).await?;
+        if canceled {
+            let outcome = self.ended();
+            recorder.returned(self.id, outcome.clone()).await?;
+            self.outcome = Some(outcome);
+        }
+        Ok(())
+    }
 }
 
-/// The watches of one stream, as etcd's client has them: the store numbers them, and answers a request for
-/// progress once for all.
+/// The watches of one stream. As with etcd's client, the store assigns their IDs, and one response to a progress
+/// request is for all of them.
 struct Watches {
     recorder: Recorder,
     shared: Shared,
-    all: Vec<One>,
+    all: Vec<StreamWatch>,
 }
 
 impl Watches {
-    fn open(&mut self) -> impl Iterator<Item = &mut One> {
-        self.all.iter_mut().filter(|one| one.is_open())
+    fn open(&mut self) -> impl Iterator<Item = &mut StreamWatch> {
+        self.all.iter_mut().filter(|watch| watch.is_open())
     }
 
-    /// Takes in a message, for the watch that it names or for all.
+    /// Records a message for the watches that it is addressed to. A message for an unknown ID is recorded for the
+    /// first watch.
     async fn take(&mut self, message: pb::WatchResponse) -> Result<(), RecorderGone> {
-        let now = self.recorder.clock().now();
-        self.shared
-            .seen
-            .saw(message.header.as_ref().map_or(0, |h| h.revision));
-        self.shared.seen.compacted(message.compact_revision);
-        let (number, created, canceled) = (message.watch_id, message.created, message.canceled);
-        if created && let Some(one) = self.open().find(|one| one.number.is_none()) {
-            one.number = Some(number);
-        }
-        let next = gone_past(&message) + 1;
         let response = watch_response(message);
-        // Where it was refused, the number is none of its own.
-        let made = created.then(|| self.all.iter().rposition(|one| one.number.is_some()));
-        for (place, one) in self.all.iter_mut().enumerate() {
-            let named = match made {
-                Some(newest) => newest == Some(place),
-                None => one.number.is_some() && (number == FOR_ALL || one.number == Some(number)),
+        self.shared.seen.saw(response.header.revision);
+        self.shared.seen.compacted(response.compact_revision);
+        if response.watch_id == FOR_ALL && !response.created {
+            // The store may already have removed a watch that is being canceled, and then does not speak for it.
+            let is_addressee = |watch: &&mut StreamWatch| {
+                watch.is_open() && watch.watch_id.is_some() && !watch.is_canceling()
             };
-            // Events that are still under way may lack their previous key-values: with a watch that is taken
-            // back, etcd forgets what was asked for.
-            if one.is_open() && one.meanwhile.taken_back > 0 && !(named && canceled) {
-                one.meanwhile.read_from = now;
-                continue;
+            for watch in self.all.iter_mut().filter(is_addressee) {
+                watch.record(&self.recorder, response.clone(), true).await?;
             }
-            if !named || !one.is_open() {
-                continue;
-            }
-            one.messages += 1;
-            one.next = match response.compact_revision {
-                0 => one.next.max(next),
-                _ => 0,
-            };
-            let response = WatchResponse {
-                meanwhile: std::mem::take(&mut one.meanwhile),
-                ..response.clone()
-            };
-            self.recorder.delivered(one.id, response).await?;
-            if canceled {
-                let outcome = one.ended();
-                self.recorder.returned(one.id, outcome.clone()).await?;
-                one.outcome = Some(outcome);
-            }
+        } else if let Some(index) = self.addressee(&response) {
+            let watch = &mut self.all[index];
+            watch.watch_id = Some(response.watch_id);
+            watch.record(&self.recorder, response, true).await?;
+        } else if let Some(first) = self.all.first_mut() {
+            first.record(&self.recorder, response, false).await?;
+        }
+        // The confirmation of a cancellation waits behind the stream's other messages.
+        let now = self.recorder.clock().now();
+        for watch in self.open().filter(|watch| watch.is_canceling()) {
+            watch.meanwhile.read_from = now;
         }
         Ok(())
     }
 
-    /// Ends those that are still open, by this error or in order.
+    /// The index of the watch that a message is for. Creations are confirmed in the order of the requests.
+    fn addressee(&self, response: &WatchResponse) -> Option<usize> {
+        let watch_id = (!response.created).then_some(response.watch_id);
+        let has_id = |watch: &StreamWatch| watch.watch_id == watch_id;
+        // The response to a rejected creation may carry the ID of another watch.
+        let is_open = |watch: &StreamWatch| has_id(watch) && watch.is_open();
+        let open = self.all.iter().position(is_open);
+        open.or_else(|| self.all.iter().position(has_id))
+    }
+
+    /// Ends the watches that are still open, with this error or normally.
     async fn end(&mut self, error: Option<&Outcome>) -> Result<(), RecorderGone> {
-        for one in self.all.iter_mut().filter(|one| one.is_open()) {
-            let outcome = error.cloned().unwrap_or_else(|| one.ended());
-            self.recorder.returned(one.id, outcome.clone()).await?;
-            one.outcome = Some(outcome);
+        for watch in self.all.iter_mut().filter(|watch| watch.is_open()) {
+            let outcome = error.cloned().unwrap_or_else(|| watch.ended());
+            self.recorder.returned(watch.id, outcome.clone()).await?;
+            watch.outcome = Some(outcome);
         }
-        let outcomes = self.all.iter().filter_map(|one| one.outcome.as_ref());
+        let outcomes = self.all.iter().filter_map(|watch| watch.outcome.as_ref());
         outcomes.for_each(|outcome| self.shared.counters.count(outcome.response().is_some()));
         Ok(())
     }
@@ -185,9 +213,9 @@ pub(super) async fn watch(
         let id = invoked.await?;
         // There is room for all of them.
         let _ = messages.try_send(create);
-        watches.all.push(One {
+        watches.all.push(StreamWatch {
             id,
-            number: None,
+            watch_id: None,
             messages: 0,
             next,
             meanwhile: Meanwhile::default(),
@@ -218,20 +246,34 @@ pub(super) async fn watch(
         () = moment(over) => Err(unopened()),
         () = shared.wait_stopped() => Err(unopened()),
     };
+    let mut ended_at = None;
     let error = match opened {
         Err(status) => Some(crate::rpc::error_outcome(&status)),
         Ok(stream) => {
             let mut stream = stream.into_inner();
             loop {
                 let leaving = manner.lives.is_some() && over.is_none();
-                let awaited = |one: &mut One| !leaving || one.meanwhile.taken_back > 0;
+                if watches.open().next().is_none() {
+                    let now = Instant::now();
+                    ended_at = Some(now);
+                    let until = now + manner.lives.map_or(LINGER, |lives| LINGER.min(lives / 4));
+                    while Instant::now() < until
+                        && let Ok(Ok(Some(message))) = timeout_at(until, stream.message()).await
+                    {
+                        watches.take(message).await?;
+                    }
+                    break None;
+                }
+                let awaited = |watch: &mut StreamWatch| !leaving || watch.is_canceling();
                 if !watches.open().any(awaited) {
                     break None;
                 }
                 let readable = Instant::now() >= read_from;
                 if readable && std::mem::take(&mut pausing) {
                     let now = clock.now();
-                    watches.open().for_each(|one| one.meanwhile.read_from = now);
+                    watches
+                        .open()
+                        .for_each(|watch| watch.meanwhile.read_from = now);
                 }
                 tokio::select! {
                     biased;
@@ -263,7 +305,7 @@ pub(super) async fn watch(
                             });
                         }
                         let now = clock.now();
-                        for Meanwhile { asked_first, asked_last, .. } in watches.open().map(|one| &mut one.meanwhile) {
+                        for Meanwhile { asked_first, asked_last, .. } in watches.open().map(|watch| &mut watch.meanwhile) {
                             *asked_last = now;
                             if *asked_first == 0 {
                                 *asked_first = now;
@@ -273,12 +315,12 @@ pub(super) async fn watch(
                     () = moment(over) => {
                         over = None;
                         let now = clock.now();
-                        // Who does not read just leaves.
-                        for one in watches.open().filter(|one| !pausing && one.takes_back()) {
-                            let watch_id = one.number.unwrap_or_default();
+                        // A slow reader closes the stream instead.
+                        for watch in watches.open().filter(|watch| !pausing && watch.should_cancel()) {
+                            let watch_id = watch.watch_id.unwrap_or_default();
                             let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
                             if messages.try_send(ask(cancel)).is_ok() {
-                                one.meanwhile.taken_back = now;
+                                watch.meanwhile.taken_back = now;
                             }
                         }
                     }
@@ -293,16 +335,16 @@ pub(super) async fn watch(
     Ok(Ended {
         outcome: first.outcome.unwrap_or(ended),
         next: first.next,
+        at: ended_at.unwrap_or_else(Instant::now),
     })
 }
 
-/// The revision up to which a watch has everything, by this message; 0 where it does not say.
-fn gone_past(message: &pb::WatchResponse) -> i64 {
-    let of_event = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-    match (message.events.last(), &message.header) {
-        (Some(last), _) => of_event(last),
-        (None, Some(header)) if !message.created && !message.canceled => header.revision,
-        _ => 0,
+/// The revision up to which a watch has every event after this message; 0 if the message does not say.
+fn complete_revision(message: &WatchResponse) -> i64 {
+    match message.events.last() {
+        Some(last) => last.kv.mod_revision,
+        None if !message.created && !message.canceled => message.header.revision,
+        None => 0,
     }
 }
 

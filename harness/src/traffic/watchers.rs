@@ -62,8 +62,12 @@ impl Asker {
     }
 
     async fn pause(&self) {
+        self.pause_from(tokio::time::Instant::now()).await;
+    }
+
+    async fn pause_from(&self, start: tokio::time::Instant) {
         tokio::select! {
-            () = tokio::time::sleep(PAUSE) => {}
+            () = tokio::time::sleep_until(start + PAUSE) => {}
             () = self.shared.wait_stopped() => {}
         }
     }
@@ -173,9 +177,9 @@ impl Watcher {
                 ..request
             });
             let whole = matches!(ended.outcome.response(), Some(Response::WatchEnd { .. }))
-                && manner.lives.is_some_and(|lives| began.elapsed() >= lives);
+                && manner.lives.is_some_and(|lives| ended.at - began >= lives);
             if !whole {
-                self.asker.pause().await;
+                self.asker.pause_from(ended.at).await;
             }
         }
         Ok(())

@@ -300,6 +300,10 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         FindingKind::Atomic => "got the events of one revision in pieces",
         FindingKind::Bookmarkable => "received progress ahead of the events",
         FindingKind::Prompt => "received nothing for seconds",
+        FindingKind::ProgressIgnored => "got no response to any progress request",
+        FindingKind::CanceledTwice => "were canceled more than once",
+        FindingKind::AfterCancel => "received messages after the cancellation",
+        FindingKind::UnknownWatch => "received messages for an unknown watch ID",
         FindingKind::PrevKv => "got a wrong previous value",
         FindingKind::IsCreate => "received wrong marks of which keys are new",
         FindingKind::Reliable if finding.facts.missing.is_none() => {

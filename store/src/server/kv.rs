@@ -66,7 +66,8 @@ pub(super) fn range(
         request.min_create_revision,
         request.max_create_revision,
     ];
-    let sorted = request.sort_order() != SortOrder::None;
+    let sorted =
+        request.sort_order() != SortOrder::None || request.sort_target() != SortTarget::Key;
     // What is filtered or sorted is read whole; else one more shows whether there are more.
     let limit = if sorted || filters.iter().any(|rev| *rev != 0) || request.limit <= 0 {
         0

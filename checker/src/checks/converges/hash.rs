@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::errors::is_future_revision;
 
 use super::{Odd, odd_camps};
-use crate::checks::at_rest::{Contents, Quiet};
+use crate::checks::at_rest::{Content, Contents, Quiet};
 use crate::checks::findings::Findings;
 use crate::history::words::{and, ms, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
@@ -44,7 +44,18 @@ pub(super) fn compare(
     {
         last.insert(hash.member, *hash);
     }
-    compacted(quiet, &last, findings);
+    if run.about.foreign_compactions {
+        // An automatic compaction can be applied between the Status rounds and two members' hashes.
+        let why = "the store compacts by itself";
+        findings.not_judged(last.len(), "compact revision", why);
+    } else {
+        compacted(quiet, &last, findings);
+    }
+    findings.not_judged(
+        roster.learners.len(),
+        "hash value",
+        "learners reject HashKV",
+    );
     same_revision(&hashes, &last, contents, findings);
     if roster.voters.len() > 1 {
         missing(run, roster, quiet, &last, findings);
@@ -136,6 +147,10 @@ fn same_revision(
         findings.undecided(Finding::new(title, vec![why.into()]));
     }
     for ((revision, compact), camps) in comparable {
+        match camps.values().map(Vec::len).sum() {
+            1 => findings.not_judged(1, "hash value", "no other voter hashed the same revisions"),
+            hashes => findings.judged(hashes, "hash value"),
+        }
         for camps in odd_camps(&camps) {
             different((revision, compact), &camps, all, contents, findings);
         }
@@ -171,6 +186,14 @@ fn different(
         contents.serializable.get(one.member),
         contents.serializable.get(other.member),
     ) {
+        // A lease can expire between two reads at different revisions.
+        (Some(one), Some(other)) if one.revision != other.revision => {
+            let keys = |content: &Content<'_>| {
+                let permanent = content.keys.values().filter(|kv| kv.lease == 0);
+                permanent.map(|kv| (*kv).clone()).collect::<Vec<_>>()
+            };
+            keys(one) != keys(other)
+        }
         (Some(one), Some(other)) => one.keys != other.keys,
         _ => false,
     };

@@ -44,9 +44,12 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     let contents = Contents::of(run, &roster);
     revisions(&quiet, &mut findings);
     downgrades(&quiet, &mut findings);
-    if !run.about.no_hashes {
+    if run.about.no_hashes {
+        findings.not_judged(members.len(), "hash value", "the store has no HashKV");
+    } else {
         hash::compare(run, &roster, &quiet, &contents, &mut findings);
     }
+    findings.judged(contents.serializable.len(), "member");
     content::compare(&quiet, &contents, &mut findings);
 
     if findings.is_broken() {
@@ -57,9 +60,6 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     if let Some((applied, group)) = quiet.groups.last_key_value() {
         let revision = group.first().map_or(0, |settled| settled.revision);
         holds = format!("{holds} at revision {revision} and applied index {applied}");
-    }
-    if run.about.no_hashes {
-        holds.push_str("; hashes were not compared: the store has no HashKV");
     }
     let keys = contents
         .serializable

@@ -62,11 +62,13 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
 
     let quiet = Quiet::of(run, &roster);
     let mut judged = 0;
+    let mut final_reads = Vec::new();
     let mut by_loss: BTreeMap<String, (Vec<&str>, Vec<Loss<'_, '_>>)> = BTreeMap::new();
     for member in roster.members() {
         match judgeable(member, &contents, &quiet) {
             Ok((content, before)) => {
                 judged += 1;
+                final_reads.push((content, before));
                 let losses = losses(content, before, &events);
                 if !losses.is_empty() {
                     let same = losses.iter().map(Loss::identity).collect();
@@ -99,12 +101,40 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     figures.push(("members_judged", judged as u64));
+    let covered = count_coverage(&events, &final_reads, &mut findings);
     let holds = format!(
         "all {} are there or were overwritten or deleted since, on {}",
-        count(acknowledged, "acknowledged write"),
+        count(covered, "acknowledged write"),
         count(judged, "member"),
     );
     findings.found(holds, &figures)
+}
+
+/// Counts the acknowledged writes that the final reads can and cannot judge. Returns the number of the former.
+fn count_coverage(
+    events: &Events<'_>,
+    final_reads: &[(&Content<'_>, u64)],
+    findings: &mut Findings,
+) -> usize {
+    let mut covered = 0;
+    for (key, writes) in &events.writes {
+        let reads = final_reads.iter().filter(|(read, _)| read.covers(key));
+        let read_at = reads.map(|(_, at)| *at).max();
+        for write in writes.iter().filter(|write| write.acknowledged) {
+            let why = match read_at {
+                None => "no final read covers the key",
+                Some(at) if write.latest > at => "acknowledged after the final reads began",
+                Some(_) if write.value.is_none() => "the put kept the key's value",
+                Some(_) => {
+                    covered += 1;
+                    continue;
+                }
+            };
+            findings.not_judged(1, "acknowledged write", why);
+        }
+    }
+    findings.judged(covered, "acknowledged write");
+    covered
 }
 
 /// A member's content, if it must hold every write that was acknowledged before a time, and that

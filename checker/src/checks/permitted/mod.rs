@@ -34,6 +34,9 @@ struct Breach<'a> {
 /// How many answers about a lease with others' keys are looked into. Most are certain at once.
 const LEASES_MAX: usize = 200;
 
+const AUTH_MAY_BE_OFF: &str = "the member may have had auth disabled";
+const OVER_LEASES_MAX: &str = "more than the check examines";
+
 /// The first breach of each kind, and how many there are.
 #[derive(Default)]
 struct Breaches<'a>(BTreeMap<FindingKind, (Breach<'a>, usize)>);
@@ -51,6 +54,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
     let roles = Roles::of(run);
     let mut breaches = Breaches::default();
+    let mut findings = Findings::default();
     let mut judged = 0;
     let mut lease_keys = Vec::new();
     let mut lease_uses = Vec::new();
@@ -66,7 +70,12 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             until: op.latest(),
             locally: is_local(op.request),
         };
-        if run.left_out.contains(op.id) || !roles.are_in_force(op.member, when) {
+        if run.left_out.contains(op.id) {
+            findings.not_judged(1, "response", "already reported by `linearizable`");
+            continue;
+        }
+        if !roles.are_in_force(op.member, when) {
+            findings.not_judged(1, "response", AUTH_MAY_BE_OFF);
             continue;
         }
         judged += 1;
@@ -105,7 +114,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 until: message.at,
                 locally: true,
             };
-            if message.response.events.is_empty() || !roles.are_in_force(watch.op.member, when) {
+            if message.response.events.is_empty() {
+                continue;
+            }
+            if !roles.are_in_force(watch.op.member, when) {
+                findings.not_judged(1, "response", AUTH_MAY_BE_OFF);
                 continue;
             }
             judged += 1;
@@ -127,13 +140,12 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             }
         }
     }
-    let mut findings = Findings::default();
-    for (kind, finding) in passwords::wrong_log_ins(run, &roles) {
+    for (kind, finding) in passwords::wrong_log_ins(run, &roles, &mut findings) {
         findings.broken(kind, finding);
     }
-    if judged == 0 && !findings.is_broken() {
-        return Found::NotRun("no client was answered while auth was on for certain");
-    }
+    findings.judged(judged, "response");
+    let excess = lease_keys.len().saturating_sub(LEASES_MAX);
+    findings.not_judged(excess, "lease key", OVER_LEASES_MAX);
     lease_keys.truncate(LEASES_MAX);
     for breach in lease_keys {
         if breach.member_knew(run) {
@@ -143,7 +155,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     let attached = Attached::of(run);
-    let uses = lease_uses
+    let mut uses = lease_uses
         .iter()
         .flat_map(|(op, user, when, (access, ids))| {
             let keys = ids.iter().flat_map(|id| {
@@ -154,7 +166,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 keys.filter(|(_, key, _)| !roles.may_allow(user, *access, (*key, ONE), *when));
             others.map(move |other| (op, *access, other))
         });
-    for (op, access, (lease, key, put)) in uses.take(LEASES_MAX) {
+    for (op, access, (lease, key, put)) in uses.by_ref().take(LEASES_MAX) {
         if needs::had(run, lease, &put, key, op) {
             breaches.add(Breach {
                 op: *op,
@@ -166,8 +178,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 }),
                 at: op.latest(),
             });
+        } else {
+            findings.not_judged(1, "lease key", "it may not have been attached at the time");
         }
     }
+    findings.not_judged(uses.count(), "lease key", OVER_LEASES_MAX);
     let mut found: Vec<_> = breaches.0.into_iter().collect();
     found.sort_by_key(|(_, (breach, _))| breach.at);
     for (kind, (breach, times)) in found {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use api::errors::is_auth_failed;
 
 use super::roles::Roles;
+use crate::checks::findings::Findings;
 use crate::history::words::ms;
 use crate::history::{AuthRequest, ErrorOrigin, Outcome, Request};
 use crate::run::{Class, Op, Run};
@@ -78,9 +79,12 @@ fn users<'a>(run: &'a Run<'a>) -> HashMap<&'a str, User<'a>> {
     users
 }
 
-/// The first log-in that was accepted with an earlier password, and the first that was refused with the current one,
-/// by their kind.
-pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<FindingKind, Finding> {
+/// Returns the first login that succeeded with an earlier password, and the first that was rejected with the current one.
+pub(super) fn wrong_log_ins(
+    run: &Run<'_>,
+    roles: &Roles<'_>,
+    findings: &mut Findings,
+) -> BTreeMap<FindingKind, Finding> {
     let users = users(run);
     let mut wrong: BTreeMap<_, Finding> = BTreeMap::new();
     for op in &run.ops {
@@ -91,10 +95,14 @@ pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<Findin
         else {
             continue;
         };
+        let (member, at) = (op.member, op.ret.unwrap_or(op.call));
         let Some((user, change)) = users
             .get(name.as_str())
             .and_then(|user| Some((user, user.certain(op)?)))
+            .filter(|(_, change)| !roles.was_restarted(op.member, change.op.call, at))
         else {
+            let why = "the member is not known to have had the current password";
+            findings.not_judged(usize::from(op.class == Class::Ok), "login", why);
             continue;
         };
         let is_current = change.password == Some(password);
@@ -115,10 +123,6 @@ pub(super) fn wrong_log_ins(run: &Run<'_>, roles: &Roles<'_>) -> BTreeMap<Findin
             }
             _ => continue,
         };
-        let (member, at) = (op.member, op.ret.unwrap_or(op.call));
-        if roles.was_restarted(member, change.op.call, at) {
-            continue;
-        }
         let first = || {
             let title = format!("{member} {did} password of user {name}");
             let sent = format!("The {} was sent to {member} at {}.", op.name(), ms(op.call));

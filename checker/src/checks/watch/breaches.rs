@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use super::truth::Fact;
+use crate::checks::findings::Findings;
 use crate::history::words::quote;
 use crate::history::{Event, EventKind};
 use crate::run::{OperationId, Watch};
@@ -23,6 +24,12 @@ pub(super) enum Property {
     IsCreate,
     /// Ours: etcd's documents give no bound.
     Prompt,
+    Progress,
+    CanceledTwice,
+    /// Both cancellations were for compaction.
+    CompactedTwice,
+    AfterCancel,
+    UnknownWatch,
 }
 
 impl Property {
@@ -38,6 +45,10 @@ impl Property {
             Self::PrevKv => FindingKind::PrevKv,
             Self::IsCreate => FindingKind::IsCreate,
             Self::Prompt => FindingKind::Prompt,
+            Self::Progress => FindingKind::ProgressIgnored,
+            Self::CanceledTwice | Self::CompactedTwice => FindingKind::CanceledTwice,
+            Self::AfterCancel => FindingKind::AfterCancel,
+            Self::UnknownWatch => FindingKind::UnknownWatch,
         }
     }
 
@@ -72,6 +83,15 @@ impl Property {
                 "What a member has applied reaches its watches, and what they ask is answered, within 5 \
                  seconds in which it answers others."
             }
+            Self::Progress => {
+                "A member responds to a progress request if the stream's watches are synced."
+            }
+            Self::CanceledTwice | Self::CompactedTwice | Self::AfterCancel => {
+                "A cancellation is the last message of a watch."
+            }
+            Self::UnknownWatch => {
+                "A stream delivers messages only for the watches that were created on it."
+            }
         }
     }
 }
@@ -96,7 +116,18 @@ impl Breaches {
         }
     }
 
-    pub(super) fn findings(self, watch: &Watch<'_>) -> impl Iterator<Item = (Property, Finding)> {
+    /// Adds the violations to the findings of the check.
+    pub(super) fn report(self, watch: &Watch<'_>, findings: &mut Findings) {
+        for (property, finding) in self.findings(watch) {
+            let field = match property {
+                Property::CompactedTwice => "compact_revision",
+                _ => "",
+            };
+            findings.broken_in(property.kind(), field, finding);
+        }
+    }
+
+    fn findings(self, watch: &Watch<'_>) -> impl Iterator<Item = (Property, Finding)> {
         let name = watch.name();
         let member = Some(watch.op.member).filter(|member| !member.is_empty());
         let id = watch.op.id;

@@ -28,6 +28,12 @@ pub(super) struct Delivered<'a> {
     /// The highest revision that progress was notified for, and when.
     pub(super) progress: Option<(i64, u64)>,
     pub(super) bookmarks: u64,
+    /// Cancellations for compaction that could not be compared with recorded compactions.
+    pub(super) compactions_not_judged: usize,
+    /// Events without the requested previous key-value, which the store may have been right to omit.
+    pub(super) previous_excused: usize,
+    /// The client has asked to cancel the watch. etcd then forgets its options, even for events that are still queued.
+    is_canceling: bool,
     /// The revision that the last message with events ended with.
     ended_with: Option<(i64, u64)>,
     /// That message was a fragment: more of this revision was still to come.
@@ -49,6 +55,7 @@ impl<'a> Delivered<'a> {
         };
         for message in &watch.messages {
             let response = &message.response;
+            delivered.is_canceling |= response.meanwhile.taken_back > 0;
             if response.canceled {
                 delivered.canceled(watch, message, truth, about);
             } else if !response.created && response.events.is_empty() {
@@ -131,7 +138,11 @@ impl<'a> Delivered<'a> {
         let compacted = message.response.compact_revision;
         // A start before the first revision is before each compaction, too.
         let before_all = watch.request.start_revision < 0 && self.highest.is_none();
-        if compacted <= 0 || about.foreign_compactions || before_all {
+        if compacted <= 0 || before_all {
+            return;
+        }
+        if about.foreign_compactions {
+            self.compactions_not_judged += 1;
             return;
         }
         let after_events = self.complete().map_or(0, |(revision, _)| revision + 1);
@@ -357,7 +368,11 @@ impl<'a> Delivered<'a> {
                 EventKind::Delete => !truth.may_be_put_at(revision, &kv.key),
                 EventKind::Put => kv.version > 1,
             };
-            if known && !about.foreign_compactions && truth.compacted_before(at) < revision {
+            let may_be_compacted =
+                about.foreign_compactions || truth.compacted_before(at) >= revision;
+            if known && (may_be_compacted || self.is_canceling) {
+                self.previous_excused += 1;
+            } else if known {
                 let title = format!("got {words} without the key-value before it");
                 let found = of_event(event, at, title).because(format!(
                     "No compaction at {revision} or above was asked for before {}, so it was still there.",

@@ -18,7 +18,9 @@
 
 mod breaches;
 mod delivered;
+mod progress;
 mod prompt;
+mod stray;
 mod truth;
 
 use self::breaches::{Property, content};
@@ -32,10 +34,10 @@ use crate::run::{Run, Watch};
 use crate::verdict::Finding;
 
 pub(super) fn judge(run: &Run<'_>) -> Found {
-    let watches = &run.watches;
-    if watches.is_empty() {
+    if run.watches.is_empty() {
         return Found::NotRun("no client watched anything in this run");
     }
+    let (watches, strays): (Vec<_>, Vec<_>) = run.watches.iter().map(stray::separate).unzip();
     let mut truth = Truth::of(run);
     let reached = Reached::of(run);
     let delivered: Vec<_> = watches
@@ -44,26 +46,19 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         .collect();
     let events: usize = delivered.iter().map(|watch| watch.events.len()).sum();
     let bookmarks: u64 = delivered.iter().map(|watch| watch.bookmarks).sum();
-    let serving = Serving::of(run);
-    if events == 0 && bookmarks == 0 && serving.is_empty() {
-        let why = "no watch of this run delivered an event or reported progress";
-        return Found::NotRun(why);
-    }
+    let serving = Serving::of(run, &watches);
     let mut findings = Findings::default();
-    let mut lost = Vec::new();
-    for (watch, mut delivered) in watches.iter().zip(delivered) {
-        if watch
-            .counted()
-            .is_some_and(|n| n != watch.messages.len() as u64)
-        {
-            lost.push(watch.name());
-        }
+    let mut active = 0;
+    for ((watch, mut delivered), strays) in watches.iter().zip(delivered).zip(strays) {
         missing(watch, &mut delivered, &truth);
         prompt(watch, &mut delivered, (&truth, &reached), &serving);
-        for (property, found) in delivered.breaches.findings(watch) {
-            findings.broken(property.kind(), found);
-        }
+        active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
+        delivered.breaches.report(watch, &mut findings);
+        strays.report(watch, &mut findings);
     }
+    progress::judge(run, &watches, (&truth, &reached), &serving, &mut findings);
+    let lost = run.watches.iter().filter(|watch| lacks_messages(watch));
+    let lost: Vec<_> = lost.map(Watch::name).collect();
     if let Some(first) = lost.first() {
         findings.undecided(Finding::new(
             format!(
@@ -84,11 +79,21 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         torn.revisions = vec![*first, *last];
         findings.undecided(torn);
     }
+    let mut holds = Vec::new();
+    if events > 0 {
+        let events = count(events, "event");
+        holds.push(format!(
+            "{events} arrived in order and once, with none skipped"
+        ));
+    }
+    if bookmarks > 0 {
+        let notifications = count(bookmarks as usize, "progress notification");
+        holds.push(format!("{notifications} matched the events"));
+    }
     let holds = format!(
-        "{} of {} arrived in order, whole and once, with none missing; {} of progress correct",
-        count(events, "event"),
-        count(watches.len(), "watch stream"),
-        count(usize::try_from(bookmarks).unwrap_or(usize::MAX), "message"),
+        "on {}, {}",
+        count(active, "watch stream"),
+        holds.join(", and ")
     );
     let figures = [
         ("watches", watches.len() as u64),
@@ -97,6 +102,41 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ("acknowledged_revisions", truth.acknowledged() as u64),
     ];
     findings.found(holds, &figures)
+}
+
+/// Counts what was judged of one watch. Returns whether it delivered an event or a progress notification.
+fn count_coverage(
+    watch: &Watch<'_>,
+    delivered: &Delivered<'_>,
+    serving: &Serving<'_>,
+    findings: &mut Findings,
+) -> bool {
+    findings.judged(delivered.events.len(), "event");
+    findings.judged(delivered.bookmarks as usize, "progress notification");
+    let is_active = !delivered.events.is_empty() || delivered.bookmarks > 0;
+    if !is_active {
+        findings.not_judged(1, "watch stream", "no event or progress notification");
+    } else if !serving.can_be_late(watch) {
+        findings.not_judged(
+            1,
+            "delivery deadline",
+            "the watch was open for less than 5 s of service",
+        );
+    }
+    let why = "the store compacts by itself";
+    findings.not_judged(delivered.compactions_not_judged, "cancellation", why);
+    let why = "possibly compacted, or sent after a cancel request";
+    findings.not_judged(delivered.previous_excused, "missing previous value", why);
+    is_active
+}
+
+/// Whether the client counted a different number of messages than the history has. Messages after the end of the
+/// watch are not in its count.
+fn lacks_messages(watch: &Watch<'_>) -> bool {
+    let messages = watch.messages.iter();
+    let before_end = messages.filter(|message| Some(message.at) <= watch.op.ret);
+    let recorded = [before_end.count() as u64, watch.messages.len() as u64];
+    watch.counted().is_some_and(|n| !recorded.contains(&n))
 }
 
 /// Finds the events that a watch has gone past without delivering them.

@@ -54,6 +54,7 @@ pub(super) struct Serving<'a> {
 struct Stream {
     /// The highest revision that one of its watches starts at.
     start: i64,
+    watches: usize,
     /// When messages arrived, in order.
     messages: Vec<u64>,
 }
@@ -63,18 +64,13 @@ fn stream_of(watch: &Watch<'_>) -> u64 {
 }
 
 impl<'a> Serving<'a> {
-    /// Of members with a watch that lived long enough to be judged.
-    pub(super) fn of(run: &'a Run<'a>) -> Self {
+    /// Time is counted only for members with a watch that lived long enough to exceed the limit.
+    pub(super) fn of(run: &Run<'a>, watches: &[Watch<'a>]) -> Self {
         let long = |watch: &&Watch<'_>| {
             let end = watch.op.ret.unwrap_or_default();
             end.saturating_sub(watch.op.call) > SILENT_MAX * SECOND
         };
-        let mut members: Vec<_> = run
-            .watches
-            .iter()
-            .filter(long)
-            .map(|w| w.op.member)
-            .collect();
+        let mut members: Vec<_> = watches.iter().filter(long).map(|w| w.op.member).collect();
         members.sort_unstable();
         members.dedup();
         let served = members.into_iter().map(|member| {
@@ -83,8 +79,9 @@ impl<'a> Serving<'a> {
         });
         let members = served.collect();
         let mut streams: HashMap<u64, Stream> = HashMap::new();
-        for watch in &run.watches {
+        for watch in watches {
             let stream = streams.entry(stream_of(watch)).or_default();
+            stream.watches += 1;
             stream.start = stream.start.max(watch.request.start_revision);
             stream.messages.extend(watch.messages.iter().map(|m| m.at));
             // To etcd it has yet to catch up, until its client takes it back as well.
@@ -102,9 +99,21 @@ impl<'a> Serving<'a> {
         Self { members, streams }
     }
 
-    /// Whether no watch lived long enough.
-    pub(super) fn is_empty(&self) -> bool {
-        self.members.is_empty()
+    /// Whether the watch was open for long enough to exceed the time limit.
+    pub(super) fn can_be_late(&self, watch: &Watch<'_>) -> bool {
+        let served = self.members.get(watch.op.member).zip(watch.op.ret);
+        served.is_some_and(|(served, end)| served.between(watch.op.call, end) >= SILENT_MAX)
+    }
+
+    pub(super) fn is_alone_on_stream(&self, watch: &Watch<'_>) -> bool {
+        let stream = self.streams.get(&stream_of(watch));
+        stream.is_some_and(|stream| stream.watches == 1)
+    }
+
+    /// Whether the member had reached the start revision of every watch on this watch's stream by the time `at`.
+    pub(super) fn has_started(&self, watch: &Watch<'_>, reached: &Reached<'_>, at: u64) -> bool {
+        let stream = self.streams.get(&stream_of(watch));
+        stream.is_some_and(|stream| stream.start <= reached.before(watch.op.member, at))
     }
 
     /// For how many seconds a watch asked for progress and nothing arrived on its stream, where nothing but a fault
@@ -120,9 +129,10 @@ impl<'a> Serving<'a> {
         };
         let next = stream.messages.partition_point(|at| *at <= first);
         let silent = stream.messages.get(next).is_none_or(|at| *at > last);
-        match silent && stream.start <= reached.before(member, first) {
-            true => served.between(first, last),
-            false => 0,
+        if silent && self.has_started(watch, reached, first) {
+            served.between(first, last)
+        } else {
+            0
         }
     }
 }
@@ -232,6 +242,9 @@ pub(super) fn prompt<'a>(
         silent_since = Some(arrived);
         let Some(message) = message else { continue };
         let response = &message.response;
+        if response.canceled {
+            return;
+        }
         for event in &response.events {
             reported = reported.max(event.kv.mod_revision);
         }

@@ -477,6 +477,11 @@ impl<'a> Truth<'a> {
         }
     }
 
+    /// When the acknowledged write that created a revision was sent.
+    pub(super) fn sent_at(&self, revision: i64) -> Option<u64> {
+        self.writers.get(&revision).map(|(op, _)| op.call)
+    }
+
     pub(super) fn acknowledged(&self) -> usize {
         self.writers.len()
     }

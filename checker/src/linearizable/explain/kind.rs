@@ -5,8 +5,8 @@ use std::ops::RangeBounds as _;
 use super::super::operation::each_answered;
 use super::Explainer;
 use crate::history::{
-    Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortTarget, TxnOp,
-    TxnOpResponse,
+    Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortOrder,
+    SortTarget, TxnOp, TxnOpResponse,
 };
 use crate::linearizable::operation::Op;
 use crate::model::bounds;
@@ -85,15 +85,20 @@ fn set<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> 
 }
 
 fn of_range(range: &RangeRequest) -> Vec<&'static str> {
+    let is_sorted = range.sort_target != SortTarget::Key;
     set([
         ("serializable", range.serializable),
         ("keys_only", range.keys_only),
-        ("sort_target", range.sort_target != SortTarget::Key),
+        ("sort_target", is_sorted),
         ("count_only", range.count_only),
         ("stream", range.stream),
         ("limit", range.limit > 0),
         ("revision", range.revision > 0),
         ("sort_order", range.sort_order != Default::default()),
+        (
+            "default_sort_order",
+            is_sorted && range.limit > 0 && range.sort_order == SortOrder::None,
+        ),
         ("min_mod_revision", range.min_mod_revision != 0),
         ("max_mod_revision", range.max_mod_revision != 0),
         ("min_create_revision", range.min_create_revision != 0),

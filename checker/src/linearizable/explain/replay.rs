@@ -215,6 +215,7 @@ impl Explainer<'_, '_> {
             DifferenceKind::Presence => format!("a key is missing: {name} shows none{of}"),
             DifferenceKind::Content => format!("wrong key-value{of}: {name}"),
             DifferenceKind::Order => format!("wrong order: {name}"),
+            DifferenceKind::LimitBeforeSort => format!("limit applied before sorting: {name}"),
             DifferenceKind::Previous => format!("wrong previous key-value{of}: {name}"),
             DifferenceKind::Branch => format!("wrong branch: {name} took {answered}"),
             DifferenceKind::Refusal => format!("success instead of an error: {name}"),

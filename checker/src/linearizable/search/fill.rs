@@ -386,6 +386,7 @@ pub(in super::super) fn is_only_shown(kind: DifferenceKind) -> bool {
         | DifferenceKind::Presence
         | DifferenceKind::Content
         | DifferenceKind::Order
+        | DifferenceKind::LimitBeforeSort
         | DifferenceKind::Previous => true,
         DifferenceKind::Deleted
         | DifferenceKind::Refusal

@@ -81,6 +81,7 @@ pub(crate) struct Sim {
     pub(crate) applied: BTreeMap<&'static str, u64>,
     pub(crate) index: u64,
     pub(crate) compacted: i64,
+    pub(crate) term: u64,
     op: u64,
     observation: u64,
 }
@@ -103,6 +104,7 @@ impl Sim {
             applied: ["m1", "m2", "m3"].map(|m| (m, 10)).into(),
             index: 10,
             compacted: -1,
+            term: 2,
             op: 0,
             observation: 0,
         };
@@ -159,7 +161,7 @@ impl Sim {
             cluster_id: 1,
             member_id: id(member),
             revision,
-            raft_term: 2,
+            raft_term: self.term,
         }
     }
 

@@ -5,7 +5,7 @@ use checker::history::{
 };
 use checker::run::Records;
 use checker::verdict::Guarantee::Watch;
-use checker::verdict::Verdict::{Holds, Violated};
+use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
 use super::script::{MS, Script, created, message, progress, since};
 use crate::expect;
@@ -42,7 +42,7 @@ fn prompt_while_the_member_answers_others() {
     watched(9, 9, "k/1").holds();
     watched(5, 1, "k/1").holds();
     // Nothing that it asks for.
-    watched(9, 0, "other").holds();
+    expect(&watched(9, 0, "other").records(), Watch, NotRun);
 
     // The harness may have held the thread that sends events.
     for (member, verdict) in [("m1", Holds), ("m2", Violated)] {
@@ -82,7 +82,7 @@ fn prompt_while_the_member_answers_others() {
     };
     for taken_back in [0, 2_000 * MS] {
         large(400_000, taken_back).broken(&["prompt"]);
-        large(3_000_000, taken_back).holds();
+        large(3_000_000, taken_back).is_not_violated();
     }
 
     let mut unopened = Script::usual();
@@ -140,11 +140,11 @@ fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
         title.contains("requests for progress in 7 seconds"),
         "{title}"
     );
-    alone(asked(1, 5)).holds();
+    expect(&alone(asked(1, 5)).records(), Watch, Inconclusive);
     // etcd drops what comes before all watches of the stream have caught up, and where one is of the future.
-    alone(asked(1, 1)).holds();
-    watched(since(100), None, false, asked(1, 8)).holds();
-    watched(since(0), Some(since(100)), false, asked(1, 8)).holds();
+    alone(asked(1, 1)).is_not_violated();
+    watched(since(100), None, false, asked(1, 8)).is_not_violated();
+    watched(since(0), Some(since(100)), false, asked(1, 8)).is_not_violated();
     watched(since(0), Some(since(0)), false, asked(1, 8)).broken(&["prompt"]);
     watched(since(0), Some(since(0)), true, asked(1, 8)).holds();
 
@@ -154,6 +154,6 @@ fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
         ..Meanwhile::default()
     };
     alone(taken_back(2, 0)).broken(&["prompt"]);
-    alone(taken_back(6, 0)).holds();
-    alone(taken_back(2, 6)).holds();
+    alone(taken_back(6, 0)).is_not_violated();
+    alone(taken_back(2, 6)).is_not_violated();
 }

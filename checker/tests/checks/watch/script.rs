@@ -371,6 +371,13 @@ impl Script {
         assert!(report.findings.is_empty(), "{report:#?}");
     }
 
+    /// Asserts that nothing is violated, in a history that may have too few messages for the guarantee to hold.
+    #[track_caller]
+    pub(super) fn is_not_violated(&self) {
+        let report = crate::report(&self.records(), Watch);
+        assert_ne!(report.verdict, Violated, "{report:#?}");
+    }
+
     /// The names of the broken properties, in the order told, each with the whole finding.
     #[track_caller]
     pub(super) fn broken(&self, properties: &[&str]) -> CheckReport {

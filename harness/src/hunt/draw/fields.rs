@@ -60,6 +60,14 @@ impl Drawer {
                 fields.insert("target".into(), target.unwrap_or("VERSION").into());
             }
         }
+        // Avoids the known bug limit-before-sort, which would otherwise show in most sessions.
+        let is_given = |name, default| fields.get(name).is_some_and(|value| value != default);
+        if message == "RangeRequest"
+            && is_given("sortTarget", "KEY")
+            && !is_given("sortOrder", "NONE")
+        {
+            fields.remove("limit");
+        }
         if self.odd && self.per_cent(50) {
             return;
         }

@@ -99,10 +99,13 @@ pub(super) fn range(dice: &mut Dice) -> pb::RangeRequest {
         _ => dice.pick(&[0, 1, 4, 5, -1]),
     };
     let bound = |dice: &mut Dice| if dice.one_in(8) { revision(dice) } else { 0 };
+    let limit = dice.weighted(&[(12, 0), (3, 1), (3, 2), (1, 3), (1, -1), (1, i64::MAX)]);
+    // Avoid the known bug limit-before-sort, which the embedded store does not have.
+    let sorts_by_default = sort_target != 0 && !matches!(sort_order, 1 | 2);
     pb::RangeRequest {
         key,
         range_end,
-        limit: dice.weighted(&[(12, 0), (3, 1), (3, 2), (1, 3), (1, -1), (1, i64::MAX)]),
+        limit: if sorts_by_default { 0 } else { limit },
         revision: if dice.one_in(4) { revision(dice) } else { 0 },
         sort_order,
         sort_target,

@@ -9,17 +9,18 @@
 //!   revoked, or was found gone, must find it gone. Unless it was granted again: a grant that can have taken
 //!   effect meanwhile excuses every answer that came after the grant was asked for.
 //! * A lease ends no sooner than its last renewal was sent, and the time that its answer granted.
-//! * It ends within a bound once that is over, which starts anew with each leader and counts only while the
-//!   store takes writes. Where there are more than a thousand leases, etcd spreads their ends.
+//! * It expires soon after that: see [`expiry`].
 
-use std::collections::{HashMap, HashSet};
+mod expiry;
+
+use std::collections::{BTreeMap, HashSet};
 
 use api::errors::is_lease_not_found;
 
+use self::expiry::{Deadlines, Expiry, Sighting};
 use super::findings::{Findings, Found};
-use super::served::Served;
 use crate::history::words::{count, ms};
-use crate::history::{Bytes, Outcome, Request, Response};
+use crate::history::{Bytes, Outcome, Purpose, Request, Response};
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
@@ -29,12 +30,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     if with_grants.count() == 0 {
         return Found::NotRun("nobody asked for a lease in this run");
     }
-    let served = Served::of(run, None, run.ops.iter().filter(|op| op.request.writes()));
     let spread = spread(leases.len());
     let mut asked = 0;
     let mut alive = Vec::new();
     let mut early = Vec::new();
-    let mut late = Vec::new();
     let mut untrue = Vec::new();
     for lease in leases.values() {
         for op in lease.asked.iter().chain(&lease.renewed).copied() {
@@ -48,7 +47,6 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
         asked += lease.gone.len();
         early.extend(lease.ended_early());
-        late.extend(lease.outlived(&served, spread));
         untrue.extend(lease.untrue(spread + run.about.election_seconds));
     }
 
@@ -69,22 +67,20 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             found_early(renewal, gone, early.len() - 1),
         );
     }
-    if let Some((last, op, by)) = late.iter().min_by_key(|(_, op, _)| op.call) {
-        findings.broken(
-            FindingKind::Outlived,
-            found_late(last, op, *by, late.len() - 1),
-        );
-    }
+    let expired = judge_expiry(run, &leases, &mut findings);
     if let Some((op, why)) = untrue.iter().min_by_key(|(op, _)| op.call) {
         findings.broken(
             FindingKind::UntrueTimeLeft,
             found_untrue(op, why, untrue.len() - 1),
         );
     }
+    let observed = leases.values().filter(|lease| lease.was_observed()).count();
+    findings.judged(observed, "lease");
+    findings.judged(expired, "lease expiration");
     let holds = format!(
-        "{} lived as long as was granted, and no longer; {} for leases that were gone got that response",
-        count(leases.len(), "lease"),
-        count(asked, "question"),
+        "none of {} ended early; {expired} expired, and none was seen overdue; {} for expired or revoked leases found them gone",
+        count(observed, "lease"),
+        count(asked, "request"),
     );
     let figures = [
         ("leases", leases.len() as u64),
@@ -93,7 +89,47 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     findings.found(holds, &figures)
 }
 
+/// Judges the expiry of every lease that was granted. Returns the number of leases that expired.
+fn judge_expiry(run: &Run<'_>, leases: &Leases<'_>, findings: &mut Findings) -> usize {
+    let deadlines = Deadlines::of(run, leases.len());
+    let (mut expired, mut excused, mut late) = (0, 0, Vec::new());
+    for lease in leases.values().filter(|lease| !lease.granted.is_empty()) {
+        match deadlines.judge(lease) {
+            Expiry::Expired => expired += 1,
+            Expiry::Excused => excused += 1,
+            Expiry::Late(finding) => late.push(*finding),
+            Expiry::NotJudged(why) => findings.not_judged(1, "lease expiration", why),
+        }
+    }
+    let why = "elections or outages kept postponing the deadline";
+    findings.not_judged(excused, "lease expiration", why);
+    let more = late.len().saturating_sub(1);
+    if let Some(first) = late.into_iter().min_by_key(|finding| finding.at) {
+        findings.broken(FindingKind::Outlived, first.again(more));
+    } else if excused > 0 && expired == 0 {
+        let overdue = count(excused, "lease");
+        let title = format!("no lease expired, and {overdue} outlived the TTL, but {why}");
+        findings.undecided(Finding::new(title, vec![]));
+    }
+    expired
+}
+
 impl<'a> Lease<'a> {
+    /// Whether any response after the grant says something about the lease.
+    fn was_observed(&self) -> bool {
+        let is_unseen = self.sightings.is_empty() && self.gone.is_empty() && self.asked.is_empty();
+        !self.granted.is_empty() && !is_unseen
+    }
+
+    /// Whether the lease was found gone after its grant, when no request can have revoked it.
+    fn has_expired(&self) -> bool {
+        let revocations = self.revoked.iter().copied().chain(self.doubtful(revokes));
+        let revoked = revocations.map(|op| op.call).min().unwrap_or(u64::MAX);
+        let granted = self.granted.iter().map(|op| op.latest()).min();
+        let mut gone = self.gone.iter();
+        gone.any(|op| granted.is_some_and(|at| at < op.call) && answered(op) < revoked)
+    }
+
     /// The last answer before this was asked that it is gone for good.
     fn gone_before(&self, op: &Op<'_>) -> Option<&'a Op<'a>> {
         let revoked = self.revoked.iter().filter(|one| one.class == Class::Ok);
@@ -151,14 +187,16 @@ struct Lease<'a> {
     gone: Vec<&'a Op<'a>>,
     /// Answers to questions for the time left.
     asked: Vec<&'a Op<'a>>,
-    /// The last linearizable read that showed one of its keys.
-    shown: Option<&'a Op<'a>>,
+    /// Responses that prove that the lease still existed.
+    sightings: Vec<Sighting<'a>>,
     /// Keys that may have been put with it.
     keys: HashSet<&'a Bytes>,
 }
 
-fn leases<'a>(run: &'a Run<'a>) -> HashMap<i64, Lease<'a>> {
-    let mut leases: HashMap<i64, Lease<'a>> = HashMap::new();
+type Leases<'a> = BTreeMap<i64, Lease<'a>>;
+
+fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
+    let mut leases = Leases::new();
     for op in &run.ops {
         let may_have = op.class != Class::Definite;
         if may_have {
@@ -200,20 +238,53 @@ fn leases<'a>(run: &'a Run<'a>) -> HashMap<i64, Lease<'a>> {
             (Request::LeaseTimeToLive { id }, Some(_)) => {
                 leases.entry(*id).or_default().asked.push(op);
             }
-            (Request::Range(range), Some(Response::Range(answer)))
+            _ => {}
+        }
+    }
+    add_sightings(run, &mut leases);
+    leases
+}
+
+/// Collects the responses that prove that a lease still existed. A remaining TTL does not: a deposed leader may report it.
+fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
+    let mut barrier: Option<&Op<'_>> = None;
+    for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
+        let mut add = |id: i64, at: u64| {
+            if let Some(lease) = leases.get_mut(&id) {
+                lease.sightings.push(Sighting { op, at });
+            }
+        };
+        match (op.request, op.response()) {
+            (Request::LeaseRevoke { id }, Some(_))
+            | (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: 1.., .. })) => {
+                add(*id, op.call);
+            }
+            (Request::Put(put), Some(_)) => {
+                if put.lease != 0 {
+                    add(put.lease, op.call);
+                }
+                if op.purpose == Some(Purpose::WindDown) {
+                    barrier = Some(op);
+                }
+            }
+            (Request::Range(range), Some(Response::Range(response)))
                 if !range.serializable && range.revision <= 0 =>
             {
-                for kv in answer.kvs.iter().filter(|kv| kv.lease != 0) {
-                    let shown = &mut leases.entry(kv.lease).or_default().shown;
-                    if shown.is_none_or(|before| before.call < op.call) {
-                        *shown = Some(op);
-                    }
-                }
+                let leased = response.kvs.iter().filter(|kv| kv.lease != 0);
+                leased.for_each(|kv| add(kv.lease, op.call));
+            }
+            // A member lists leases from its local state, which includes the last put that it acknowledged.
+            (Request::LeaseList, Some(Response::Leases { leases: listed, .. })) => {
+                let is_before = |put: &&Op<'_>| put.member == op.member && put.latest() <= op.call;
+                let Some(put) = barrier.filter(is_before) else {
+                    continue;
+                };
+                let ids = listed.iter().map(|id| u64::from_str_radix(id, 16));
+                ids.flatten().for_each(|id| add(id as i64, put.call));
             }
             _ => {}
         }
     }
-    leases
 }
 
 fn says_gone(outcome: &Outcome) -> bool {
@@ -238,10 +309,6 @@ fn answered(op: &Op<'_>) -> u64 {
 }
 
 const SECOND: u64 = 1_000_000_000;
-
-/// So many seconds in which the store took writes may pass between the end of a lease's time and that of
-/// the lease. etcd looks twice a second, and tries again after three where a revocation failed.
-const LATE_MAX: u64 = 5;
 
 /// Seconds by which so many leases may end later: etcd ends no more than a thousand per second, and where there are
 /// that many, a new leader gives some of them more time, so that 750 end in each.
@@ -276,35 +343,6 @@ impl<'a> Lease<'a> {
         })
     }
 
-    /// A request that shows it alive long after its time was over: the last that gave it time, the one
-    /// that shows it, and how many seconds it was late. Changes of the leader start every lease anew, so
-    /// both are of one term of Raft.
-    fn outlived(&self, served: &Served, spread: u64) -> Option<(&'a Op<'a>, &'a Op<'a>, u64)> {
-        let revocations = self.revoked.iter().filter(|op| op.class == Class::Ok);
-        let alive = revocations.copied().chain(self.shown);
-        let late = alive.filter_map(|alive| {
-            let mut doubtful = self.doubtful(|request| !revokes(request));
-            if doubtful.any(|op| op.call < answered(alive)) {
-                return None;
-            }
-            let before = self.granted.iter().chain(&self.renewed);
-            let last = before
-                .filter(|op| op.call < answered(alive))
-                .max_by_key(|op| op.latest())?;
-            let seconds = self
-                .granted
-                .iter()
-                .filter_map(|op| granted_seconds(op))
-                .max()?;
-            let due = last.latest().checked_add(seconds * SECOND)?;
-            let late = served.between(due, alive.call);
-            let same_leader = term(last)? == term(alive)?;
-            (due < alive.call && late >= LATE_MAX + spread && same_leader)
-                .then_some((*last, alive, late))
-        });
-        late.min_by_key(|(_, alive, _)| alive.call)
-    }
-
     /// An answer about the time left that cannot be, and why. `extra` is what a new leader may have added.
     fn untrue(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
         let granted = self.granted.iter().filter_map(|op| granted_seconds(op));
@@ -337,11 +375,6 @@ impl<'a> Lease<'a> {
             Some((*op, why))
         })
     }
-}
-
-fn term(op: &Op<'_>) -> Option<u64> {
-    let term = op.response()?.header()?.raft_term;
-    (term > 0).then_some(term)
 }
 
 fn id(op: &Op<'_>) -> String {
@@ -391,37 +424,6 @@ fn found_early(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
     finding(title, explanation, &[renewal, gone], more).by_rule(
         "Nobody asked for its end. Keys of a living client are gone: locks, leaders, service records.",
     )
-}
-
-fn found_late(last: &Op<'_>, alive: &Op<'_>, late: u64, more: usize) -> Finding {
-    let shows = match alive.request {
-        Request::LeaseRevoke { .. } => "found it there to be revoked",
-        _ => "was shown a key of it",
-    };
-    let seconds = count(late as usize, "second");
-    let title = format!(
-        "lease {} was still there {seconds} after its time was over",
-        id(last)
-    );
-    let explanation = vec![
-        format!(
-            "The {} was the last that can have given it time, and was answered at {}.",
-            last.name(),
-            ms(answered(last)),
-        ),
-        format!(
-            "The {} was sent to {} at {} and {shows}.",
-            alive.name(),
-            alive.member,
-            ms(alive.call),
-        ),
-    ];
-    finding(title, explanation, &[last, alive], more)
-        .by_rule(format!(
-            "Since its time was over the store took writes in {late} different seconds, under one leader. \
-             {LATE_MAX} are the bound."
-        ))
-        .because("Keys of clients that are gone stay: locks that nobody can take, services that nobody serves.")
 }
 
 fn found_untrue(asked: &Op<'_>, why: &str, more: usize) -> Finding {

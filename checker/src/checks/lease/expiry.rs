@@ -1,0 +1,282 @@
+//! Checks that a lease that is not renewed expires.
+//!
+//! A new leader gives every lease its full TTL again, plus one election timeout (`lessor.Promote` in etcd). The run is
+//! therefore divided into stable periods, in which nothing can have restarted the TTLs, and the deadline starts again
+//! in each. Only seconds in which the store acknowledged a write count as late, so no time passes without a quorum.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::{Lease, SECOND, answered, granted_seconds, grants, id, revokes, spread};
+use crate::checks::served::Served;
+use crate::history::words::{count, ms};
+use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
+use crate::run::{Class, Op, Run};
+use crate::verdict::Finding;
+
+/// Seconds with acknowledged writes by which a lease may outlive its TTL. etcd looks for expired leases twice a second,
+/// and retries a failed revocation after three seconds.
+const LATE_MAX: u64 = 5;
+
+/// Evidence that a lease still existed at some time.
+#[derive(Clone, Copy)]
+pub(super) struct Sighting<'a> {
+    pub(super) op: &'a Op<'a>,
+    /// The lease existed at this time or later.
+    pub(super) at: u64,
+}
+
+/// What a run shows about the expiry of one lease.
+pub(super) enum Expiry {
+    /// The lease was found gone, and no request can have revoked it.
+    Expired,
+    /// The lease outlived its deadline. The finding's `at` orders such leases.
+    Late(Box<Finding>),
+    /// The lease outlived its deadline by the wall clock, but elections or outages may explain that.
+    Excused,
+    NotJudged(&'static str),
+}
+
+/// A time span with one leader and no event that restarts TTLs.
+struct StablePeriod {
+    start: u64,
+    end: u64,
+}
+
+/// Computes the deadlines of leases in a run.
+pub(super) struct Deadlines {
+    periods: Vec<StablePeriod>,
+    served: Served,
+    /// What a new leader adds to each TTL, in seconds.
+    extension: u64,
+    /// [`LATE_MAX`], plus the time that the store needs to revoke many leases.
+    late_max: u64,
+}
+
+impl Deadlines {
+    pub(super) fn of(run: &Run<'_>, leases: usize) -> Self {
+        Self {
+            periods: stable_periods(run),
+            served: Served::of(run, None, run.ops.iter().filter(|op| op.request.writes())),
+            extension: run.about.election_seconds,
+            late_max: LATE_MAX + spread(leases),
+        }
+    }
+
+    pub(super) fn judge(&self, lease: &Lease<'_>) -> Expiry {
+        let ttls = lease.granted.iter().filter_map(|op| granted_seconds(op));
+        let Some(ttl) = ttls.max() else {
+            return Expiry::NotJudged("its grant got no usable response");
+        };
+        let ttl = ttl.saturating_mul(SECOND);
+        // Requests that give the lease time, each with the latest time at which it can have done so.
+        let certain = lease.granted.iter().chain(&lease.renewed);
+        let doubtful = lease.doubtful(|request| !revokes(request));
+        let mut refreshes: Vec<_> = certain
+            .map(|op| (*op, op.latest()))
+            .chain(doubtful.map(|op| (op, u64::MAX)))
+            .collect();
+        refreshes.sort_by_key(|(op, _)| op.call);
+
+        let mut is_excused = false;
+        let mut last = refreshes[0];
+        for (index, refresh) in refreshes.iter().enumerate() {
+            if refresh.1 >= last.1 {
+                last = *refresh;
+            }
+            let later = &refreshes[index + 1..];
+            let next_refresh = later.first().map_or(u64::MAX, |(op, _)| op.call);
+            let due = last.1.saturating_add(ttl);
+            let overdue = due.saturating_add(self.late_max * SECOND);
+            if overdue >= next_refresh {
+                continue;
+            }
+            // A sighting after another grant may be of a new lease with the same ID.
+            let next_grant = later.iter().find(|(op, _)| grants(op.request));
+            let next_grant = next_grant.map_or(u64::MAX, |(op, _)| op.call);
+            let sightings = lease.sightings.iter();
+            let sighting = sightings
+                .filter(|sighting| sighting.at > overdue && answered(sighting.op) < next_grant)
+                .max_by_key(|sighting| sighting.at);
+            let Some(sighting) = sighting else { continue };
+            match self.lateness(due, ttl, sighting.at.min(next_refresh)) {
+                Some(lateness) => {
+                    return Expiry::Late(Box::new(self.describe(last.0, sighting, &lateness)));
+                }
+                None => is_excused = true,
+            }
+        }
+        if lease.has_expired() {
+            Expiry::Expired
+        } else if is_excused {
+            Expiry::Excused
+        } else if last.1 == u64::MAX {
+            Expiry::NotJudged("a grant or renewal got no usable response")
+        } else if lease.revoked.is_empty() {
+            Expiry::NotJudged("not observed after the deadline")
+        } else {
+            Expiry::NotJudged("revoked before the deadline")
+        }
+    }
+
+    /// Finds a stable period in which a lease was late beyond the limit. Without a new leader, the lease's TTL ended at
+    /// `due`; it existed without a renewal up to `alive_until`.
+    fn lateness(&self, due: u64, ttl: u64, alive_until: u64) -> Option<Lateness> {
+        let first = self.periods.partition_point(|period| period.end <= due);
+        let periods = self.periods[first..].iter();
+        let mut periods = periods.take_while(|period| period.start < alive_until);
+        periods.find_map(|period| {
+            let restarted = (period.start + self.extension * SECOND).saturating_add(ttl);
+            let deadline = due.max(restarted);
+            let seconds = self.served.between(deadline, period.end.min(alive_until));
+            (seconds >= self.late_max).then_some(Lateness {
+                deadline,
+                restarted_at: (restarted > due).then_some(period.start),
+                seconds,
+            })
+        })
+    }
+
+    fn describe(&self, refresh: &Op<'_>, sighting: &Sighting<'_>, late: &Lateness) -> Finding {
+        let seconds = count(late.seconds as usize, "second");
+        let title = format!(
+            "lease {} still existed {seconds} after it should have expired",
+            id(refresh)
+        );
+        let (name, at) = (refresh.name(), ms(answered(refresh)));
+        let mut explanation = vec![format!(
+            "The {name} started its TTL, at {at} at the latest."
+        )];
+        explanation.extend(late.restarted_at.map(|at| {
+            let at = ms(at);
+            format!(
+                "An election or a restart may have started the TTL again, at {at} at the latest."
+            )
+        }));
+        let op = sighting.op;
+        let evidence = match op.request {
+            Request::LeaseRevoke { .. } => "revoked the lease",
+            Request::LeaseKeepAlive { .. } => "renewed the lease",
+            Request::LeaseList => "listed the lease",
+            Request::Put(_) => "attached a key to the lease",
+            _ => "returned a key of the lease",
+        };
+        explanation.push(format!(
+            "It was due at {}, but the {}, sent to {} at {}, {evidence}.",
+            ms(late.deadline),
+            op.name(),
+            op.member,
+            ms(op.call),
+        ));
+        super::finding(title, explanation, &[refresh, op], 0)
+            .by_rule(format!(
+                "After the deadline, the store acknowledged writes in {} different seconds under one leader. \
+                 The limit is {}.",
+                late.seconds, self.late_max,
+            ))
+            .because("The keys of a dead client remain, so its locks are never released.")
+    }
+}
+
+struct Lateness {
+    deadline: u64,
+    /// The start of the stable period, if that moved the deadline.
+    restarted_at: Option<u64>,
+    /// Seconds with acknowledged writes after the deadline.
+    seconds: u64,
+}
+
+/// What the responses of one Raft term show.
+#[derive(Default)]
+struct Term<'a> {
+    /// The time of each member's first response in the term.
+    first_response: HashMap<&'a str, u64>,
+    leader: Option<&'a str>,
+    /// When the last write was sent that was acknowledged in the term.
+    last_write: u64,
+}
+
+impl Term<'_> {
+    /// A time by which the leader had restarted the TTLs. A header has the term of the member's last applied entry.
+    fn start(&self) -> Option<u64> {
+        match self.leader {
+            Some(leader) => self.first_response.get(leader).copied(),
+            None => self.first_response.values().copied().max(),
+        }
+    }
+}
+
+/// The stable periods of a run, in order and without overlap.
+fn stable_periods(run: &Run<'_>) -> Vec<StablePeriod> {
+    let mut terms: BTreeMap<u64, Term<'_>> = BTreeMap::new();
+    for op in &run.ops {
+        let Some(header) = op.response().and_then(Response::header) else {
+            continue;
+        };
+        let term = terms.entry(header.raft_term).or_default();
+        let first = term.first_response.entry(op.member).or_insert(u64::MAX);
+        *first = answered(op).min(*first);
+        if op.request.writes() {
+            term.last_write = term.last_write.max(op.call);
+        }
+        if let Some(Response::Status(status)) = op.response()
+            && status.leader != 0
+            && status.leader == header.member_id
+        {
+            term.leader = Some(op.member);
+        }
+    }
+    let has_terms = terms.keys().any(|term| *term > 0);
+    if has_terms {
+        // A member that has just started reports term 0.
+        terms.remove(&0);
+    }
+    let restarts = restarts_within_terms(run, has_terms);
+    let mut periods: Vec<StablePeriod> = Vec::new();
+    for term in terms.values() {
+        let Some(start) = term.start() else { continue };
+        let mut start = start.max(periods.last().map_or(0, |period| period.end));
+        for (from, until) in &restarts {
+            if (start..term.last_write).contains(from) {
+                periods.push(StablePeriod { start, end: *from });
+            }
+            if *from < term.last_write {
+                start = start.max(*until);
+            }
+        }
+        if start < term.last_write {
+            let end = term.last_write;
+            periods.push(StablePeriod { start, end });
+        }
+    }
+    periods
+}
+
+/// The time spans in which something other than a new term can have restarted the TTLs, in order.
+fn restarts_within_terms(run: &Run<'_>, has_terms: bool) -> Vec<(u64, u64)> {
+    let mut spans = Vec::new();
+    // In another store, any process may keep the deadlines in memory. They restart by the time the store responds.
+    let responses = run.ops.iter().filter(|op| op.class == Class::Ok);
+    let mut responses: Vec<_> = responses.map(Op::latest).collect();
+    responses.sort_unstable();
+    let starts = run.processes();
+    for start in starts.filter(|event| event.event == ProcessEventKind::Started) {
+        let first = responses.get(responses.partition_point(|at| *at < start.at));
+        spans.push((start.at, first.copied().unwrap_or(start.at)));
+    }
+    // Raft replaces a membership change that it drops with an empty entry, which etcd treats like a new leader's.
+    for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
+        if let Request::Cluster(request) = op.request
+            && !matches!(request, ClusterRequest::List { .. })
+        {
+            spans.push((op.call, op.ret.unwrap_or(op.call)));
+        }
+    }
+    // Without terms, elections are invisible, and every fault may cause one.
+    for record in run.recorded.faults.list.iter().filter(|_| !has_terms) {
+        if let FaultRecord::Fault { at, .. } = record {
+            spans.push((*at, at + 2 * run.about.election_seconds * SECOND));
+        }
+    }
+    spans.sort_unstable();
+    spans
+}

@@ -1,0 +1,99 @@
+//! Messages that no open watch can have received: those after a cancellation, and those for an unknown watch ID.
+//!
+//! The recorder files a message for an unknown ID under the first watch of its stream.
+
+use super::breaches::{Breaches, Property};
+use crate::history::words::{count, ms};
+use crate::history::{WatchDelivery, WatchResponse};
+use crate::run::Watch;
+use crate::verdict::Finding;
+
+/// The watch ID of a message that is addressed to the whole stream.
+const BROADCAST_ID: i64 = -1;
+
+/// Returns the watch with only its own messages up to its cancellation, and the violations among the other messages.
+pub(super) fn separate<'a>(watch: &Watch<'a>) -> (Watch<'a>, Breaches) {
+    let mut responses = watch.messages.iter().map(|message| &message.response);
+    // Histories from other tools have no creation responses.
+    let own_id = responses.find(|response| response.created);
+    let own_id = own_id.map(|response| response.watch_id);
+    let mut breaches = Breaches::default();
+    let mut messages = Vec::with_capacity(watch.messages.len());
+    let mut is_created = own_id.is_none();
+    let mut cancellation: Option<&WatchDelivery> = None;
+    for &message in &watch.messages {
+        let response = &message.response;
+        let is_broadcast = response.watch_id == BROADCAST_ID;
+        let is_own = own_id.is_none_or(|id| id == response.watch_id);
+        let is_known = if response.created {
+            !std::mem::replace(&mut is_created, true)
+        } else {
+            is_broadcast || is_own && is_created
+        };
+        if !is_known {
+            breaches.add(Property::UnknownWatch, unknown_watch(message));
+        } else if let Some(previous) = cancellation {
+            if !is_broadcast {
+                judge_after_cancellation(previous, message, &mut breaches);
+            }
+        } else {
+            messages.push(message);
+        }
+        if is_known && response.canceled {
+            cancellation = Some(message);
+        }
+    }
+    let own = Watch {
+        op: watch.op,
+        request: watch.request,
+        messages,
+    };
+    (own, breaches)
+}
+
+fn judge_after_cancellation(
+    cancellation: &WatchDelivery,
+    message: &WatchDelivery,
+    breaches: &mut Breaches,
+) {
+    let is_compacted = |message: &WatchDelivery| message.response.compact_revision != 0;
+    let (property, title) = match (is_compacted(cancellation), is_compacted(message)) {
+        _ if !message.response.canceled || !message.response.events.is_empty() => {
+            let what = describe(&message.response);
+            let title = format!("received {what} after its cancellation");
+            (Property::AfterCancel, title)
+        }
+        // etcd keeps a compacted watch until the client cancels it, and confirms that request.
+        (true, false) => return,
+        (true, true) => (
+            Property::CompactedTwice,
+            "was canceled as compacted more than once".to_owned(),
+        ),
+        (false, _) => (Property::CanceledTwice, "was canceled twice".to_owned()),
+    };
+    let times = format!(
+        "The cancellation arrived at {}, this message at {}.",
+        ms(cancellation.at),
+        ms(message.at)
+    );
+    breaches.add(property, Finding::new(title, vec![times]).seen(message.at));
+}
+
+fn unknown_watch(message: &WatchDelivery) -> Finding {
+    let title = format!(
+        "is on a stream that delivered {} for the unknown watch ID {}",
+        describe(&message.response),
+        message.response.watch_id
+    );
+    let arrival = format!("The message arrived at {}.", ms(message.at));
+    Finding::new(title, vec![arrival]).seen(message.at)
+}
+
+fn describe(response: &WatchResponse) -> String {
+    match response.events.len() {
+        0 if response.created => "a creation response".to_owned(),
+        0 if response.canceled => "a cancellation".to_owned(),
+        0 => "a progress notification".to_owned(),
+        events => count(events, "event"),
+    }
+}

@@ -1,0 +1,170 @@
+//! The expiry of leases across elections, restarts and outages.
+
+use checker::history::{
+    FaultPhase, FaultRecord, Outcome, ProcessEventKind, Purpose, Request, Response,
+};
+use checker::run::{About, Records, Run};
+use checker::verdict::CheckReport;
+use checker::verdict::Guarantee::Lease;
+use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
+
+use super::SECOND;
+use crate::sim::{ALL, End, NO_LEASE, Sim, put, put_lease};
+use crate::{expect, says};
+
+const TTL: u64 = 4;
+
+/// A cluster that has just granted lease 9.
+fn granted() -> Sim {
+    let mut sim = Sim::new();
+    let ttl = TTL as i64;
+    sim.client("m1", None, Request::LeaseGrant { id: 9, ttl }, ALL, End::Ok);
+    sim
+}
+
+/// Acknowledges a write through every member in each of these seconds.
+fn serve(sim: &mut Sim, seconds: u64) {
+    for _ in 0..seconds {
+        for member in ALL {
+            sim.put(member, "k", "v");
+        }
+        sim.now += SECOND;
+    }
+}
+
+/// A cluster that served for each of these numbers of seconds, with an election in between.
+fn with_terms(seconds: &[u64]) -> Sim {
+    let mut sim = granted();
+    for (index, seconds) in seconds.iter().enumerate() {
+        sim.term += u64::from(index > 0);
+        serve(&mut sim, *seconds);
+    }
+    sim
+}
+
+fn revoke(mut sim: Sim, end: End) -> Sim {
+    sim.client("m2", None, Request::LeaseRevoke { id: 9 }, ALL, end);
+    sim
+}
+
+fn expirations(report: &CheckReport) -> (u64, u64) {
+    let count = |cases: &[checker::verdict::Cases]| {
+        let expirations = cases
+            .iter()
+            .filter(|cases| cases.what == "lease expiration");
+        expirations.map(|cases| cases.count).sum()
+    };
+    (
+        count(&report.coverage.judged),
+        count(&report.coverage.not_judged),
+    )
+}
+
+#[test]
+fn the_deadline_restarts_with_each_term() {
+    for terms in [&[1, 12][..], &[3, 6, 6, 12], &[2, 12, 1]] {
+        let sim = revoke(with_terms(terms), End::Ok);
+        let report = expect(&sim.finish(), Lease, Violated);
+        says(&report, &["lease 9 still existed"]);
+    }
+    // The lease is 21 s old, but no leader had it for long enough.
+    let postponed = revoke(with_terms(&[7, 7, 7]), End::Ok);
+    let report = expect(&postponed.finish(), Lease, Inconclusive);
+    says(&report, &["no lease expired", "elections"]);
+
+    let expired = revoke(with_terms(&[1, 12]), End::Error(NO_LEASE));
+    let report = expect(&expired.finish(), Lease, Holds);
+    assert_eq!(expirations(&report), (1, 0));
+}
+
+#[test]
+fn a_new_leader_may_add_an_election_timeout() {
+    let records = revoke(with_terms(&[1, 12]), End::Ok).finish();
+    let about = About {
+        election_seconds: 5,
+        ..About::default()
+    };
+    let report = checker::checks::one(&Run::of(&records, about), Lease).unwrap();
+    assert_ne!(report.verdict, Violated, "{report:#?}");
+}
+
+#[test]
+fn no_time_passes_without_a_quorum() {
+    let mut sim = with_terms(&[1, 5]);
+    for _ in 0..20 {
+        sim.client("m1", None, put("k", "v"), &[], End::Timeout);
+        sim.now += SECOND;
+    }
+    serve(&mut sim, 2);
+    expect(&revoke(sim, End::Ok).finish(), Lease, Inconclusive);
+}
+
+#[test]
+fn the_deadline_restarts_with_a_process_even_if_the_store_has_no_terms() {
+    for (after_restart, verdict) in [(7, Inconclusive), (12, Violated)] {
+        let mut sim = Sim::new();
+        sim.term = 0;
+        sim.client(
+            "m1",
+            None,
+            Request::LeaseGrant { id: 9, ttl: 4 },
+            ALL,
+            End::Ok,
+        );
+        serve(&mut sim, 7);
+        sim.process("m1", ProcessEventKind::Started, true);
+        serve(&mut sim, after_restart);
+        expect(&revoke(sim, End::Ok).finish(), Lease, verdict);
+    }
+}
+
+#[test]
+fn a_lease_that_was_revoked_in_time_is_counted_as_not_judged() {
+    let report = expect(&revoke(with_terms(&[3]), End::Ok).finish(), Lease, Holds);
+    assert_eq!(expirations(&report), (0, 1));
+    let not_judged = "not judged: 1 lease expiration (revoked before the deadline)";
+    assert!(report.summary.ends_with(not_judged), "{}", report.summary);
+}
+
+#[test]
+fn a_late_renewal_put_or_listing_proves_that_a_lease_did_not_expire() {
+    for request in [Request::LeaseKeepAlive { id: 9 }, put_lease("a", "v", 9)] {
+        let mut sim = with_terms(&[12]);
+        sim.client("m3", None, request, ALL, End::Ok);
+        expect(&sim.finish(), Lease, Violated);
+    }
+    // A member's list is local, so it counts only after a write through that member.
+    for (writer, verdict) in [("m1", Violated), ("m2", Holds)] {
+        let mut sim = with_terms(&[12]);
+        sim.ask(Purpose::WindDown, 0, writer, None, put("k", "w"), End::Ok);
+        let response = Response::Leases {
+            header: sim.header("m1"),
+            leases: vec!["9".to_owned()],
+        };
+        let listed = Outcome::Ok { response };
+        sim.record(Purpose::WindDown, 0, "m1", None, Request::LeaseList, listed);
+        expect(&revoke(sim, End::Error(NO_LEASE)).finish(), Lease, verdict);
+    }
+}
+
+#[test]
+fn a_held_thread_excuses_a_late_lease_and_a_skipped_call_does_not() {
+    let mut records = revoke(with_terms(&[12]), End::Ok).finish();
+    let hit = |second| FaultRecord::Fault {
+        step: 3,
+        at: second * SECOND,
+        action: "hit".into(),
+        targets: vec!["m1".into()],
+        phase: FaultPhase::End,
+        detail: String::new(),
+    };
+    records.faults = Records::whole(vec![hit(1), hit(12)]);
+    for (undelaying, verdict) in [(vec![], Inconclusive), (vec![3], Violated)] {
+        let about = About {
+            undelaying,
+            ..About::default()
+        };
+        let report = checker::checks::one(&Run::of(&records, about), Lease).unwrap();
+        assert_eq!(report.verdict, verdict, "{report:#?}");
+    }
+}
