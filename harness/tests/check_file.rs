@@ -329,3 +329,23 @@ fn a_pass_says_how_many_lines_of_a_log_were_events() {
         (&2.into(), &3.into())
     );
 }
+
+/// In this run on etcd 3.5.9, a follower is killed during a compaction, and then all members reject requests.
+#[test]
+fn a_false_alarm_after_a_resumed_compaction_is_a_known_bug() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/check_file");
+    let output = gauntlet(
+        &["check", "resumed-compaction-3.5.9.tar.gz", "--json"],
+        &dir,
+    );
+    let judgement = json(&output);
+    assert_eq!(
+        (code(&output), &judgement["new"]),
+        (5, &0.into()),
+        "{judgement}"
+    );
+    assert!(
+        judgement["known"].to_string().contains("15919"),
+        "{judgement}"
+    );
+}

@@ -65,6 +65,8 @@ preconditions! {
         = killed;
     KilledInCompaction "killed-in-compaction" "a faulty member was killed within a second of a compaction request"
         = killed_in_compaction;
+    InterruptedCompaction "interrupted-compaction" "any member was killed or stopped within ten seconds of a compaction request"
+        = interrupted_compaction;
     KilledAlone "killed-alone" "the only member was killed within a second of acknowledging the finding's writes"
         = killed_alone;
     ForcedAfterWrite "forced-after-write" "a start with --force-new-cluster directly after the finding's writes"
@@ -523,6 +525,25 @@ fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
                 ),
             })
         })
+}
+
+/// Not limited to the faulty members: one member's wrong hash raises an alarm that stops all of them.
+fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
+    let mut stops = run.processes().filter(|event| {
+        event.planned && event.event != ProcessEventKind::Started && event.at >= since
+    });
+    stops.find_map(|stop| {
+        let compaction = run.ops.iter().find(|op| {
+            matches!(op.request, Request::Compact { .. })
+                && (op.call..=op.call.saturating_add(10 * SECOND_NS)).contains(&stop.at)
+        })?;
+        let (member, at, id) = (&stop.member, stop.at, compaction.id);
+        let text = format!(
+            "{member} was stopped at {}, soon after a compaction ({id})",
+            ms(at)
+        );
+        Some(Trigger { at, text })
+    })
 }
 
 fn killed_alone(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
