@@ -123,7 +123,7 @@ impl Runner {
                 continue;
             };
             let added = read("path");
-            let bin = added.lines().last().unwrap_or("/nonexistent");
+            let bin = added.lines().next_back().unwrap_or("/nonexistent");
             let mut shell = self.shell(&expand(script, &context), Path::new(bin));
             shell.env("GITHUB_ACTIONS", "true");
             shell.env("GITHUB_ACTION_PATH", machine.path("action"));
