@@ -301,18 +301,18 @@ mod tests {
         assert!(error.contains("no link"), "{error}");
 
         let flags = "flags = [\"--auth-token=jwt,sign-method=HS256,priv-key=./rsa-key\"]";
-        let error = plan_of(flags, "sleep", &Overrides::default()).unwrap_err();
+        let error = plan_of(flags, "heal", &Overrides::default()).unwrap_err();
         assert!(error.contains("exists only with TLS"), "{error}");
         let tls = Overrides {
             tls: Some(true),
             ..Overrides::default()
         };
-        assert!(plan_of(flags, "sleep", &tls).is_ok());
+        assert!(plan_of(flags, "heal", &tls).is_ok());
         let without_tls = Overrides {
             set: vec![("cluster.tls".into(), "false".into())],
             ..Overrides::default()
         };
-        assert!(plan_of(&format!("tls = true\n{flags}"), "sleep", &without_tls).is_err());
+        assert!(plan_of(&format!("tls = true\n{flags}"), "heal", &without_tls).is_err());
     }
 
     #[test]
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn a_stored_plan_is_still_read() {
-        let mut plan = plan_of("members = 1", "sleep", &Overrides::default()).unwrap();
+        let mut plan = plan_of("members = 1", "heal", &Overrides::default()).unwrap();
         plan.steps = plan_of("", "cut m1", &Overrides::default()).unwrap().steps;
         assert!(!super::flaws(&plan).is_empty());
         assert_eq!(Plan::from_toml("plan.toml", &plan.to_toml()).unwrap(), plan);
