@@ -241,7 +241,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
     let exits = outcomes.iter().map(Outcome::exit);
     let exit = exits.fold(Exit::Holds, Exit::merge);
-    let judged = outcomes.iter().filter(|outcome| outcome.is_decided());
+    // A known bug that keeps the cluster from recovering leaves the other checks inconclusive.
+    let is_judged = |outcome: &&Outcome| outcome.is_decided() || outcome.exit() == Exit::Known;
+    let judged = outcomes.iter().filter(is_judged);
     let runs = Coverage::all_of(judged.count() as u64, requested_runs, "run(s)");
     let requests: u64 = outcomes.iter().map(|outcome| outcome.ops).sum();
     let steps: u64 = outcomes.iter().map(|outcome| outcome.faults).sum();
