@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use checker::known::Symptom;
 use scenarios::plan::StorePin;
 use serde::{Deserialize, Serialize};
 
 use super::sequence::Sequence;
-use super::sign::{Seen, Sign};
+use super::sign::Seen;
 
 /// What shows a find.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,10 +33,10 @@ pub(crate) struct Tried {
 pub(crate) struct Find {
     /// That of its directory.
     pub(crate) name: String,
-    pub(crate) sign: Sign,
+    pub(crate) sign: Symptom,
     /// Other signs of the same cause.
     #[serde(default)]
-    pub(crate) also: BTreeSet<Sign>,
+    pub(crate) also: BTreeSet<Symptom>,
     pub(crate) title: String,
     pub(crate) explanation: Vec<String>,
     /// The known bug that it is.
@@ -86,7 +87,7 @@ impl Find {
         self.ends_again |= ends_again;
     }
 
-    pub(crate) fn shows(&self, sign: &Sign) -> bool {
+    pub(crate) fn shows(&self, sign: &Symptom) -> bool {
         self.sign.is_same(sign) || self.also.iter().any(|other| other.is_same(sign))
     }
 

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use checker::history::read_text;
+use checker::known::Symptom;
 use sha2::{Digest as _, Sha256};
 
 use super::avoid::{FEW, have_one_cause};
 use super::find::{Find, REQUESTS, SCENARIO, ShownBy};
 use super::page::page;
 use super::sequence::Sequence;
-use super::sign::Sign;
 use crate::judging;
 use crate::run_dir::write_whole;
 use crate::sparse::make_sparse;
@@ -120,7 +120,7 @@ impl Finds {
 
     /// A name that no find has. It ends in the number of the shard, so that no machine's find replaces another's where
     /// they come together.
-    pub(crate) fn name_for(&self, sign: &Sign, shard: Option<usize>) -> String {
+    pub(crate) fn name_for(&self, sign: &Symptom, shard: Option<usize>) -> String {
         let text = match sign.site.split(" < ").next() {
             None | Some("") => format!("{} {} {}", sign.call, sign.what, sign.by),
             Some(function) => function.to_owned(),
@@ -245,9 +245,9 @@ mod tests {
             ("a", Some("#1")),
             ("c", Some("#1")),
         ] {
-            let sign = Sign {
+            let sign = Symptom {
                 what: what.into(),
-                ..Sign::default()
+                ..Symptom::default()
             };
             let find = Find {
                 name: finds.name_for(&sign, None),
@@ -274,7 +274,7 @@ mod tests {
         let shards = [1, 2].map(|shard| (shard, Finds::open(dir.path().into()).unwrap()));
         for (shard, mut finds) in shards {
             let find = Find {
-                name: finds.name_for(&Sign::default(), Some(shard)),
+                name: finds.name_for(&Symptom::default(), Some(shard)),
                 pending: shard == 1,
                 times: 1,
                 ..Find::default()

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use anyhow::Context as _;
+use checker::known::Symptom;
 use scenarios::plan::{AuthPlan, Plan, Planted, StoreKind};
 use scenarios::{Overrides, Scenario};
 
@@ -13,7 +14,7 @@ pub(crate) use super::client::Tally;
 use super::find::REQUESTS;
 use super::playing::{Look, Playing};
 use super::sequence::{Fault, Line, Sequence, Setup, Twin};
-use super::sign::{Seen, Sign};
+use super::sign::Seen;
 use super::state::SHORT_TTL;
 use super::twin::Answers;
 use crate::admin::Admin;
@@ -69,11 +70,7 @@ impl Played {
         if !self.evidence.is_empty() {
             std::fs::write(self.dir.join(EVIDENCE), serde_json::to_vec(&self.evidence)?)?;
         }
-        let judgement = judging::judgement(&self.dir)?;
-        if let Some(problem) = checker::judge::machine_problem(&judgement) {
-            anyhow::bail!("run {}: {problem}", self.dir.display());
-        }
-        self.seen = Seen::all_in(&judgement);
+        self.seen = Seen::of_run(&self.dir, &judging::judgement(&self.dir)?)?;
         Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 
@@ -123,7 +120,7 @@ impl Player {
     pub(crate) fn shows(
         &self,
         sequence: &Sequence,
-        sign: &Sign,
+        sign: &Symptom,
         quickly: bool,
     ) -> anyhow::Result<bool> {
         let out = tempfile::tempdir_in(&self.out)?;

@@ -1,14 +1,15 @@
 //! Extracts the distinct findings of a session from its verdict.
 
-use checker::known::Failure;
-pub(crate) use checker::known::Symptom as Sign;
+use std::path::Path;
+
+use checker::known::{Failure, Symptom};
 use checker::verdict::{Guarantee, Judgement};
 use scenarios::bugs;
 
 /// One finding of a session.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
-    pub(crate) sign: Sign,
+    pub(crate) sign: Symptom,
     pub(crate) title: String,
     pub(crate) explanation: Vec<String>,
     /// The known bug that it is attributed to.
@@ -20,9 +21,17 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
+    /// The findings of the run in `dir`. Fails if the machine spoiled the run, for example with a full disk.
+    pub(crate) fn of_run(dir: &Path, judgement: &Judgement) -> anyhow::Result<Vec<Self>> {
+        if let Some(problem) = checker::judge::machine_problem(judgement) {
+            anyhow::bail!("run {}: {problem}", dir.display());
+        }
+        Ok(Self::all_in(judgement))
+    }
+
     /// The findings of a verdict, one for each symptom and attribution. Hangs and later findings in a run with a crash
     /// are taken to be its consequences.
-    pub(crate) fn all_in(judgement: &Judgement) -> Vec<Self> {
+    fn all_in(judgement: &Judgement) -> Vec<Self> {
         let first_crash = Failure::each(judgement)
             .filter(|(failure, _)| failure.guarantee == Some(Guarantee::ProcessStaysUp))
             .map(|(_, finding)| finding.at.unwrap_or(0))
@@ -75,8 +84,8 @@ mod tests {
 
     use super::*;
 
-    /// The kind and attribution of each distinct finding.
-    fn seen(findings: &[(&str, &str, u64, Option<&str>)]) -> Vec<(String, bool)> {
+    /// A verdict from the guarantee, kind, time and known bug of each finding.
+    fn verdict(findings: &[(&str, &str, u64, Option<&str>)]) -> Judgement {
         let checks: Vec<Value> = findings
             .iter()
             .map(|(guarantee, what, at, issue)| {
@@ -86,10 +95,25 @@ mod tests {
             .collect();
         let verdict = json!({"major": 1, "minor": 0, "build": "", "options": [], "complete": true, "verdict": "violated",
             "exit": 1, "new": 1, "guarantee": null, "checks": checks, "operations": []});
-        let all = Seen::all_in(&serde_json::from_value(verdict).unwrap());
+        serde_json::from_value(verdict).unwrap()
+    }
+
+    /// The kind of each distinct finding, and whether it is known.
+    fn seen(findings: &[(&str, &str, u64, Option<&str>)]) -> Vec<(String, bool)> {
+        let all = Seen::of_run(Path::new("run"), &verdict(findings)).unwrap();
         all.into_iter()
             .map(|seen| (seen.sign.what, seen.known.is_some()))
             .collect()
+    }
+
+    #[test]
+    fn a_run_that_the_machine_spoiled_has_no_findings() {
+        let mut spoiled = verdict(&[("converges", "hash", 10, None)]);
+        spoiled
+            .options
+            .push(("machine_problem".into(), "the disk is full".into()));
+        let error = Seen::of_run(Path::new("run"), &spoiled).unwrap_err();
+        assert!(error.to_string().contains("the disk is full"), "{error}");
     }
 
     #[test]

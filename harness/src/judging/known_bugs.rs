@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn a_swap_takes_effect_at_the_next_start_of_its_target() {
         let plan = plan(
-            "[[step]]\ndo = \"swap\"\non = \"m1\"\nstore = \"etcd@3.7.4\"\n\
-             [[step]]\ndo = \"kill\"\non = \"m1\"\n[[step]]\ndo = \"restart\"\non = \"m1\"\n",
+            "[[step]]\ndo = \"swap\"\ntarget = \"m1\"\nstore = \"etcd@3.7.4\"\n\
+             [[step]]\ndo = \"kill\"\ntarget = \"m1\"\n[[step]]\ndo = \"restart\"\ntarget = \"m1\"\n",
         );
         let swap = json!([{"type": "fault", "step": 0, "at": 35, "action": "swap", "targets": ["m1"], "phase": "end"}]);
         let starts = ["m1", "m2", "m3", "m1", "m2", "m1", "m4"];

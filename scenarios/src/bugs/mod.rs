@@ -37,6 +37,13 @@ pub struct Bug {
     /// Its number among etcd's issues; `PR 21432` where it has none, the number of an advisory, or the
     /// name of one of ours.
     pub id: String,
+    /// Other accepted IDs: those of merged entries, and further names of advisories.
+    #[serde(default)]
+    aliases: Vec<String>,
+    /// Whether an entry with the same ID in a user's file replaces this one. Set on entries that are newer than
+    /// `--known`, so that existing files keep loading.
+    #[serde(default)]
+    replaceable: bool,
     /// What is wrong, in a line that follows a colon.
     pub title: String,
     /// What it costs a user, in a line.
@@ -165,7 +172,8 @@ impl Bug {
     }
 
     fn has_id(&self, id: &str) -> bool {
-        self.id == id || self.id == canonical_id(id)
+        let bare = id.trim_start_matches('#');
+        self.id == id || self.id == bare || self.aliases.iter().any(|alias| alias == bare)
     }
 
     /// The scenario to show it by; none where none shows it, or too rarely.
@@ -229,37 +237,6 @@ fn etcd() -> String {
 /// The release that the embedded store imitates.
 static EMBEDDED: Version = Version::new(3, 5, 16);
 
-/// Other IDs that are accepted for a bug: those of merged entries, and further names of advisories.
-const ALIASES: [(&str, &str); 2] = [
-    ("range-to-the-end", "empty-range-end"),
-    ("CVE-2026-73500", "GHSA-6vch-q96h-7gc3"),
-];
-
-/// Entries that were added after `--known` was released. A user's file may have its own entry with such an ID, and
-/// must keep working: that entry replaces the built-in one.
-const REPLACEABLE: [&str; 13] = [
-    "14338",
-    "15919",
-    "22294",
-    "CVE-2026-33186",
-    "PR 13701",
-    "PR 14087",
-    "PR 16048",
-    "PR 17151",
-    "PR 18439",
-    "PR 20942",
-    "PR 21550",
-    "PR 22161",
-    "PR 22163",
-];
-
-/// An ID without its `#`, and with aliases resolved.
-fn canonical_id(id: &str) -> &str {
-    let id = id.trim_start_matches('#');
-    let alias = ALIASES.iter().find(|(alias, _)| *alias == id);
-    alias.map_or(id, |(_, canonical)| canonical)
-}
-
 static RECORD: OnceLock<Vec<Bug>> = OnceLock::new();
 
 /// Every known bug, the worst first.
@@ -307,7 +284,7 @@ pub fn load(
             source,
         })?;
         let mut reserved = bugs.clone();
-        reserved.retain(|bug| !REPLACEABLE.contains(&bug.id.as_str()));
+        reserved.retain(|bug| !bug.replaceable);
         for bug in read::parse_beside(&reserved, file, &text)? {
             let messages = lint::unknown_values(bug.get_ref(), methods).into_iter();
             warnings.extend(
@@ -446,9 +423,11 @@ mod tests {
 
     #[test]
     fn an_alias_names_an_entry_and_is_not_one_itself() {
-        for (alias, id) in ALIASES {
-            assert_eq!(find(alias).unwrap().id, id);
-            assert!(record().iter().all(|bug| bug.id != alias), "{alias}");
+        for bug in record() {
+            for alias in &bug.aliases {
+                assert_eq!(find(alias), Some(bug));
+                assert!(record().iter().all(|other| other.id != *alias), "{alias}");
+            }
         }
         assert!(
             !find("range-to-the-end")

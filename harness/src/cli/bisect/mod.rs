@@ -21,7 +21,7 @@ use crate::console::{errln, outln};
 use crate::hunt::sequence::Sequence;
 use crate::install::{self, InstallError, Options, Wanted};
 use crate::subject::{self, Subject, SubjectError};
-use search::{Found, Likely, Look, NO_VERDICT, Search, Sign, count, next_end};
+use search::{FailureDiff, Found, Likely, Look, NO_VERDICT, Search, count, next_end};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -125,7 +125,7 @@ fn bisect(
         look.add(outcome);
         anyhow::Ok(())
     };
-    let say = |look: &Look, sign: Option<&Sign>| {
+    let say = |look: &Look, sign: Option<&FailureDiff>| {
         if !args.json {
             outln!("{}", row(look, sign));
         }
@@ -135,7 +135,7 @@ fn bisect(
     while let Some(end) = next_end(&looks, args.runs) {
         run(&mut looks[end], &subjects[end])?;
     }
-    let sign = Sign::between(&looks);
+    let sign = FailureDiff::between(&looks);
     for look in &looks {
         say(look, sign.as_ref());
     }
@@ -270,7 +270,7 @@ enum Direction {
 const WIDTH: usize = 80;
 
 /// The row of a release.
-fn row(look: &Look, sign: Option<&Sign>) -> String {
+fn row(look: &Look, sign: Option<&FailureDiff>) -> String {
     let text = match &look.passed_over {
         Some(why) => format!("skipped: {why}"),
         None => behaviour(look, sign),
@@ -279,7 +279,7 @@ fn row(look: &Look, sign: Option<&Sign>) -> String {
     format!("  {:<8} {lines}", look.version.to_string())
 }
 
-fn behaviour(look: &Look, sign: Option<&Sign>) -> String {
+fn behaviour(look: &Look, sign: Option<&FailureDiff>) -> String {
     let of = |verdict| {
         let runs = look.runs.iter().filter(|run| run.verdict == Some(verdict));
         runs.count() as u64
@@ -296,7 +296,7 @@ fn behaviour(look: &Look, sign: Option<&Sign>) -> String {
 }
 
 impl Boundary {
-    fn new(scenario: &str, looks: &[Look], sign: &Sign, search: &Search) -> Self {
+    fn new(scenario: &str, looks: &[Look], sign: &FailureDiff, search: &Search) -> Self {
         let (last, first) = (search.last(), search.first());
         let newest = first[first.len() - 1];
         let (shown_by, not_shown_by) = match sign.fixed {

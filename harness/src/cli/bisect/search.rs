@@ -26,16 +26,16 @@ pub(super) struct Look {
     pub(super) runs: Vec<Outcome>,
 }
 
-/// What one end shows and the other does not.
+/// The failures that one end of the range has and the other lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sign {
+pub(super) struct FailureDiff {
     /// Whether the older end shows it: then it was fixed, else introduced.
     pub(super) fixed: bool,
     /// What the end without it breaks all the same.
     other: Vec<Failure>,
 }
 
-impl Sign {
+impl FailureDiff {
     /// Of the older end and the newer.
     pub(super) fn between(ends: &[Look; 2]) -> Option<Self> {
         let [old, new] = [ends[0].all(), ends[1].all()];
@@ -86,18 +86,18 @@ impl Look {
     }
 
     /// Whether it needs a further run: it neither shows the sign, nor has it not often enough.
-    pub(super) fn is_open(&self, sign: &Sign, seen: Count, most: u64) -> bool {
+    pub(super) fn is_open(&self, sign: &FailureDiff, seen: Count, most: u64) -> bool {
         let is_undecided = self.shown(sign) == 0 && seen.missed(self.held(sign)) >= LOW;
         is_undecided && self.passed_over.is_none() && (self.runs.len() as u64) < most
     }
 
     /// Number of runs that show it.
-    pub(super) fn shown(&self, sign: &Sign) -> u64 {
+    pub(super) fn shown(&self, sign: &FailureDiff) -> u64 {
         self.runs.iter().filter(|run| sign.shown_by(run)).count() as u64
     }
 
     /// Number of runs that reached a verdict without showing it.
-    pub(super) fn held(&self, sign: &Sign) -> u64 {
+    pub(super) fn held(&self, sign: &FailureDiff) -> u64 {
         let runs = self.runs.iter();
         let held = runs.filter(|run| run.is_decided() && !sign.shown_by(run));
         held.count() as u64
@@ -111,7 +111,7 @@ impl Look {
 }
 
 /// How often releases that show it did so.
-pub(super) fn count(looks: &[Look], sign: &Sign) -> Count {
+pub(super) fn count(looks: &[Look], sign: &FailureDiff) -> Count {
     let mut count = Count::default();
     for look in looks {
         let shown = look.shown(sign);
@@ -126,7 +126,7 @@ pub(super) fn count(looks: &[Look], sign: &Sign) -> Count {
 /// The end to run next: by turns until something distinguishes them, then the one without it. `None` when that is
 /// clear, an end says nothing, or its runs are used up.
 pub(super) fn next_end(ends: &[Look; 2], most: u64) -> Option<usize> {
-    let next = match Sign::between(ends) {
+    let next = match FailureDiff::between(ends) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
         Some(sign) => {
             let without = usize::from(sign.fixed);
@@ -252,13 +252,13 @@ mod tests {
         }
     }
 
-    fn ends(older: &[Outcome], newer: &[Outcome]) -> (Look, Look, Option<Sign>) {
+    fn ends(older: &[Outcome], newer: &[Outcome]) -> (Look, Look, Option<FailureDiff>) {
         let mut ends = [(); 2].map(|()| Look::new(&Version::new(3, 5, 0)));
         while let Some(end) = next_end(&ends, 20) {
             let run = [older, newer][end][ends[end].runs.len()].clone();
             ends[end].add(run);
         }
-        let sign = Sign::between(&ends);
+        let sign = FailureDiff::between(&ends);
         let [old, new] = ends;
         (old, new, sign)
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use checker::known::Symptom;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use scenarios::bugs::NEWEST;
@@ -16,7 +17,6 @@ use crate::hunt::finds::Entry;
 use crate::hunt::sequence::Sequence;
 use crate::hunt::session::Player;
 use crate::hunt::shrink::shrink;
-use crate::hunt::sign::Sign;
 use crate::launcher::launcher;
 use crate::{install, signals, subject};
 
@@ -101,7 +101,7 @@ pub(super) fn finish(
 fn smallest(
     player: &Player,
     sequence: &Sequence,
-    sign: &Sign,
+    sign: &Symptom,
     until: Instant,
 ) -> anyhow::Result<Sequence> {
     // Most finds do not need the restart at the end of a session, which doubles its cost.

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use checker::known::Symptom;
+
 use super::finish::finish;
 use super::shares::Shares;
 use super::worker::{self, Avoided, Shown, show};
@@ -19,7 +21,7 @@ use crate::hunt::finds::{Entry, Finds};
 use crate::hunt::places::{self, Place};
 use crate::hunt::progress::Progress;
 use crate::hunt::session::Player;
-use crate::hunt::sign::{Seen, Sign};
+use crate::hunt::sign::Seen;
 use crate::output::{self, OutputKind};
 
 /// How long new finds may be shrunk once the time is over.
@@ -134,7 +136,7 @@ pub(super) struct Hunt<'a> {
     /// The finds that are being shrunk, and those that time or the harness gave out on.
     finishing: BTreeSet<String>,
     given_up: BTreeSet<String>,
-    sightings: BTreeMap<Sign, u64>,
+    sightings: BTreeMap<Symptom, u64>,
     /// Sessions in a row that tested nothing, and plain ones still to come.
     vain: u64,
     plain: u64,

@@ -94,7 +94,7 @@ pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<S
                 .as_ref()
                 .filter(|_| outcome.verdict == Some(Verdict::Violated))
             {
-                Some(dir) => Seen::all_in(&judging::read_verdict(dir)?),
+                Some(dir) => Seen::of_run(dir, &judging::read_verdict(dir)?)?,
                 None => Vec::new(),
             };
             Shown {
