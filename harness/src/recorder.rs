@@ -24,6 +24,7 @@ use checker::history::{
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use tokio::sync::{mpsc, watch};
+use tracing::{debug, trace};
 
 use crate::clock::RunClock;
 use crate::secrets::Secrets;
@@ -43,6 +44,22 @@ enum Line {
     Observation(ObservationRecord),
     /// A request of the harness's own that is about to be sent. Its record is written with its answer.
     Asking(Asked),
+}
+
+impl Line {
+    /// Writes the line to the debug log. Records have no passwords or tokens, so the log has none either.
+    fn log(&self) {
+        fn json(record: &impl serde::Serialize) -> String {
+            serde_json::to_string(record).unwrap_or_default()
+        }
+        match self {
+            Self::History(record) => trace!("{}", json(record)),
+            Self::Observation(record @ ObservationRecord::Asked(_)) => trace!("{}", json(record)),
+            Self::Observation(record) => debug!("{}", json(record)),
+            Self::Fault(record) => debug!("{}", json(record)),
+            Self::Asking(_) => {}
+        }
+    }
 }
 
 /// A handle on the recorder; clones share it.
@@ -142,6 +159,7 @@ impl Recorder {
         if let Some(reason) = failure() {
             return Err(RecorderGone(reason));
         }
+        line.log();
         let sent = self.queue.send((self.clock.now(), line)).await;
         sent.map_err(|_| RecorderGone(failure().unwrap_or_else(|| "it has ended".into())))
     }

@@ -14,6 +14,7 @@ use scenarios::plan::{Action, Plan, StepPhase};
 use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tracing::debug;
 
 use crate::BUILD;
 use crate::admin::Admin;
@@ -92,6 +93,11 @@ pub async fn run(
     let (judgement, story) =
         tokio::task::spawn_blocking(move || judging::judge_and_write(&judged_dir, typed)).await??;
     let time_to_verdict = start.elapsed();
+    debug!(
+        verdict = judgement.verdict.name(),
+        ?time_to_verdict,
+        "judged the run"
+    );
     put_away(&dir, options, judgement.verdict)?;
     Ok(RunSummary {
         dir,
@@ -139,6 +145,7 @@ pub(crate) async fn record<T>(
     run_dir::write_whole(&dir.join("plan.toml"), plan.to_toml().as_bytes())?;
     run_dir::point(&options.out, "latest", &dir);
 
+    debug!(dir = %dir.display(), store = plan.store.spec, seed, "starting a run");
     let clock = RunClock::start();
     let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
     let driven = tokio::select! {

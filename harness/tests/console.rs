@@ -58,6 +58,32 @@ fn a_run_whose_readers_stop_goes_on_to_its_verdict() {
 }
 
 #[test]
+fn the_debug_log_goes_to_standard_error_only_on_request() {
+    let runs = tempfile::tempdir().unwrap();
+    let out = runs.path().to_str().unwrap();
+    let run = [
+        "run",
+        "steady",
+        "--members=1",
+        "--time=200ms",
+        "--json",
+        "--out",
+        out,
+    ];
+    for (flags, has_steps, has_requests) in [
+        (&[][..], false, false),
+        (&["-v"], true, false),
+        (&["-vv"], true, true),
+    ] {
+        let output = gauntlet(&[&run, flags].concat()).output().unwrap();
+        let log = String::from_utf8(output.stderr).unwrap();
+        serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap();
+        assert_eq!(log.contains("starting a member"), has_steps, "{log}");
+        assert_eq!(log.contains("\"invoke\""), has_requests, "{flags:?}");
+    }
+}
+
+#[test]
 fn a_signal_leaves_the_summary_of_the_runs_that_it_ends() {
     let runs = tempfile::tempdir().unwrap();
     let out = runs.path().to_str().unwrap();

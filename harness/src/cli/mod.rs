@@ -1,4 +1,4 @@
-//! The `gauntlet` command: flags, and one module a verb.
+//! The command line, with one module per command.
 
 mod audit;
 mod bisect;
@@ -8,8 +8,10 @@ mod check;
 mod check_file;
 mod ci;
 mod coverage;
+mod debug_log;
 mod doctor;
 mod etcd;
+mod help;
 mod history;
 mod hunt;
 mod inspect;
@@ -39,7 +41,7 @@ use std::process::ExitCode;
 
 use checker::history::ReadError;
 use checker::verdict::Exit;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use failpoints::ports::PortError;
 use scenarios::Scenario;
 
@@ -50,9 +52,9 @@ use crate::install::InstallError;
 use crate::run::Interrupted;
 use crate::subject::{self, Subject};
 
-/// What people come for.
-const BEGINNING: &str = "\
-gauntlet tests etcd, and stores with its API, for lost data and wrong answers under faults.
+/// Printed when gauntlet is called without arguments.
+const INTRODUCTION: &str = "\
+gauntlet tests etcd, and stores with its API, for lost data and wrong responses under faults.
 
 Is my release affected by known bugs?
   gauntlet audit 3.5.12
@@ -67,114 +69,121 @@ All commands: gauntlet --help";
 
 const EXIT_CODES: &str = "\
 Exit codes:
-   0  every check that applies holds (with --expect: as expected)
-   1  a guarantee is violated (with --expect: not as expected)
-   2  inconclusive: undecided, cut short, or data missing
-   3  safe, but the cluster did not recover in time
+   0  all applicable checks passed (with --expect: the expected verdict)
+   1  a guarantee was violated (with --expect: a different verdict)
+   2  inconclusive: interrupted, missing data or too little coverage
+   3  no safety violation, but the cluster did not recover in time
    4  nothing ran
-   5  a guarantee is violated, by known bugs of this release alone
-   6  your command failed, though every guarantee holds (gauntlet test)
-  64  wrong flags, files or names
-  70  the harness itself failed";
+   5  violations, all explained by known bugs of this release
+   6  your command failed, but the store kept its guarantees (gauntlet test)
+  64  invalid flags, files or names
+  70  gauntlet itself failed";
 
-/// Proves from recorded histories whether an etcd-compatible store keeps its guarantees.
+/// Tests etcd and compatible stores for lost data and wrong responses under faults.
 #[derive(Debug, Parser)]
 #[command(name = "gauntlet", version = crate::VERSION, after_help = EXIT_CODES)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
+    /// Log each step to standard error (-vv: each request too).
+    #[arg(short, long, global = true, action = clap::ArgAction::Count, display_order = 900)]
+    verbose: u8,
+}
+
+/// The definition of the command line, with its help screen.
+fn command() -> clap::Command {
+    help::with_groups(Cli::command())
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Run scenarios against a store and judge them.
+    /// Run scenarios against a store and check its guarantees.
     #[command(after_help = run::EXAMPLES)]
     Run(run::Args),
-    /// Guard a pipeline: run a suite on some stores, and fail for what the record of known bugs does not have.
+    /// Run a suite in a pipeline; fail on violations that are new.
     #[command(after_help = ci::EXAMPLES)]
     Ci(ci::Args),
-    /// Judge a run directory again, or a history that another tool recorded; with no store present.
+    /// Check a recorded run, or another tool's history.
     #[command(after_help = check::CHECK_EXAMPLES)]
     Check(check::CheckArgs),
-    /// Write the report of a run directory again.
+    /// Regenerate the HTML report of a run.
     #[command(after_help = check::REPORT_EXAMPLES)]
     Report(check::ReportArgs),
-    /// Show all runs in a browser: search them, compare two, watch one go on.
+    /// Search, compare and follow runs in a browser.
     #[command(after_help = serve::EXAMPLES)]
     Serve(serve::Args),
-    /// Convert histories from one tool's format to another's.
+    /// Convert a history to another tool's format.
     #[command(subcommand)]
     History(history::Verb),
-    /// Run a plan again, from a run directory, an archive of one or a report, and say how often its verdict
-    /// comes back.
+    /// Repeat a recorded run to reproduce its verdict.
     #[command(after_help = reproduce::EXAMPLES)]
     Reproduce(reproduce::Args),
-    /// Find the smallest plan that still violates the same guarantee, and so what matters.
+    /// Reduce a failing run to the smallest plan that still fails.
     #[command(after_help = shrink::EXAMPLES)]
     Shrink(shrink::Args),
-    /// Say which known bugs affect a release, the worst first, and which upgrade fixes them.
+    /// List the known bugs of a release, and the upgrade that fixes them.
     #[command(after_help = audit::EXAMPLES)]
     Audit(audit::Args),
-    /// Find the first release that behaves otherwise in a scenario.
+    /// Find the release that introduced or fixed a failure.
     #[command(after_help = bisect::EXAMPLES)]
     Bisect(bisect::Args),
-    /// Switch on each known bug of the embedded store and see that it is caught.
+    /// Plant each bug in the embedded store and verify that it is caught.
     #[command(after_help = selftest::EXAMPLES)]
     Selftest(selftest::Args),
-    /// Measure what of etcd's code scenarios reach.
+    /// Measure how much of etcd's code the scenarios reach.
     #[command(after_help = coverage::EXAMPLES)]
     Coverage(coverage::Args),
-    /// Measure every known bug on releases that have it and on releases that do not.
+    /// Measure how often each known bug reproduces on each release.
     #[command(after_help = ledger::EXAMPLES)]
     Ledger(ledger::Args),
-    /// Look for bugs that nobody knows.
+    /// Search for unknown bugs with random requests and faults.
     #[command(after_help = hunt::EXAMPLES)]
     Hunt(hunt::Args),
-    /// Read members' files: which one is odd, since when, and what to do.
+    /// Compare members' data; find which one diverged, and when.
     #[command(after_help = inspect::EXAMPLES)]
     Inspect(inspect::Args),
-    /// Run your own tests on a cluster that misbehaves, and judge what the store did meanwhile.
+    /// Run your own tests against a cluster under faults.
     #[command(after_help = test::EXAMPLES)]
     Test(test::Args),
-    /// List the scenarios.
+    /// List the built-in scenarios and the known bugs.
     List(list::Args),
-    /// Install and find etcd releases.
+    /// Install and locate etcd releases.
     #[command(subcommand, after_help = etcd::EXAMPLES)]
     Etcd(etcd::Verb),
-    /// Check the design behind a scenario in every state, with its bug and without.
+    /// Model-check a part of etcd's design, with and without its bug.
     #[command(after_help = model::EXAMPLES)]
     Model(model::Args),
-    /// Find functions of a Go binary: where they begin and return, and whether one can be skipped.
+    /// List the functions of a Go binary that faults can target.
     #[command(after_help = symbols::EXAMPLES)]
     Symbols(symbols::Args),
     /// Delete old run directories.
     #[command(after_help = prune::EXAMPLES)]
     Prune(prune::Args),
-    /// Print a shell's completions of this command line.
+    /// Print shell completions.
     Completions(shell::Completions),
     /// Write a manual page for each command.
     Man(shell::Man),
-    /// Say what this machine allows, and what to do about what it does not.
+    /// Check which faults this machine supports.
     Doctor(doctor::Args),
-    /// Run one member of the embedded store, with etcd's flags; `gauntlet store --help` has them.
+    /// Run one member of the embedded store, with etcd's flags.
     #[command(disable_help_flag = true, disable_version_flag = true)]
     Store {
-        /// Arguments that the store itself reads.
+        /// The store's flags; see `gauntlet store --help`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
 }
 
-/// Bugs that a user knows of.
+/// The `--known` flag.
 #[derive(Debug, clap::Args)]
 struct KnownBugs {
-    /// A file of further known bugs, in the form of the built-in ones (docs/bug-format.md).
+    /// A file of additional known bugs, in the format of the built-in list (docs/bug-format.md).
     #[arg(long, value_name = "FILE")]
     known: Option<String>,
 }
 
 impl KnownBugs {
-    /// Adds them to the known-bug list, which must not have been read yet.
+    /// Adds the file to the known-bug list. Call this before the list is first read.
     fn read(&self) -> anyhow::Result<()> {
         self.known
             .as_ref()
@@ -191,21 +200,20 @@ impl KnownBugs {
     }
 }
 
-/// A scenario by its name or path. What of its file has no effect is reported.
+/// Loads a scenario by name or path, and warns about parts of its file that are ignored.
 fn scenario(name: &str) -> anyhow::Result<Scenario> {
     if hunt::replay::is_sequence(name) {
         return Err(usage(format!(
-            "{name} is no scenario file: give the requests of a find to gauntlet hunt --replay"
+            "{name} is not a scenario file: pass the requests of a finding to gauntlet hunt --replay"
         )));
     }
     let found = scenarios::find(name)?;
-    for one in &found.passed_over {
-        errln!("gauntlet: {name}:{one}");
+    for warning in &found.passed_over {
+        errln!("gauntlet: {name}:{warning}");
     }
     Ok(found)
 }
 
-/// Those that were named, in their order.
 fn scenarios(names: &[String]) -> anyhow::Result<Vec<Scenario>> {
     names.iter().map(|name| scenario(name)).collect()
 }
@@ -224,13 +232,14 @@ fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
 #[error("{0}")]
 struct Usage(String);
 
-/// Runs the command line of this process and gives its exit code.
+/// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
     if std::env::args_os().len() == 1 {
-        errln!("{BEGINNING}");
+        errln!("{INTRODUCTION}");
         return exit_code(Exit::Usage);
     }
-    let cli = match Cli::try_parse() {
+    let matches = command().try_get_matches();
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             let _ = error.print();
@@ -238,7 +247,8 @@ pub fn main() -> ExitCode {
             return exit_code(if wrong { Exit::Usage } else { Exit::Holds });
         }
     };
-    // The hook has printed where, and what, on standard error.
+    debug_log::init(cli.verbose);
+    // The panic hook has already printed the message and its location.
     std::panic::catch_unwind(|| run_verb(cli.verb))
         .unwrap_or_else(|_| exit_code(Exit::HarnessFault))
 }
@@ -314,17 +324,17 @@ fn usage(message: impl Into<String>) -> anyhow::Error {
     Usage(message.into()).into()
 }
 
-/// A run directory as given: it must be one.
+/// Returns the canonical path of `dir`, or a usage error if it is not a run directory.
 fn run_directory(dir: &std::path::Path) -> anyhow::Result<PathBuf> {
     if !dir.is_dir() {
         return Err(usage(format!(
-            "{} is no directory: give a run directory, for example runs/latest",
+            "{} is not a directory: pass a run directory, for example runs/latest",
             dir.display()
         )));
     }
     if !dir.join("plan.toml").is_file() {
         return Err(usage(format!(
-            "{} is no run directory: it has no plan.toml. Run directories are runs/<scenario>/<time>-<seed>-<pid>, and runs/latest points at the last one",
+            "{} is not a run directory: it has no plan.toml. Run directories are runs/<scenario>/<time>-<seed>-<pid>, and runs/latest points at the last one",
             dir.display()
         )));
     }

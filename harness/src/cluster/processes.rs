@@ -108,6 +108,7 @@ impl Cluster {
         spec.namespaces.extend(member.namespace.clone());
         let disks = inner.disks.iter().map(|disks| disks.namespace());
         spec.namespaces.extend(disks);
+        ::tracing::debug!(member = name, binary = %binary.display(), args = ?spec.args, "starting a member");
         let started = Instant::now();
         let process = inner
             .spawner
