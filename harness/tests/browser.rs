@@ -95,6 +95,7 @@ fn judged(run: &str, dir: &Path) -> Judgement {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn every_kind_of_verdict_can_be_read() {
     let mut browser = Browser::start();
     let mut broken = BTreeSet::new();
@@ -116,6 +117,7 @@ fn every_kind_of_verdict_can_be_read() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn what_the_store_says_is_text() {
     let mut browser = Browser::start();
     let page = pictures().join("hostile.html");
@@ -129,6 +131,7 @@ fn what_the_store_says_is_text() {
 const WIDE: &str = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
 
 #[test]
+#[ignore = "needs Chromium"]
 fn runs_are_browsed() {
     let runs = tempfile::tempdir().expect("a directory");
     let names = ["3.5.1/defrag-crash", "3.6.17/defrag-crash"].map(|run| {
@@ -195,6 +198,7 @@ fn measure(browser: &mut Browser, name: &str, requests: usize) -> [f64; 4] {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_long_run_opens_as_fast_as_a_short_one() {
     let mut browser = Browser::start();
     let [bytes, ready, ..] = measure(&mut browser, "ten-thousand", 10_000);

@@ -289,17 +289,10 @@ fn an_archive_is_judged_like_what_it_holds() {
 }
 
 #[test]
+#[ignore = "needs GAUNTLET_CORPUS"]
 fn the_corpora() {
-    let given = std::env::var_os("GAUNTLET_CORPUS").map(PathBuf::from);
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpus");
-    let corpus = given.unwrap_or_else(beside).join("porcupine");
-    if !corpus.is_dir() {
-        println!(
-            "SKIPPED: no corpus in {}; set GAUNTLET_CORPUS",
-            corpus.display()
-        );
-        return;
-    }
+    let corpus = std::env::var_os("GAUNTLET_CORPUS").expect("GAUNTLET_CORPUS is set");
+    let corpus = PathBuf::from(corpus).join("porcupine");
     let table = std::fs::read_to_string(corpus.join("verdicts.tsv")).expect("a table");
     let mut checked = 0;
     for line in table.lines().skip(1) {

@@ -48,7 +48,12 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 /// A process of its own that installs `version` with the options its environment gives.
 fn child(version: &str, cache_home: &Path, base_url: &str) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["this_process_installs", "--exact", "--nocapture"])
+        .args([
+            "this_process_installs",
+            "--ignored",
+            "--exact",
+            "--nocapture",
+        ])
         .env(CHILD_INSTALLS, version)
         .env("XDG_CACHE_HOME", cache_home)
         .env(BASE_URL_VARIABLE, base_url)
@@ -58,14 +63,14 @@ fn child(version: &str, cache_home: &Path, base_url: &str) -> Child {
         .unwrap()
 }
 
-/// The part of [`child`] that runs in the child; nothing to do otherwise.
+/// The part of [`child`] that runs in the child process.
 #[test]
+#[ignore = "other tests run it as a child process"]
 fn this_process_installs() {
-    if let Ok(wanted) = std::env::var(CHILD_INSTALLS) {
-        let options = Options::from_env().unwrap();
-        let installed = install(&version(&wanted), &options, &mut |line| println!("{line}"));
-        println!("binary={}", installed.unwrap().binary.display());
-    }
+    let wanted = std::env::var(CHILD_INSTALLS).unwrap();
+    let options = Options::from_env().unwrap();
+    let installed = install(&version(&wanted), &options, &mut |line| println!("{line}"));
+    println!("binary={}", installed.unwrap().binary.display());
 }
 
 fn finish(child: Child) -> String {
@@ -313,6 +318,7 @@ fn a_binary_of_ones_own_is_checked_before_use() {
 }
 
 #[test]
+#[ignore = "needs pip and the network"]
 fn with_no_release_server_the_wheel_is_used() {
     let home = tempfile::tempdir().unwrap();
     let printed = finish(child("3.5.0", home.path(), NOBODY_LISTENS));
@@ -333,6 +339,7 @@ fn with_no_release_server_the_wheel_is_used() {
 }
 
 #[test]
+#[ignore = "needs Debian and the network"]
 fn debian_serves_this_release_and_the_next() {
     let cache = tempfile::tempdir().unwrap();
     let options = Options {

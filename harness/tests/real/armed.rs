@@ -28,6 +28,7 @@ fn comes_to(scenario: &str, store: &str, more: &[&str], verdict: &str) -> Vec<se
 
 /// <https://github.com/etcd-io/etcd/issues/13766>
 #[test]
+#[ignore = "needs etcd releases"]
 fn issue_13766_is_found_in_3_5_1_and_not_in_fixed_releases() {
     comes_to("apply-crash", "etcd@3.5.1", &[], "violated");
     comes_to("apply-crash", "etcd@3.5.16", &[], "holds");
@@ -36,6 +37,7 @@ fn issue_13766_is_found_in_3_5_1_and_not_in_fixed_releases() {
 
 /// <https://github.com/etcd-io/etcd/issues/14370>
 #[test]
+#[ignore = "needs etcd releases"]
 fn issue_14370_is_found_in_3_5_1_and_not_in_fixed_releases() {
     comes_to("wal-crash", "etcd@3.5.1", &[], "violated");
     comes_to("wal-crash", "etcd@3.5.16", &[], "holds");
@@ -45,6 +47,7 @@ fn issue_14370_is_found_in_3_5_1_and_not_in_fixed_releases() {
 /// <https://github.com/etcd-io/etcd/issues/14571>,
 /// <https://github.com/etcd-io/etcd/issues/14685>
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_known_bug_is_back_where_its_fix_is_skipped_and_is_named_as_planted() {
     for (scenario, store, bug) in [
         ("auth-member-add", "etcd@3.5.16", "14571"),
@@ -68,6 +71,7 @@ fn a_known_bug_is_back_where_its_fix_is_skipped_and_is_named_as_planted() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_bug_that_cannot_be_planted_is_refused_and_one_that_is_there_is_reported() {
     let gauntlet = Gauntlet::new();
     let refused = gauntlet.call(&["run", "steady", "--store", "etcd@3.4.23", "--bug", "14685"]);
@@ -108,6 +112,7 @@ after = "300 ms"
 "#;
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_run_whose_fault_was_never_hit_is_not_green_unless_the_fault_is_optional() {
     for (optional, verdict) in [("false", "inconclusive"), ("true", "holds")] {
         let dir = tempfile::tempdir().unwrap();
@@ -118,6 +123,7 @@ fn a_run_whose_fault_was_never_hit_is_not_green_unless_the_fault_is_optional() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_function_that_the_binary_lacks_is_reported_before_the_run_with_the_nearest_names() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("lacks.toml");
@@ -141,18 +147,15 @@ fn a_function_that_the_binary_lacks_is_reported_before_the_run_with_the_nearest_
 
 /// Eight steps of four kinds a round. By hand, 200 rounds: `ROUNDS=200`.
 #[test]
+#[ignore = "needs root and etcd releases"]
 fn after_rounds_of_faults_of_every_kind_the_cluster_is_healthy() {
     let rounds = std::env::var("ROUNDS").unwrap_or_else(|_| "20".into());
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("rounds.toml");
     let scenario = include_str!("rounds.toml").replace("ROUNDS", &rounds);
     std::fs::write(&file, scenario).unwrap();
-    if nix::unistd::geteuid().is_root() {
-        let lines = comes_to(file.to_str().unwrap(), "etcd@3.5.16", &[], "holds");
-        assert_eq!(lines[0]["faults_failed"], 0, "{lines:?}");
-    } else {
-        eprintln!("skipped: the disk of these rounds needs root");
-    }
+    let lines = comes_to(file.to_str().unwrap(), "etcd@3.5.16", &[], "holds");
+    assert_eq!(lines[0]["faults_failed"], 0, "{lines:?}");
 }
 
 const HELD: &str = r#"
@@ -204,6 +207,7 @@ fn held(gauntlet: &Gauntlet) -> (Child, u32) {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_tracer_that_is_killed_is_no_fault_of_the_store() {
     let gauntlet = Gauntlet::new();
     let (child, tracer) = held(&gauntlet);
@@ -218,6 +222,7 @@ fn a_tracer_that_is_killed_is_no_fault_of_the_store() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn sigkill_of_the_harness_while_a_member_is_held_leaves_nothing() {
     let gauntlet = Gauntlet::new();
     let (mut child, _) = held(&gauntlet);
@@ -247,11 +252,12 @@ fn sigkill_of_the_harness_while_a_member_is_held_leaves_nothing() {
 
 /// Everything but disk and namespaces works for an ordinary user.
 #[test]
+#[ignore = "needs root and etcd releases"]
 fn without_root_faults_at_functions_and_system_calls_work() {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: every other test here runs without root already");
-        return;
-    }
+    assert!(
+        nix::unistd::geteuid().is_root(),
+        "changing the user needs root"
+    );
     let dir = tempfile::tempdir_in("/tmp").unwrap();
     let public = std::os::unix::fs::PermissionsExt::from_mode(0o777);
     std::fs::set_permissions(dir.path(), public).unwrap();

@@ -79,6 +79,7 @@ fn a_missing_binary_and_one_that_is_not_etcd_are_distinguished() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_flag_that_the_release_does_not_have_is_the_users_error() {
     let flag = "--etcd-arg=--experimental-foo=1";
     refused(
@@ -118,16 +119,11 @@ fn a_port_in_use_is_named() {
     refused(&gauntlet, &args, 64, &[&port, "in use"]);
 }
 
-/// A file system of this size, unmounted when dropped. Mounting needs root; without it the test
-/// says that it did not run.
+/// A file system of this size, unmounted when dropped. Mounting needs root.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    fn mount(dir: &std::path::Path, mebibytes: u32) -> Option<Self> {
-        if !nix::unistd::geteuid().is_root() {
-            println!("SKIPPED: mounting a small file system needs root");
-            return None;
-        }
+    fn mount(dir: &std::path::Path, mebibytes: u32) -> Self {
         std::fs::create_dir(dir).unwrap();
         let size = format!("size={mebibytes}m");
         let status = std::process::Command::new("mount")
@@ -136,7 +132,7 @@ impl SmallDisk {
             .status()
             .unwrap();
         assert!(status.success(), "mount");
-        Some(Self(dir.to_owned()))
+        Self(dir.to_owned())
     }
 }
 
@@ -150,12 +146,11 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs root and etcd releases"]
 fn a_full_disk_is_refused_before_and_named_during_a_run() {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path().join("small");
-    let Some(_disk) = SmallDisk::mount(&dir, 20) else {
-        return;
-    };
+    let _disk = SmallDisk::mount(&dir, 20);
     refused(
         &gauntlet,
         &["run", "steady", "--out", "small"],
@@ -164,9 +159,7 @@ fn a_full_disk_is_refused_before_and_named_during_a_run() {
     );
 
     let dir = gauntlet.out.path().join("larger");
-    let Some(_disk) = SmallDisk::mount(&dir, 500) else {
-        return;
-    };
+    let _disk = SmallDisk::mount(&dir, 500);
     let mut args = vec![
         "run",
         "steady",

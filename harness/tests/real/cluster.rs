@@ -69,6 +69,7 @@ after = "300 ms"
 "#;
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn learners_promotion_removal_pauses_and_terminations_hold_on_a_users_scenario() {
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("membership.toml"), MEMBERSHIP).unwrap();

@@ -1,24 +1,15 @@
-//! Members on disks of ours. They need root; without it a run says so and is none.
-
-use std::os::unix::fs::MetadataExt;
+//! Members on simulated disks.
 
 use crate::support::{Gauntlet, dir_of, text};
 
 const STORE: [&str; 2] = ["--store", "etcd@3.5.16"];
 
-fn is_root() -> bool {
-    std::fs::metadata("/proc/self").unwrap().uid() == 0
-}
-
 #[test]
+#[ignore = "needs root, /dev/fuse and etcd releases"]
 fn power_losses_are_reported_and_kept_data_are_plain_files() {
     let gauntlet = Gauntlet::new();
     let args = ["power-loss", "--seed", "3", "--keep-data"];
     let (lines, code) = gauntlet.run(&[&args[..], &STORE].concat());
-    if !is_root() {
-        assert_eq!(code, 4, "{lines:?}");
-        return;
-    }
     assert_eq!(code, 0, "{lines:?}");
     let dir = dir_of(&lines[0]);
     let faults = text(&dir.join("faults.jsonl"));
@@ -42,11 +33,8 @@ fn power_losses_are_reported_and_kept_data_are_plain_files() {
 }
 
 #[test]
+#[ignore = "needs root, /dev/fuse and etcd releases"]
 fn a_member_whose_disk_fails_may_end_and_comes_back() {
-    if !is_root() {
-        eprintln!("skipped: disks of ours need root");
-        return;
-    }
     let gauntlet = Gauntlet::new();
     let scenario = gauntlet.out.path().join("bad-sync.toml");
     let text_of = r#"

@@ -98,6 +98,7 @@ when = { hit = "nowhere", within = "60 s" }
 "#;
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_fault_that_cannot_be_armed_ends_the_run() {
     let gauntlet = Gauntlet::new();
     std::fs::write(gauntlet.out.path().join("unarmed.toml"), UNARMED).unwrap();

@@ -146,6 +146,7 @@ fn a_hunt_that_is_stopped_early_is_inconclusive() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn known_bugs_are_allowed_and_shrunk_only_on_request() {
     let gauntlet = Gauntlet::new();
     let lines = [
@@ -193,6 +194,7 @@ fn two_stores_that_answer_differently_are_a_find() {
 
 /// etcd #22209, behind a put that could have shown the same key.
 #[test]
+#[ignore = "needs etcd releases"]
 fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
     let gauntlet = Gauntlet::new();
     let operations = json!([
@@ -219,6 +221,7 @@ fn an_earlier_find_is_replayed_and_the_script_of_its_page_shows_it() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_read_with_an_empty_range_end_is_a_find_where_it_gets_further_keys() {
     let gauntlet = Gauntlet::new();
     let lines = [
@@ -246,6 +249,7 @@ fn a_read_with_an_empty_range_end_is_a_find_where_it_gets_further_keys() {
 
 /// etcd does not start with the second of these flags alone, and shrinking tries that.
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_find_is_shrunk_though_a_smaller_cluster_does_not_start() {
     let gauntlet = Gauntlet::new();
     let flags = ["", "Persist"].map(|end| format!("--feature-gates=LeaseCheckpoint{end}=true"));
@@ -292,6 +296,7 @@ fn a_finding_in_a_mixed_cluster_is_a_bug_of_the_release_that_responded() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn bisect_takes_the_requests_of_a_find() {
     let gauntlet = Gauntlet::new();
     let lines = [
@@ -334,6 +339,7 @@ fn a_request_about_the_added_member_spares_one_that_has_joined() {
 
 /// A member can end before its removal is answered, so its end is expected from before the request.
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
     let gauntlet = Gauntlet::new();
     assert_eq!(call(&gauntlet, "etcd install 3.7.4").0, 0);
@@ -352,6 +358,7 @@ fn a_removal_explains_the_end_of_any_member_but_the_last_voter() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn calls_that_need_an_earlier_one_are_accepted() {
     let gauntlet = Gauntlet::new();
     let learner = json!({"peerURLs": ["http://127.0.0.1:$port1"], "isLearner": true});
@@ -396,6 +403,7 @@ fn a_hunt_waits_for_one_that_is_ending_and_not_for_one_that_runs() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_hunt_goes_on_when_its_executable_is_gone() {
     let gauntlet = Gauntlet::new();
     assert_eq!(call(&gauntlet, "etcd install 3.5.1").0, 0);
@@ -415,6 +423,7 @@ fn a_hunt_goes_on_when_its_executable_is_gone() {
 
 /// etcd PR 13541 needs a defragmentation while one function runs, and no write meanwhile. About every second run shows it.
 #[test]
+#[ignore = "needs etcd releases"]
 fn maintenance_overtakes_a_function_that_the_sweep_holds() {
     let gauntlet = Gauntlet::new();
     let part = ["kvsToEvents", "(*watchableStore).notify"].map(|function| {

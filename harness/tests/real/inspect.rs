@@ -35,6 +35,7 @@ fn inspect(gauntlet: &Gauntlet, files: &[&Path]) -> (serde_json::Value, i32) {
 
 /// <https://github.com/etcd-io/etcd/issues/14685>
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
     let gauntlet = Gauntlet::new();
     let data = data(&gauntlet, "defrag-crash", "etcd@3.5.1", "violated");
@@ -62,6 +63,7 @@ fn a_member_that_will_apply_entries_twice_is_named_with_the_bug() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn sound_members_are_the_same_and_damage_is_reported_and_ends_nothing() {
     let gauntlet = Gauntlet::new();
     let data = data(&gauntlet, "steady", "etcd@3.6.17", "holds");
@@ -178,6 +180,7 @@ impl Alone {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn running_members_are_compared_by_reads() {
     let gauntlet = Gauntlet::new();
     let installed = gauntlet.call(&["etcd", "install", "3.6.17"]);

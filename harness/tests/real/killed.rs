@@ -66,11 +66,13 @@ fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn sigkill_leaves_no_member_and_never_a_holds() {
     end_in_mid_run(Signal::SIGKILL);
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn ctrl_c_leaves_no_member_and_never_a_holds() {
     end_in_mid_run(Signal::SIGINT);
 }

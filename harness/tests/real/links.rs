@@ -40,6 +40,7 @@ fn scenario(gauntlet: &Gauntlet, cluster: &str, steps: &str) {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_mute_leader_follows_another_and_what_links_did_is_reported() {
     let gauntlet = Gauntlet::new();
     scenario(&gauntlet, "peer_proxies = true\ntls = true", STEPS);
@@ -55,6 +56,7 @@ fn a_mute_leader_follows_another_and_what_links_did_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root and etcd releases"]
 fn namespaces_lose_packets_under_tls_where_they_can_be_had() {
     let gauntlet = Gauntlet::new();
     // Acknowledgements are lost too, so it is up to chance whether the mute leader still hears that
@@ -65,10 +67,6 @@ fn namespaces_lose_packets_under_tls_where_they_can_be_had() {
         "network = \"namespaces\"\ntls = true\nheartbeat = \"50 ms\"\nelection = \"500 ms\"";
     scenario(&gauntlet, cluster, &steps);
     let (lines, code) = gauntlet.run(&["./links.toml", "--store", "etcd@3.5.16", "--seed", "6"]);
-    if !nix::unistd::geteuid().is_root() {
-        assert_eq!((code, &lines[0]["verdict"]), (4, &"skipped".into()));
-        return;
-    }
     assert_eq!(code, 0, "{lines:?}");
     assert_eq!(lines[0]["faults"], 4, "every step was done: {lines:?}");
     let faults = text(&dir_of(&lines[0]).join("faults.jsonl"));

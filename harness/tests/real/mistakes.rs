@@ -69,10 +69,8 @@ target = "behind"
 #[test]
 #[ignore = "gauntlet test runs it"]
 fn program() {
-    let (Ok(program), Ok(endpoints)) = (std::env::var(PROGRAM), std::env::var("ETCD_ENDPOINTS"))
-    else {
-        return;
-    };
+    let program = std::env::var(PROGRAM).unwrap();
+    let endpoints = std::env::var("ETCD_ENDPOINTS").unwrap();
     let mistake = std::env::var(MISTAKE).is_ok();
     let members = Members(endpoints.split(',').map(str::to_owned).collect());
     let runtime = tokio::runtime::Runtime::new().unwrap();

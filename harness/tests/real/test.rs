@@ -11,9 +11,7 @@ use crate::support::Gauntlet;
 #[test]
 #[ignore = "gauntlet test runs it"]
 fn client() {
-    let Ok(endpoints) = std::env::var("ETCD_ENDPOINTS") else {
-        return;
-    };
+    let endpoints = std::env::var("ETCD_ENDPOINTS").unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let began = Instant::now();

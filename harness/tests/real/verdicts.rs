@@ -3,6 +3,7 @@
 use crate::support::{Gauntlet, dir_of, text};
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
     let gauntlet = Gauntlet::new();
     for version in [
@@ -45,6 +46,7 @@ fn steady_traffic_holds_on_each_release_and_leaves_a_whole_run_directory() {
 /// The canary: if this bug, known to be in the release, is not found, the harness is broken.
 /// <https://github.com/etcd-io/etcd/issues/14685>
 #[test]
+#[ignore = "needs etcd releases"]
 fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
     let gauntlet = Gauntlet::new();
     let args = [
@@ -93,6 +95,7 @@ fn issue_14685_is_found_in_3_5_1_explained_and_checked_again_offline() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn issue_14685_is_fixed_in_3_5_16_and_was_never_in_3_4() {
     let gauntlet = Gauntlet::new();
     for store in ["etcd@3.5.16", "etcd@3.4.23"] {
@@ -111,6 +114,7 @@ fn issue_14685_is_fixed_in_3_5_16_and_was_never_in_3_4() {
 
 /// <https://github.com/etcd-io/etcd/issues/13883>
 #[test]
+#[ignore = "needs etcd releases"]
 fn issue_13883_is_found_in_3_5_1_and_not_in_3_5_16() {
     let gauntlet = Gauntlet::new();
     let args = ["auth-stale-permissions", "--seed", "1", "--expect"];
@@ -121,6 +125,7 @@ fn issue_13883_is_found_in_3_5_1_and_not_in_3_5_16() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_member_added_under_auth_refuses_tokens_in_3_5_1_and_not_in_3_5_16() {
     let gauntlet = Gauntlet::new();
     let args = ["auth-member-add", "--seed", "1", "--expect"];
@@ -137,6 +142,7 @@ fn a_member_added_under_auth_refuses_tokens_in_3_5_1_and_not_in_3_5_16() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn a_violation_is_reproduced_from_its_directory() {
     let gauntlet = Gauntlet::new();
     let (lines, _) = gauntlet.run(&[
@@ -166,6 +172,7 @@ fn a_violation_is_reproduced_from_its_directory() {
 }
 
 #[test]
+#[ignore = "needs etcd releases"]
 fn ends_that_behave_alike_have_nothing_between_them() {
     let gauntlet = Gauntlet::new();
     let ends = ["--from", "3.5.0", "--to", "v3.5.1", "--runs", "1", "--json"];

@@ -1,0 +1,26 @@
+//! End-to-end tests of the `gauntlet` binary on real clusters.
+//!
+//! Tests on the embedded store run by default. Tests that need etcd releases or root are ignored with that reason, and
+//! `.ci/run` runs them. They install the releases that they need.
+
+mod support;
+
+mod armed;
+mod bad_input;
+mod builds;
+mod checks;
+mod ci;
+mod cluster;
+mod cmd;
+mod disk;
+mod effects;
+mod embedded;
+mod hunt;
+mod inspect;
+mod killed;
+mod links;
+mod mistakes;
+mod recipes;
+mod test;
+mod together;
+mod verdicts;
