@@ -1,5 +1,5 @@
 //! Compiles `proto/` to gRPC client and server code, without an installed protocol compiler.
-//! With the feature `grpc` off it does nothing and has no dependency.
+//! Without the `grpc` feature it does nothing and has no dependencies.
 
 #[cfg(feature = "grpc")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,10 +1,10 @@
-//! Sends and receives messages as bytes, for calls that are found by name in the descriptors.
+//! A raw-bytes codec, for calls that are looked up by name in the protobuf descriptors.
 
 use prost::bytes::{Buf as _, BufMut as _};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Leaves messages as they are.
+/// A codec that passes encoded messages through unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bytes;
 

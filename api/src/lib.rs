@@ -1,19 +1,14 @@
-//! etcd's protocol, as code and as facts. Every other crate of gauntlet that speaks to a member
-//! or judges a member's answers starts here.
+//! etcd's protocol and its semantics, for every gauntlet crate that talks to a member or checks its responses.
 //!
-//! A short tour:
+//! - `pb` (feature `grpc`, on by default) has the messages, clients and servers for all of etcd's client
+//!   services and for gRPC health, compiled from `proto/` at build time.
+//! - `codec` (also feature `grpc`) sends messages as raw bytes.
+//! - [`errors`] lists the errors that prove, or only claim, that a request had no effect.
+//! - [`revisions`] defines what the revision in a response header means, and for which responses it
+//!   orders the request relative to writes.
 //!
-//! - `pb` (feature `grpc`, on by default) is the wire: messages, clients and servers for all of
-//!   etcd's client services and for gRPC health, compiled from `proto/` at build time.
-//! - `codec` (with `grpc`, too) sends messages as bytes.
-//! - [`errors`] says which errors prove that a request had no effect, which only claim it, and
-//!   that all others prove nothing.
-//! - [`revisions`] says what the revision in a response header means, and which of them place a
-//!   request in the order of writes.
-//!
-//! The last two are plain tables with the lines of etcd's source that they were read from. With
-//! `default-features = false` they are all there is, and the crate has no dependency: a checker
-//! can use them without building a gRPC stack.
+//! The last two are plain tables that cite etcd's source. With `default-features = false` the crate has
+//! only these and no dependencies, so a checker can use them without building a gRPC stack.
 
 #![forbid(unsafe_code)]
 

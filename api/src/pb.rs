@@ -13,8 +13,8 @@
 //!         value: b"v".to_vec(),
 //!         ..Default::default()
 //!     };
-//!     let answer = kv.put(request).await?.into_inner();
-//!     Ok(answer.header.map_or(0, |header| header.revision))
+//!     let response = kv.put(request).await?.into_inner();
+//!     Ok(response.header.map_or(0, |header| header.revision))
 //! }
 //! ```
 
@@ -24,19 +24,17 @@ pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Package `v3lockpb`: the service Lock.
 #[allow(unreachable_pub, clippy::all)]
 pub mod v3lockpb {
     tonic::include_proto!("v3lockpb");
 }
 
-/// Package `v3electionpb`: the service Election.
 #[allow(unreachable_pub, clippy::all)]
 pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
 }
 
-/// Package `storagepb`: what members write into their files.
+/// Package `storagepb`: etcd's on-disk formats.
 #[allow(unreachable_pub, clippy::all)]
 pub mod storagepb {
     tonic::include_proto!("storagepb");
@@ -56,7 +54,7 @@ pub mod authpb {
 
 /// Package `grpc.health.v1`: the standard health service.
 ///
-/// etcd 3.4 and 3.5.1 answer "serving" unconditionally, so it says nothing about readiness.
+/// etcd 3.4 and 3.5.1 always report SERVING, so this does not indicate readiness.
 #[allow(unreachable_pub, clippy::all)]
 pub mod health {
     tonic::include_proto!("grpc.health.v1");

@@ -1,8 +1,8 @@
-//! Says what the revision in a response header means.
+//! Defines what the revision in a response header means.
 //!
-//! Every header carries a `revision`, but only some of them place the request in the order of all
-//! writes. A checker that orders requests by the others is wrong on a correct etcd. The table was
-//! read in etcd's source at v3.5.16, v3.5.1 and v3.4.23.
+//! Every header has a `revision`, but it orders the request relative to writes only for some kinds of
+//! response. A checker that relied on the others would report violations on a correct etcd. The table
+//! is based on etcd's source at v3.5.16, v3.5.1 and v3.4.23.
 //!
 //! ```
 //! use api::revisions::{meaning, Meaning, ResponseKind};
@@ -14,20 +14,19 @@
 //!
 //! # As bounds
 //!
-//! Say *place* for the last write at or before the request in the order of all writes. An answer's
-//! revision R then gives:
+//! A request's *place* is the revision of the last write at or before it in the total order of writes.
+//! A response's revision R bounds the place as follows:
 //!
-//! | meaning | place ≤ R | R ≤ place | the store had reached R when the answer came |
+//! | meaning | place ≤ R | R ≤ place | the store had reached R before the response |
 //! |---|---|---|---|
 //! | exact | yes | yes | yes |
 //! | lower bound (compactions, alarms, downgrades) | yes | no | yes |
-//! | member-local | no | no, but for [`LeaseKeepAlive`](ResponseKind::LeaseKeepAlive) | yes |
+//! | member-local | no | only for [`LeaseKeepAlive`](ResponseKind::LeaseKeepAlive) | yes |
 //!
-//! [`ResponseKind::place_at_most`] and [`ResponseKind::place_at_least`] say the same. [`SEEN`] has
-//! what real members answered under concurrent writes, compared with their raft logs.
+//! [`ResponseKind::place_at_most`] and [`ResponseKind::place_at_least`] implement this table. [`SEEN`]
+//! compares real members' responses under concurrent writes with their raft logs.
 //!
-//! Only `revision` is exact where the table says so: `raft_term` is filled in just before the
-//! answer is sent, and is the member's term at that moment.
+//! The table only covers `revision`. `raft_term` is always the member's term just before it responds.
 
 mod seen;
 
@@ -35,19 +34,17 @@ use std::fmt;
 
 pub use seen::{SEEN, Seen};
 
-/// What a header's revision says about the place of the request.
+/// The relation between a header's revision and the request's position in the order of writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Meaning {
-    /// Order key: the request saw or made exactly this revision, and nothing later. It comes
-    /// after the write of this revision (or is that write) and before the next one. Requests that
-    /// take no revision of their own can share one: then it orders them against writes, not among
-    /// themselves.
+    /// The request saw or created exactly this revision. It is the write of this revision, or lies between
+    /// that write and the next. Requests that create no revision can share one; it then orders them
+    /// relative to writes, but not to each other.
     Exact,
-    /// The revision of the answering member at some moment after the request took effect: the
-    /// store had reached at least this revision by the time of the answer, and the request stands
-    /// at or before it. Orders nothing by itself.
+    /// The responding member's revision at some point after the request took effect. The store had reached
+    /// this revision before the response, and the request lies at or before it. Does not order the request.
     LowerBound,
-    /// What the answering member had applied at some moment while it handled the request. Says
+    /// The responding member's applied revision at some point while it handled the request. Implies
     /// nothing about other members.
     MemberLocal,
     None,
@@ -64,60 +61,51 @@ impl fmt::Display for Meaning {
     }
 }
 
-/// A kind of response, as far as its revision differs by it.
+/// Response types, grouped by the meaning of their revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ResponseKind {
-    /// To a range that is not serializable.
     RangeLinearizable,
     RangeSerializable,
     Put,
     DeleteRange,
-    /// To a transaction with a put, a delete, an empty operation or a nested transaction in
-    /// either branch.
+    /// A transaction with a put, a delete, an empty operation or a nested transaction in either branch.
     TxnWrite,
-    /// To a transaction of ranges only, one of them not serializable.
+    /// A read-only transaction with at least one linearizable range.
     TxnReadLinearizable,
-    /// To a transaction without any operation but serializable ranges, or without operations.
+    /// A transaction with only serializable ranges, or with no operations.
     TxnReadSerializable,
     Compact,
     LeaseGrant,
-    /// To the revocation of a lease.
     LeaseRevoke,
     LeaseKeepAlive,
-    /// To a question for the time to live of a lease.
     LeaseTimeToLive,
-    /// To a question for all leases.
     LeaseLeases,
-    /// On a watch: it is made.
+    /// The confirmation that a watch was created.
     WatchCreated,
-    /// On a watch: it is cancelled as asked.
+    /// The confirmation of a client's watch cancellation.
     WatchCanceled,
     WatchEvents,
-    /// On a watch: progress, by timer or on request.
+    /// A periodic or requested progress notification.
     WatchProgress,
     Authenticate,
-    /// To a change of auth: on, off, users, roles, permissions.
+    /// Enabling or disabling auth, or changing users, roles or permissions.
     AuthChange,
-    /// To a get or list of users or roles.
+    /// Getting or listing users or roles.
     AuthRead,
-    /// To a question for the state of auth.
     AuthStatus,
-    /// To a change or list of members.
+    /// Changing or listing members.
     Cluster,
-    /// To a change or list of alarms.
+    /// Changing or listing alarms.
     Alarm,
-    /// To a question for the state of the member.
     Status,
-    /// To a hash of the whole database file.
+    /// The hash of the whole database file.
     Hash,
-    /// To a hash of the keys up to a revision.
+    /// The hash of the key space up to a revision.
     HashKv,
     Defragment,
-    /// A piece of a snapshot.
+    /// One chunk of a snapshot stream.
     Snapshot,
-    /// To a transfer of leadership.
     MoveLeader,
-    /// To a step of a downgrade.
     Downgrade,
 }
 
@@ -130,8 +118,8 @@ impl ResponseKind {
         }
     }
 
-    /// The kind for a transaction, by the operations directly in both of its branches together:
-    /// whether any is other than a range, and whether any is a range that is not serializable.
+    /// Classifies a transaction by the top-level operations of both branches: whether any is not a range,
+    /// and whether any is a linearizable range.
     pub const fn txn(any_other_than_range: bool, any_linearizable_range: bool) -> Self {
         if any_other_than_range {
             Self::TxnWrite
@@ -142,37 +130,35 @@ impl ResponseKind {
         }
     }
 
-    /// Whether the revision of such a response orders the request: its meaning is exact.
+    /// Whether this kind of response has an exact revision, which orders the request.
     pub fn orders(self) -> bool {
         meaning(self).meaning == Meaning::Exact
     }
 
-    /// Whether the request stands at or before the revision of its answer: nothing that the
-    /// request saw or did came after the write of that revision.
+    /// Whether the request lies at or before its response's revision: it neither saw nor made a later write.
     pub fn place_at_most(self) -> bool {
         matches!(meaning(self).meaning, Meaning::Exact | Meaning::LowerBound)
     }
 
-    /// Whether the request stands at or after the revision of its answer: the write of that
-    /// revision had been applied before the request took effect.
+    /// Whether the request lies at or after its response's revision: that revision was applied before the
+    /// request took effect.
     pub fn place_at_least(self) -> bool {
         self.orders() || self == Self::LeaseKeepAlive
     }
 }
 
-/// One row of the table.
+/// A row of [`ROWS`]: the meaning of the revision in one kind of response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub kind: ResponseKind,
     pub meaning: Meaning,
-    /// Where in etcd's source it is set, as `file:line at tag`.
+    /// The lines in etcd's source that set the revision, as `file:line at tag`.
     pub sources: &'static [&'static str],
-    /// What else there is to know; may be empty.
     pub note: &'static str,
 }
 
 pub fn meaning(kind: ResponseKind) -> &'static Row {
-    // The rows stand in the order of the kinds; a test holds that.
+    // The rows are in the order of the enum's variants, which a test checks.
     &ROWS[kind as usize]
 }
 
@@ -196,8 +182,8 @@ pub static ROWS: &[Row] = rows! {
          "server/etcdserver/apply.go:417 at v3.5.1"
          "etcdserver/v3_server.go:117 at v3.4.23"
          "etcdserver/apply.go:342 at v3.4.23"]
-        "The revision of the state that was read, taken after the read index was confirmed; for a \
-         range at an old revision too, whose content is that of the revision asked for.";
+        "The current revision, taken after the read index was confirmed. This also holds for a \
+         range at an old revision, whose content is that of the requested revision.";
     RangeSerializable MemberLocal
         ["server/etcdserver/v3_server.go:120 at v3.5.16"
          "server/etcdserver/apply.go:417 at v3.5.16"
@@ -241,8 +227,8 @@ pub static ROWS: &[Row] = rows! {
          "server/etcdserver/apply.go:484 at v3.5.1"
          "etcdserver/v3_server.go:154,184 at v3.4.23"
          "etcdserver/apply.go:388 at v3.4.23"]
-        "No range in either branch asks for linearizability. That is so of two empty branches, \
-         too: a transaction of comparisons alone is answered from local state.";
+        "No range in either branch is linearizable. This includes two empty branches: a \
+         transaction with only comparisons is served from local state.";
     Compact LowerBound
         ["server/etcdserver/v3_server.go:260 at v3.5.16"
          "server/etcdserver/v3_server.go:256 at v3.5.1"
@@ -252,24 +238,24 @@ pub static ROWS: &[Row] = rows! {
         ["server/etcdserver/apply.go:710,1163 at v3.5.16"
          "server/etcdserver/apply.go:695,1148 at v3.5.1"
          "etcdserver/apply.go:596,1033 at v3.4.23"]
-        "The revision at its place in the log; it takes none itself.";
+        "The revision at its position in the raft log; it creates no revision.";
     LeaseRevoke Exact
         ["server/etcdserver/apply.go:717,1163 at v3.5.16"
          "server/etcdserver/apply.go:702,1148 at v3.5.1"
          "etcdserver/apply.go:603,1033 at v3.4.23"]
-        "The revision of its deletions if the lease had keys, else the revision at its place in \
-         the log.";
+        "The revision of its deletions if the lease had keys, else the revision at its position in \
+         the raft log.";
     LeaseKeepAlive MemberLocal
         ["server/etcdserver/api/v3rpc/lease.go:133 at v3.5.16"
          "server/etcdserver/api/v3rpc/lease.go:133 at v3.5.1"
          "etcdserver/api/v3rpc/lease.go:137 at v3.4.23"]
-        "Filled by the member asked before the renewal, which happens on the leader: the renewal \
-         comes after the write of this revision, and perhaps of many more. It is not in the log.";
+        "Set by the receiving member before the leader renews the lease, so the renewal follows \
+         this revision, possibly by many writes. Renewals are not in the raft log.";
     LeaseTimeToLive MemberLocal
         ["server/etcdserver/api/v3rpc/lease.go:74 at v3.5.16"
          "server/etcdserver/api/v3rpc/lease.go:74 at v3.5.1"
          "etcdserver/api/v3rpc/lease.go:70 at v3.4.23"]
-        "Filled by the member asked after the answer, which is the leader's.";
+        "Set by the receiving member after it gets the leader's response.";
     LeaseLeases MemberLocal
         ["server/etcdserver/v3_server.go:468 at v3.5.16"
          "server/etcdserver/v3_server.go:370 at v3.5.1"
@@ -279,14 +265,14 @@ pub static ROWS: &[Row] = rows! {
         ["server/etcdserver/api/v3rpc/watch.go:306,329 at v3.5.16"
          "server/etcdserver/api/v3rpc/watch.go:288,308 at v3.5.1"
          "etcdserver/api/v3rpc/watch.go:315,338 at v3.4.23"]
-        "The revision of the member when the watch was made. A watch without a start revision \
-         begins right after it. Since about 3.5.17 it is read a moment after the watch was made: \
-         the watch may begin earlier.";
+        "The member's revision when the watch was created. A watch without a start revision begins \
+         right after it. Since about 3.5.17 it is read just after the creation, so the watch may \
+         begin earlier.";
     WatchCanceled MemberLocal
         ["server/etcdserver/api/v3rpc/watch.go:349 at v3.5.16"
          "server/etcdserver/api/v3rpc/watch.go:328 at v3.5.1"
          "etcdserver/api/v3rpc/watch.go:358 at v3.4.23"]
-        "The answer to a cancel request. A cancellation by compaction comes the way of events.";
+        "The response to a cancel request. A cancellation by compaction is sent like events.";
     WatchEvents MemberLocal
         ["server/etcdserver/api/v3rpc/watch.go:425 at v3.5.16"
          "server/etcdserver/api/v3rpc/watch.go:405 at v3.5.1"
@@ -300,19 +286,19 @@ pub static ROWS: &[Row] = rows! {
          "server/etcdserver/api/v3rpc/watch.go:342 at v3.5.1"
          "mvcc/watchable_store.go:493 at v3.4.23"
          "etcdserver/api/v3rpc/watch.go:372 at v3.4.23"]
-        "Notifications that every event up to it was delivered. Answers to a progress request break \
-         that guarantee at 3.4.23 and 3.5.1 (#15220), where they are sent past the queue of events.";
+        "Guarantees that every event up to it was delivered. In 3.4.23 and 3.5.1, responses to a \
+         progress request bypass the event queue and break that guarantee (#15220).";
     Authenticate Exact
         ["server/etcdserver/apply.go:833,1163 at v3.5.16"
          "server/etcdserver/apply.go:818,1148 at v3.5.1"
          "etcdserver/apply.go:726,1033 at v3.4.23"]
-        "The revision at its place in the log.";
+        "The revision at its position in the raft log.";
     AuthChange Exact
         ["server/etcdserver/apply.go:815,820,841,865,889,897,1163 at v3.5.16"
          "server/etcdserver/apply.go:800,805,826,850,874,882,1148 at v3.5.1"
          "etcdserver/apply.go:714,719,734,758,782,790,1033 at v3.4.23"]
-        "The revision at its place in the log; it takes none itself. The revision of the auth \
-         store is another counter, seen in AuthStatus.";
+        "The revision at its position in the raft log; it creates no revision. The auth revision \
+         is a separate counter, reported by AuthStatus.";
     AuthRead Exact
         ["server/etcdserver/apply.go:873,905,929,937,1163 at v3.5.16"
          "server/etcdserver/apply.go:858,890,914,922,1148 at v3.5.1"
@@ -337,18 +323,18 @@ pub static ROWS: &[Row] = rows! {
         ["server/etcdserver/api/v3rpc/maintenance.go:222 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:217 at v3.5.1"
          "etcdserver/api/v3rpc/maintenance.go:230 at v3.4.23"]
-        "Read at another moment than raft_applied_index in the same answer.";
+        "Not read atomically with raft_applied_index.";
     Hash MemberLocal
         ["server/etcdserver/api/v3rpc/maintenance.go:192 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:187 at v3.5.1"
          "etcdserver/api/v3rpc/maintenance.go:208 at v3.4.23"]
-        "Read at another moment than the hash in the same answer.";
+        "Not read atomically with the hash.";
     HashKv MemberLocal
         ["server/etcdserver/api/v3rpc/maintenance.go:203 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:198 at v3.5.1"
          "etcdserver/api/v3rpc/maintenance.go:219 at v3.4.23"]
-        "The revision of the member, not the revision hashed: that is the one asked for, or this \
-         one if none was.";
+        "The member's current revision. The hash is of the requested revision, or of this one if \
+         none was requested.";
     Defragment None
         ["server/etcdserver/api/v3rpc/maintenance.go:101 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:96 at v3.5.1"

@@ -1,4 +1,4 @@
-//! The two tables against real members: provokes errors and looks them up, and compares revisions.
+//! Checks the error and revision tables against real etcd members.
 //!
 //! Needs an etcd binary, so it runs only when asked to:
 //! `ETCD=/path/to/etcd cargo test -p gauntlet-api --test real_etcd -- --ignored`
@@ -136,7 +136,7 @@ fn with<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-/// The error must be the one that this row is about.
+/// Asserts that the error matches this rule.
 #[track_caller]
 fn expect<T>(id: &str, kind: RequestKind, result: Result<Response<T>, Status>) {
     let error = result.err().unwrap_or_else(|| panic!("{id}: no error"));
@@ -150,7 +150,7 @@ async fn revision(kv: &mut KvClient<Channel>) -> i64 {
     answer.header.unwrap().revision
 }
 
-/// The branch that the member is of.
+/// The member's release branch.
 async fn version(
     request: Request<pb::StatusRequest>,
     maintenance: &mut MaintenanceClient<Channel>,
@@ -162,7 +162,7 @@ async fn version(
 }
 
 #[tokio::test]
-#[ignore = "needs an etcd binary"]
+#[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn keys_and_leases() {
     use RequestKind as K;
     use request_op::Request::{RequestPut as P, RequestRange as R};
@@ -323,9 +323,9 @@ async fn keys_and_leases() {
     );
 }
 
-/// Why such an error is a claim only: #18667 needs no second member. 3.7 has fixed it.
+/// Shows why this error is only a claim: #18667 reproduces on a single member. Fixed in 3.7.
 #[tokio::test]
-#[ignore = "needs an etcd binary"]
+#[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn a_refused_transaction_takes_effect_at_replay() {
     use request_op::Request::{RequestPut as P, RequestRange as R};
     let mut member = Member::start();
@@ -342,7 +342,7 @@ async fn a_refused_transaction_takes_effect_at_replay() {
 
     let refused = kv.txn(txn([P(put("w")), R(range("k", 2))])).await;
     expect("txn-compacted", RequestKind::Txn, refused);
-    // Before the next commit to disk, so that the entry is applied once more.
+    // Restart before the next backend commit, so that the entry is replayed.
     member.restart();
 
     let mut kv = KvClient::new(member.connect().await);
@@ -354,7 +354,7 @@ async fn a_refused_transaction_takes_effect_at_replay() {
 }
 
 #[tokio::test]
-#[ignore = "needs an etcd binary"]
+#[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn auth() {
     use RequestKind as K;
     let member = Member::start();
@@ -498,19 +498,20 @@ async fn auth() {
     );
 
     let version = version(with(&root, pb::StatusRequest {}), &mut maintenance).await;
-    // Before 3.6 its errors are those of the inner layers.
+    // Before 3.6, Maintenance returns unmapped internal errors.
     let hash = pb::HashKvRequest::default();
-    let [denied, unnamed, unknown] = match version < (3, 6) {
-        true => [
+    let [denied, unnamed, unknown] = if version < (3, 6) {
+        [
             "maintenance-permission-denied",
             "maintenance-user-empty",
             "maintenance-invalid-auth-token",
-        ],
-        false => [
+        ]
+    } else {
+        [
             "cluster-permission-denied",
             "cluster-user-empty",
             "invalid-auth-token",
-        ],
+        ]
     };
     let answer = maintenance.hash_kv(with(&a, hash)).await;
     expect(denied, K::Maintenance, answer);
@@ -540,7 +541,7 @@ async fn auth() {
         stale.unwrap();
     }
 
-    // What auth did not guard in older releases: a lease, a compaction, without any credentials.
+    // Older releases allow lease grants and compactions without credentials.
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 60 };
     let granted = lease.lease_grant(grant).await;
     let compaction = pb::CompactionRequest {
@@ -557,7 +558,7 @@ async fn auth() {
 }
 
 #[tokio::test]
-#[ignore = "needs an etcd binary"]
+#[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn membership() {
     use RequestKind as K;
     let member = Member::start();
@@ -585,8 +586,8 @@ async fn membership() {
         K::Cluster,
         cluster.member_add(add("nonsense", true)).await,
     );
-    // A change that follows too closely on another, even on one that was refused at apply, is
-    // dropped by Raft and never answered.
+    // Raft drops a membership change that follows another too closely, even a rejected one, and the
+    // request never returns.
     let settle = || tokio::time::sleep(Duration::from_millis(500));
     let again = cluster.member_add(add(&own.peer_urls[0], true)).await;
     expect("peer-urls-exist", K::Cluster, again);

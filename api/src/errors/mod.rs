@@ -1,9 +1,8 @@
-//! Lists the errors of etcd that say for certain that a request had no effect.
+//! Classifies etcd's errors by whether they prove that a request had no effect.
 //!
-//! A checker may drop a failed write only when the failure is *definite*. Here that is a table,
-//! [`RULES`]: request kind, gRPC code, exact message, and the lines in etcd's source that raise
-//! it, read at v3.5.16, v3.5.1 and v3.4.23. Whatever is not in the table is
-//! [`ErrorClass::Unknown`]: the request may or may not have taken effect.
+//! A checker may only drop a failed write if the failure is *definite*. [`RULES`] lists these errors by
+//! request kind, gRPC code and exact message, with the lines that raise them in etcd v3.5.16, v3.5.1
+//! and v3.4.23. Any other error is [`ErrorClass::Unknown`]: the request may or may not have taken effect.
 //!
 //! ```
 //! use api::errors::{classify, code, ErrorClass, RequestKind};
@@ -19,27 +18,26 @@
 //!
 //! # Where an error is raised
 //!
-//! An error raised before the proposal is definite by itself: nothing left the member. One raised
-//! at apply is definite because every member applies the same entry to the same state and stops
-//! at the same check, before its first change. Members that have diverged may decide differently;
-//! the effect then shows up where none was possible, which is a violation, as it should be.
+//! An error raised before the proposal is definite because the request never left the member. An error
+//! raised at apply is definite because every member applies the same entry to the same state, and fails
+//! the same check before changing anything. Diverged members may decide differently; the unexpected
+//! effect is then correctly reported as a violation.
 //!
-//! # Refused: a claim, not a fact
+//! # Rejections that are only claims
 //!
-//! Two families of errors claim no effect without all members vouching for it:
+//! Two families of errors claim that there was no effect, although other members may disagree:
 //!
-//! - The auth layer judges writes at apply, each member from its own cache (#14571, #13883).
+//! - Each member checks a write's permissions at apply, against its own cache (#14571, #13883).
 //! - A transaction that reads at a compacted or future revision (#18667) fails only on the member
-//!   that waits for its result. The others drop the reads from the entry before applying it, and
-//!   apply its writes; so does that member itself if it replays its log after a crash.
+//!   that waits for its result. The others strip the reads from the entry and apply its writes, as
+//!   does that member itself if it replays its WAL after a crash.
 //!
-//! These are [`ErrorClass::Refused`]: recorded as claims. An effect that is seen after all is a
-//! violation of its own, with a rule to name. Classing #18667 as unknown would let a checker
-//! explain the write away as a lucky one.
+//! These are [`ErrorClass::Refused`]. If such a request does take effect, that is a separate violation,
+//! which names the rule. Treating #18667 as unknown would let a checker accept the write.
 //!
-//! That no claim is made proves nothing about permissions: at all three tags the operations of a
-//! nested transaction are not checked at all (server/etcdserver/apply_auth.go:110-151 at
-//! v3.5.16), and granting a lease or compacting needs no user.
+//! The absence of an error proves nothing about permissions. In all three releases, nested transactions
+//! are not checked (server/etcdserver/apply_auth.go:110-151 at v3.5.16), and lease grants and
+//! compactions need no user.
 //!
 //! # Left out on purpose
 //!
@@ -47,21 +45,21 @@
 //!   and adds the error afterwards (server/etcdserver/apply.go:974-999 at v3.5.16), so a put, a
 //!   transaction or a lease may have taken effect.
 //! - `request timed out` in all its forms, `leader changed`, `server stopped`, `request
-//!   cancelled`: the proposal may be on its way.
-//! - `etcdserver: corrupt cluster`: no effect on the member that says so, but a member with that
-//!   alarm is not believed.
-//! - Promotion of a learner through a follower: the follower retries, and a second try can answer
-//!   `can only promote a learner member` because the first one worked
+//!   cancelled`: the proposal may still be committed.
+//! - `etcdserver: corrupt cluster`: the request has no effect on the responding member, but a member
+//!   with that alarm cannot be trusted.
+//! - Promotion of a learner through a follower: the follower retries, and the retry can return
+//!   `can only promote a learner member` because the first attempt succeeded
 //!   (server/etcdserver/server.go:1737-1752 at v3.5.16). The same goes for `member not found` and
-//!   `in sync with leader`. Promotion therefore has a kind of its own.
-//! - A membership change that follows too closely on another: Raft replaces it by an empty entry
-//!   (raft/raft.go:1045-1060 at v3.5.16), and the member never answers, for it waits without a
-//!   limit of its own (server/etcdserver/server.go:2012-2032). Give such requests a time limit.
-//! - Errors of keep-alive: a renewal counts only once it is acknowledged.
-//! - Watch requests are refused inside a response (`canceled`, `cancel_reason`), not by a status.
-//! - Everything that the client library makes itself, whatever its code.
+//!   `in sync with leader`. Promotion therefore has its own request kind.
+//! - A membership change that follows another too closely: Raft replaces it with an empty entry
+//!   (raft/raft.go:1045-1060 at v3.5.16), and the member never responds, because it waits without a
+//!   timeout (server/etcdserver/server.go:2012-2032). Set a client timeout on such requests.
+//! - Keep-alive errors: a renewal counts only once it is acknowledged.
+//! - Watch requests, which are rejected in a response (`canceled`, `cancel_reason`), not by a status.
+//! - Any error that the client library generates itself, whatever its code.
 //!
-//! A read has no effect, whatever comes back. Rows for reads say that the answer is final.
+//! A read never has an effect. A rule for a read means that the error is final.
 
 mod recognise;
 mod table;
@@ -74,27 +72,25 @@ use std::fmt;
 /// gRPC status codes, as numbers on the wire.
 pub mod code {
     pub const CANCELLED: i32 = 1;
-    /// No code given; etcd's unmapped errors.
+    /// The code of errors that etcd does not map to a gRPC status.
     pub const UNKNOWN: i32 = 2;
     pub const INVALID_ARGUMENT: i32 = 3;
     pub const DEADLINE_EXCEEDED: i32 = 4;
     pub const NOT_FOUND: i32 = 5;
     pub const PERMISSION_DENIED: i32 = 7;
-    /// Out of space or over a limit.
     pub const RESOURCE_EXHAUSTED: i32 = 8;
     pub const FAILED_PRECONDITION: i32 = 9;
-    /// Outside a range; also a client's decode limit.
+    /// Also used by a client when a response exceeds its decode limit.
     pub const OUT_OF_RANGE: i32 = 11;
-    /// The store has no such request.
+    /// The store does not implement the method.
     pub const UNIMPLEMENTED: i32 = 12;
-    /// The member or the connection is not there.
+    /// The member or the connection is down.
     pub const UNAVAILABLE: i32 = 14;
-    /// Data is lost or corrupt.
     pub const DATA_LOSS: i32 = 15;
     pub const UNAUTHENTICATED: i32 = 16;
 }
 
-/// What was asked, as far as errors differ by it.
+/// Request types, grouped by the errors that they can return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum RequestKind {
     Range,
@@ -105,18 +101,15 @@ pub enum RequestKind {
     Compact,
     LeaseGrant,
     LeaseRevoke,
-    /// Lease LeaseKeepAlive, a stream.
     LeaseKeepAlive,
     LeaseTimeToLive,
-    /// Watch, a stream.
     Watch,
-    /// Auth Authenticate: logging in.
     Authenticate,
-    /// The rest of Auth: enable, disable, status, users, roles.
+    /// All other Auth requests: enable, disable, status, users, roles.
     Auth,
     /// Cluster MemberAdd, MemberRemove, MemberUpdate and MemberList.
     Cluster,
-    /// Cluster MemberPromote, which the member asked may retry.
+    /// Cluster MemberPromote, which the receiving member may retry.
     MemberPromote,
     /// Maintenance: alarms, status, defragmentation, hashes, snapshot, leader, downgrade.
     Maintenance,
@@ -148,13 +141,12 @@ impl fmt::Display for RequestKind {
     }
 }
 
-/// What an error says about the effect of its request.
+/// The effect that a failed request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ErrorClass {
     /// The request had no effect and never will.
     Definite,
-    /// The member claims that the request had no effect. To be recorded as a claim: an effect
-    /// that is seen after all is a violation.
+    /// The member claims that the request had no effect. Observing an effect anyway is a violation.
     Refused,
     /// The request may have taken effect, or may still.
     Unknown,
@@ -170,55 +162,51 @@ impl fmt::Display for ErrorClass {
     }
 }
 
-/// When etcd raises an error.
+/// The stage at which etcd raises an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Stage {
-    /// By the member asked, before the request enters the Raft log.
+    /// On the receiving member, before the request enters the Raft log.
     BeforeProposal,
-    /// By the member asked, in a request that never enters the log.
+    /// On the receiving member, for a request that never enters the Raft log.
     Read,
     /// When the committed entry is applied, before its first change.
     AtApply,
     Either,
 }
 
-/// One row of the table.
+/// A row of [`RULES`]: one error and its classification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// A short name, unique in the table, for reports.
     pub id: &'static str,
-    /// The requests that it is about.
     pub kinds: &'static [RequestKind],
-    /// The gRPC code on the wire, which is not always the one that etcd declares; several where releases differ.
+    /// The gRPC codes on the wire, which may differ between releases and from the code that etcd declares.
     pub codes: &'static [i32],
     pub message: &'static str,
     /// [`ErrorClass::Definite`] or [`ErrorClass::Refused`], never unknown.
     pub class: ErrorClass,
-    /// When it is raised. For requests that also come read-only, what holds for the writes.
+    /// When the error is raised. If the request can also be read-only, this describes the writing form.
     pub stage: Stage,
-    /// Where in etcd's source, as `file:line at tag`.
+    /// The lines in etcd's source that raise the error, as `file:line at tag`.
     pub sources: &'static [&'static str],
-    /// What else there is to know; may be empty.
     pub note: &'static str,
 }
 
 impl Rule {
-    /// Whether this row is about such a request and such an error.
     pub fn matches(&self, kind: RequestKind, code: i32, message: &str) -> bool {
         self.codes.contains(&code) && self.message == message && self.kinds.contains(&kind)
     }
 }
 
-/// What [`classify`] found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub class: ErrorClass,
-    /// The row that says so; none when unknown.
+    /// The matching rule; `None` if the class is unknown.
     pub rule: Option<&'static Rule>,
 }
 
-/// Looks an error up. `code` and `message` must be those that came over the wire: an error made
-/// by the client library or by the harness is unknown and must not be passed here.
+/// Classifies an error. `code` and `message` must come from the server: an error generated by the
+/// client library or the harness is always unknown, and must not be passed here.
 pub fn classify(kind: RequestKind, code: i32, message: &str) -> Verdict {
     let rule = RULES.iter().find(|rule| rule.matches(kind, code, message));
     Verdict {
@@ -227,9 +215,9 @@ pub fn classify(kind: RequestKind, code: i32, message: &str) -> Verdict {
     }
 }
 
-/// Definite errors of a moment: the member has just started or lost its leader, or the cluster's version
-/// has yet to follow its members'. By their texts, since codes differ between releases.
-const PASSING: &[&str] = &[
+/// Definite errors that are transient: the member has just started or lost its leader, or the cluster version
+/// lags behind the members' versions. Matched by message, since the codes differ between releases.
+const TRANSIENT: &[&str] = &[
     "etcdserver: too many requests",
     "raft proposal dropped",
     "etcdserver: not capable",
@@ -243,23 +231,22 @@ const PASSING: &[&str] = &[
     "etcdserver: cluster has a downgrade job in progress",
 ];
 
-/// How gRPC begins to say that a request is larger than the member takes.
+/// The prefix of gRPC's error for a request that exceeds the server's size limit.
 const TOO_LARGE: &str = "grpc: received message larger than max";
 
-/// Whether the same request will get the same error again, from any member, until somebody changes
-/// the store: there is no use in asking again. As for [`classify`], the error must have come over the wire.
+/// Whether a retry is pointless, because every member will return the same error until the store's state
+/// changes. As for [`classify`], the error must come from the server.
 ///
-/// What the auth layer refuses is not final: each member refuses by its own cache. That the store is full
-/// or corrupt is, though the request may have had an effect: that lasts until an alarm is taken back.
+/// Auth rejections are not final, since each member uses its own cache. NOSPACE and CORRUPT errors are final
+/// until the alarm is disarmed, although the request may have taken effect.
 pub fn is_final(kind: RequestKind, code: i32, message: &str) -> bool {
     let definite = classify(kind, code, message).class == ErrorClass::Definite;
     let alarm = is_no_space(code, message) || is_corrupt(code, message);
-    // The front end does not read it to its end.
+    // gRPC rejects the request before reading all of it.
     let large = code == code::RESOURCE_EXHAUSTED && message.starts_with(TOO_LARGE);
-    code == code::UNIMPLEMENTED || large || alarm || definite && !PASSING.contains(&message)
+    code == code::UNIMPLEMENTED || large || alarm || definite && !TRANSIENT.contains(&message)
 }
 
-/// The row of that name.
 pub fn rule(id: &str) -> Option<&'static Rule> {
     RULES.iter().find(|rule| rule.id == id)
 }
@@ -270,7 +257,7 @@ mod tests {
 
     #[test]
     fn errors_that_pass_are_in_the_table_and_not_final() {
-        for message in PASSING {
+        for message in TRANSIENT {
             let rows: Vec<_> = RULES.iter().filter(|row| row.message == *message).collect();
             assert!(!rows.is_empty(), "{message}");
             for row in rows {

@@ -1,4 +1,4 @@
-//! The rows. Each names where etcd raises the error, at the three tags that were read.
+//! The error table. Each rule cites the lines that raise the error in three etcd releases.
 
 use super::ErrorClass::{Definite, Refused};
 use super::RequestKind::{
@@ -24,9 +24,9 @@ macro_rules! rules {
     };
 }
 
-/// Every error that says something certain about the effect of its request.
+/// All errors that prove or claim that a request had no effect.
 pub static RULES: &[Rule] = rules! {
-    // Malformed requests: refused by the front end, before anything else is done.
+    // Malformed requests, rejected by the gRPC layer.
     "empty-key" Definite BeforeProposal
         [Range Put DeleteRange Txn]
         3 "etcdserver: key is not provided"
@@ -67,17 +67,17 @@ pub static RULES: &[Rule] = rules! {
         [Range Txn]
         3 "etcdserver: invalid sort option"
         ["server/etcdserver/api/v3rpc/key.go:159,163 at v3.7.1"]
-        "Since 3.6; releases before sort by what they make of it.";
+        "Since 3.6; earlier releases accept unknown sort options.";
 
-    // Refused by the member before the request is handed to Raft.
+    // Rejected by the member before the request is proposed to Raft.
     "request-too-large" Definite BeforeProposal
         [Put DeleteRange Txn Compact LeaseGrant LeaseRevoke Authenticate Auth Maintenance]
         3 "etcdserver: request is too large"
         ["server/etcdserver/v3_server.go:777 at v3.5.16"
          "server/etcdserver/v3_server.go:672 at v3.5.1"
          "etcdserver/v3_server.go:662 at v3.4.23"]
-        "The gRPC receive limit, half a mebibyte higher, answers with another message, which is \
-         unknown.";
+        "The gRPC receive limit, 512 KiB higher, returns a different message, which is classified \
+         as unknown.";
     "too-many-requests" Definite BeforeProposal
         [Put DeleteRange Txn Compact LeaseGrant LeaseRevoke Authenticate Auth Maintenance]
         2 "etcdserver: too many requests"
@@ -107,7 +107,7 @@ pub static RULES: &[Rule] = rules! {
          "server/etcdserver/api/v3rpc/interceptor.go:49,215 at v3.5.16"
          "server/etcdserver/api/v3rpc/interceptor.go:49,215 at v3.5.1"
          "etcdserver/api/v3rpc/interceptor.go:48,200 at v3.4.23"]
-        "Just after the start, until the cluster version is known. Code 9 since 3.6.";
+        "Returned after startup, until the cluster version is known. Code 9 since 3.6.";
     "learner" Definite BeforeProposal
         [Range Put DeleteRange Txn Compact LeaseGrant LeaseRevoke LeaseTimeToLive Authenticate Auth
         Cluster MemberPromote Maintenance Watch LeaseKeepAlive]
@@ -125,8 +125,8 @@ pub static RULES: &[Rule] = rules! {
         ["server/etcdserver/api/v3rpc/interceptor.go:66 at v3.5.16"
          "server/etcdserver/api/v3rpc/interceptor.go:66 at v3.5.1"
          "etcdserver/api/v3rpc/interceptor.go:65 at v3.4.23"]
-        "Only to requests that carry the require-leader metadata. For keep-alive, time-to-live \
-         and promotion the same text also comes later, so it is unknown there.";
+        "Only for requests with the require-leader metadata. Keep-alive, time-to-live and promotion \
+         can also return this message at a later stage, so it is unknown for them.";
 
     // Reads.
     "range-compacted" Definite Read
@@ -135,8 +135,8 @@ pub static RULES: &[Rule] = rules! {
         ["server/mvcc/kvstore_txn.go:137 at v3.5.16"
          "server/mvcc/kvstore_txn.go:136 at v3.5.1"
          "mvcc/kvstore_txn.go:126 at v3.4.23"]
-        "OutOfRange is also what a client library makes when a message exceeds its decode limit: \
-         the message tells them apart.";
+        "A client library also returns OutOfRange when a response exceeds its decode limit; the \
+         message distinguishes the two.";
     "range-future-revision" Definite Read
         [Range]
         11 "etcdserver: mvcc: required revision is a future revision"
@@ -210,7 +210,7 @@ pub static RULES: &[Rule] = rules! {
         ["server/mvcc/kvstore.go:211 at v3.5.16"
          "server/mvcc/kvstore.go:228 at v3.5.1"
          "mvcc/kvstore.go:253 at v3.4.23"]
-        "Says too that a compaction at or above this revision was applied before.";
+        "Also proves that a compaction at or above this revision was already applied.";
     "compact-future-revision" Definite AtApply
         [Compact]
         11 "etcdserver: mvcc: required revision is a future revision"
@@ -242,8 +242,8 @@ pub static RULES: &[Rule] = rules! {
          "etcdserver/server.go:2252 at v3.4.23"]
         "A claim only: #18667.";
 
-    // Claims of the auth layer. Writes are judged at apply, by every member from its own cache
-    // (#14571, #13883); tokens and reads by the member asked.
+    // Auth rejections. Every member checks writes at apply, against its own cache (#14571, #13883).
+    // Only the receiving member checks tokens and reads.
     "invalid-auth-token" Refused BeforeProposal
         [Range Put DeleteRange Txn Compact LeaseGrant LeaseRevoke LeaseTimeToLive Auth Maintenance]
         16 "etcdserver: invalid auth token"
@@ -265,7 +265,7 @@ pub static RULES: &[Rule] = rules! {
         [Authenticate]
         16 "etcdserver: invalid auth token"
         ["etcdserver/v3_server.go:647 at v3.4.23"]
-        "3.4 checks the token that a log-in happens to carry; 3.5 does not.";
+        "3.4 validates a token that is sent with a login; 3.5 does not.";
     "permission-denied" Refused AtApply
         [Range Put DeleteRange Txn LeaseRevoke LeaseTimeToLive]
         7 "etcdserver: permission denied"
@@ -273,14 +273,14 @@ pub static RULES: &[Rule] = rules! {
          "server/etcdserver/v3_server.go:366 at v3.5.16"
          "server/auth/store.go:859,871 at v3.5.1"
          "auth/store.go:972,984 at v3.4.23"]
-        "Reads and read-only transactions: before the read, by the member asked.";
+        "Reads and read-only transactions are checked by the receiving member, before the read.";
     "lock-permission-denied" Refused AtApply
         [Txn]
         2 "etcdserver: permission denied"
         ["server/etcdserver/api/v3lock/lock.go:44 at v3.5.16"
          "server/etcdserver/api/v3election/election.go:44 at v3.5.16"
          "etcdserver/api/v3lock/lock.go:44 at v3.4.23"]
-        "Of the transaction that a lock or a campaign is: both services pass the error on without its code.";
+        "From the transaction behind a lock or campaign. Both services drop the error's code.";
     "auth-permission-denied" Refused AtApply
         [Auth Compact]
         7 "etcdserver: permission denied"
@@ -333,7 +333,7 @@ pub static RULES: &[Rule] = rules! {
          "server/etcdserver/v3_server.go:455,743 at v3.5.16"
          "auth/store.go:958 at v3.4.23"
          "etcdserver/v3_server.go:631 at v3.4.23"]
-        "Reads: after the read, which is thrown away.";
+        "For reads, this is checked after the read, whose result is discarded.";
     "auth-old-revision-raw" Refused AtApply
         [Range Put DeleteRange Txn LeaseRevoke]
         2 "auth: revision in header is old"
@@ -346,7 +346,7 @@ pub static RULES: &[Rule] = rules! {
         ["server/auth/store.go:451,476,519,564,601,908 at v3.5.16"
          "server/auth/store.go:439,464,506,552,589,900 at v3.5.1"
          "auth/store.go:494,540,577,631,672,1013 at v3.4.23"]
-        "Either the caller's own user is gone (a claim) or the user named; they look the same.";
+        "Either the caller's own user (a claim) or the user in the request is missing; the errors are identical.";
     "cluster-user-not-found" Refused BeforeProposal
         [Cluster MemberPromote Maintenance]
         9 "etcdserver: user name not found"
@@ -384,7 +384,7 @@ pub static RULES: &[Rule] = rules! {
          "etcdserver/api/v3rpc/maintenance.go:268,273 at v3.4.23"]
         "As above.";
 
-    // Log-in. What it could change is a token, and no token is given.
+    // Login. Its only effect is a token, and a failed login returns none.
     "auth-failed" Definite Either
         [Authenticate]
         3 "etcdserver: authentication failed, invalid user ID or password"
@@ -543,7 +543,7 @@ pub static RULES: &[Rule] = rules! {
         ["server/etcdserver/api/v3rpc/maintenance.go:245 at v3.5.16"
          "server/etcdserver/api/v3rpc/maintenance.go:240 at v3.5.1"
          "etcdserver/api/v3rpc/maintenance.go:253 at v3.4.23"]
-        "MoveLeader sent to another member than the leader.";
+        "MoveLeader was sent to a member that is not the leader.";
     "bad-transferee" Definite BeforeProposal
         [Maintenance]
         9 "etcdserver: bad leader transferee"

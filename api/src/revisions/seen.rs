@@ -1,29 +1,27 @@
-//! The revisions that answers of real releases were seen to have.
+//! Header revisions measured on real etcd releases.
 
 use super::ResponseKind;
 
-/// How the revisions of one kind of answer lay to what is known from elsewhere, on one release.
+/// Compares the revisions in one kind of response, on one release, with independently known values.
 ///
-/// Three members; six clients that put all the time; three that grant and revoke 700 leases each
-/// with 0, 1 or 2 keys (through another member), compact, change users and roles and ask
-/// questions; auth switched on and off three times (`api/tests/real_etcd/revisions.rs`, which
-/// `.ci/run` repeats on each release). Requests that go through the raft log are compared with the
-/// revision at their place in it, read from a member's write-ahead log afterwards, their own change
-/// included; the others with the greatest revision acknowledged to anyone before they were sent,
-/// and with the greatest that can have been made by the time they were answered.
+/// The workload (`api/tests/real_etcd/revisions.rs`) runs on three members. Six clients put continuously.
+/// Three others each grant and revoke 700 leases with 0, 1 or 2 keys (through another member), compact,
+/// change users and roles, and send queries. Auth is enabled and disabled three times.
+///
+/// A request that goes through the raft log is compared with the revision just after its entry, read from
+/// a member's WAL. Any other request is compared with a range: from the highest revision acknowledged
+/// before it was sent, to the highest revision that could exist when it returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub kind: ResponseKind,
-    /// What was particular about these; may be empty.
+    /// The variant of the request, such as "physical"; may be empty.
     pub what: &'static str,
     pub release: &'static str,
-    /// How many answers were compared.
+    /// The number of responses compared.
     pub answers: u32,
-    /// Answers with a revision below the place; of those not in the log, below what was acknowledged
-    /// before: the member was behind.
+    /// The number of responses below the expected revision or range, which means that the member was lagging.
     pub below: u32,
-    /// Answers with a revision above the place; of those not in the log, above all there can have
-    /// been.
+    /// The number of responses above the expected revision or range.
     pub above: u32,
 }
 
@@ -40,7 +38,7 @@ macro_rules! seen {
     };
 }
 
-/// What was seen on 2026-11-22: kind, what was particular, answers, below, above.
+/// Measurements of 2026-11-22. Columns: kind, variant, responses, below, above.
 pub static SEEN: &[Seen] = seen! {
     "3.4.23" {
         RangeLinearizable "" 525 0 0;

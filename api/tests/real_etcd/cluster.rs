@@ -9,7 +9,6 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{TIMEOUT, range};
 
-/// Three members.
 pub(super) struct Cluster {
     children: Vec<Child>,
     clients: Vec<String>,
@@ -38,7 +37,7 @@ impl Cluster {
             .enumerate()
             .map(|(m, peer)| format!("m{m}={peer}"))
             .collect();
-        // What answers mean does not depend on how long a disk takes. Releases before 3.5 always wait for it.
+        // Disk latency does not affect the results, so skip fsync if the release supports it (3.5 and later).
         let help = Command::new(&binary).arg("--help").output().unwrap();
         let help = [help.stdout, help.stderr].concat();
         let no_fsync =

@@ -1,4 +1,4 @@
-//! What the raft log of a stopped member says: each request's place, by the revision there.
+//! Reads a stopped member's WAL to find the revision at each request's entry.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -84,18 +84,17 @@ struct Proposal {
     role_grant: Option<Named>,
 }
 
-/// The revision at the place of each request in the log, its own change included, by a name that
-/// tells it from all others of the test.
+/// Maps each request's unique name to the revision just after its entry was applied.
 pub(super) fn places(data_dir: &Path) -> HashMap<String, i64> {
     let mut places = HashMap::new();
     let mut revision = 1;
     let mut leases: HashMap<i64, HashSet<Vec<u8>>> = HashMap::new();
-    // Switching auth off makes a new revision of it; a put still on its way with an older one is
-    // refused where auth is on again.
+    // Disabling auth bumps the auth revision. A put in flight with an older auth revision is rejected
+    // if auth is enabled again.
     let (mut auth, mut newest, mut past) = (false, 0, 0);
     let mut turns: HashMap<&str, u32> = HashMap::new();
     for data in entries(data_dir).into_values() {
-        // Members publish their names in an older form, which is no proposal.
+        // Members publish their attributes in an older format, which does not decode as a proposal.
         let Ok(entry) = Proposal::decode(&*data) else {
             continue;
         };
@@ -153,7 +152,7 @@ pub(super) fn places(data_dir: &Path) -> HashMap<String, i64> {
                 .or(named("role grant", entry.role_grant))
         };
         if let Some(name) = name {
-            // The first of that name: a request that is refused can be sent again.
+            // Keep the first entry with this name, since a rejected request may be sent again.
             places.entry(name).or_insert(revision);
         }
     }

@@ -1,8 +1,8 @@
 //! The table of revisions against three members under concurrent writes.
 //!
-//! Each answer's revision is compared with the revision at the request's place in the raft log, read
-//! from a member's files afterwards; where a request is not in the log, with what was
-//! acknowledged before it was sent and with what had been sent by the time it was answered.
+//! Each response's revision is compared with the revision at the request's entry in a member's WAL.
+//! A request that bypasses raft is compared with the writes acknowledged before it was sent and the
+//! writes sent before it returned.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::log::places;
 use super::range;
 use super::traffic::{Answer, Seen};
 
-/// The kind, and what matters within it.
+/// The response's kind and variant.
 fn label(answer: &Answer) -> (K, &'static str) {
     let number = || {
         let name = answer.name.as_deref()?;
@@ -35,18 +35,18 @@ fn label(answer: &Answer) -> (K, &'static str) {
     (answer.kind, what)
 }
 
-/// How the revisions of one kind of answer lie to what is known.
+/// Counts how the revisions of one kind of response compare with the expected values.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tally {
     answers: u32,
-    /// Below the place in the log; where there is none, below what was acknowledged before.
+    /// Below the entry's revision or, without an entry, below the last acknowledged revision.
     below: u32,
-    /// Above the place in the log; where there is none, above all that can have been made by then.
+    /// Above the entry's revision or, without an entry, above the highest possible revision.
     above: u32,
 }
 
 #[tokio::test]
-#[ignore = "needs an etcd binary"]
+#[ignore = "needs etcd: ETCD=/path/to/etcd"]
 async fn revisions_under_concurrent_writes() {
     let cluster = Cluster::start();
     let channels = cluster.connect().await;
@@ -80,7 +80,7 @@ async fn revisions_under_concurrent_writes() {
     }
 
     without_a_revision(&channels).await;
-    // The member has all of the log once it has answered this.
+    // After this read, the member has the whole log.
     let last = KvClient::new(channels[0].clone())
         .range(range("k", 0))
         .await
@@ -124,7 +124,7 @@ async fn revisions_under_concurrent_writes() {
             Meaning::None => panic!("{kind:?} has a revision"),
         }
     }
-    // There was something to be wrong about.
+    // Make sure that the test covered enough requests.
     assert!(tallies[&(K::LeaseGrant, "")].answers >= 2_000);
     assert!(tallies[&(K::LeaseRevoke, "2 keys")].answers >= 600);
     assert!(tallies[&(K::Put, "")].answers >= 5_000);
@@ -139,7 +139,7 @@ async fn revisions_under_concurrent_writes() {
     assert!(behind > 0, "no member was ever behind");
 }
 
-/// Answers that the table says have no revision, or no header at all.
+/// Checks the responses that the table lists as having no revision or no header.
 async fn without_a_revision(channels: &[Channel]) {
     let mut cluster = ClusterClient::new(channels[0].clone());
     let list = cluster

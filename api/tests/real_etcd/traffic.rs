@@ -16,11 +16,11 @@ use super::{put, range, with};
 
 /// Leases that each of three clients grants and revokes.
 const ROUNDS: i64 = 700;
-/// Log-ins with each of the times that auth is switched on.
+/// The number of logins each time that auth is enabled.
 const LOG_INS: usize = 100;
 const SWITCHES: usize = 3;
 
-/// An answer, with what is known of its place.
+/// A response, with the known bounds on its revision.
 pub(super) struct Answer {
     pub(super) kind: K,
     /// Its name in the log, or none if it is not there.
@@ -28,11 +28,11 @@ pub(super) struct Answer {
     pub(super) revision: i64,
     /// The greatest revision acknowledged before the request was sent.
     pub(super) before: i64,
-    /// The greatest revision that requests sent before the answer came can have made.
+    /// The highest revision that could exist when the response arrived.
     pub(super) after: i64,
 }
 
-/// What was sent and received, of all clients.
+/// The requests and responses of all clients.
 #[derive(Default)]
 pub(super) struct Seen {
     acknowledged: AtomicI64,
@@ -43,7 +43,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Sends a request and notes the revision of its answer; gives the answer, if there is one.
+    /// Sends a request and records the response's revision. Returns the response, if any.
     async fn ask<T>(
         &self,
         kind: K,
@@ -81,10 +81,11 @@ impl Seen {
             ..put(key)
         };
         let token = self.token.lock().unwrap().clone();
-        // Up to 3.5.1 a member without auth refuses a token.
-        let request = match token.is_empty() {
-            true => Request::new(message),
-            false => with(&token, message),
+        // Up to 3.5.1, a member rejects a token while auth is disabled.
+        let request = if token.is_empty() {
+            Request::new(message)
+        } else {
+            with(&token, message)
         };
         self.ask(
             K::Put,
@@ -106,7 +107,7 @@ impl Seen {
         }
     }
 
-    /// Leases, compactions, users and roles, and questions to one member.
+    /// Sends lease, compaction, user, role and read requests to one member.
     pub(super) async fn rounds(&self, member: i64, own: Channel, other: Channel) {
         let mut kv = KvClient::new(own.clone());
         let mut lease = LeaseClient::new(own.clone());
@@ -281,8 +282,8 @@ impl Seen {
         .await;
     }
 
-    /// What the log tells apart by its turn only, so one client at a time: through each member in
-    /// turn, alarms and the state of auth.
+    /// Sends alarm and auth status requests through each member in turn. They run one at a time, because
+    /// only their order distinguishes them in the WAL.
     pub(super) async fn in_turn(&self, channels: &[Channel]) {
         for turn in 0..LOG_INS {
             let channel = &channels[turn % channels.len()];
@@ -334,7 +335,7 @@ impl Seen {
             .await
             .expect("auth is switched on");
             for n in 0..LOG_INS {
-                // The last through the member that is then asked to switch auth off: others may not
+                // The last login goes through the member that then disables auth, since the others may not
                 // know the token yet.
                 let channel = channels[(LOG_INS - 1 - n) % channels.len()].clone();
                 let log_in = pb::AuthenticateRequest {

@@ -1,4 +1,4 @@
-//! What must hold of the two tables, whatever rows they get.
+//! Invariants of the error and revision tables.
 
 use std::collections::HashSet;
 
@@ -77,7 +77,7 @@ fn messages_are_those_of_etcd() {
 
 #[test]
 fn an_unmapped_error_is_not_the_mapped_one() {
-    // The same condition, one member mapping it and one not, must not be two different classes.
+    // The mapped and unmapped forms of an error must have the same class.
     for rule in RULES
         .iter()
         .filter(|rule| rule.message.starts_with("auth: "))
@@ -326,7 +326,7 @@ fn bounds_follow_from_the_meaning() {
     }
 }
 
-/// Since 3.6 what a member cannot do in its state has the code for that, and not the one for a member that is away.
+/// Since 3.6, errors about a member's state use FailedPrecondition instead of Unavailable.
 #[test]
 fn a_refusal_is_definite_under_the_codes_of_all_releases() {
     for message in [

@@ -1,11 +1,11 @@
-//! The compiled protocol against a list written by hand: service paths, and the field numbers
-//! that go wrong silently.
+//! Compares the compiled protocol with an independent list of service paths and field numbers, since
+//! mistakes in these fail silently.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-// As much of google/protobuf/descriptor.proto as is looked at.
+// The subset of google/protobuf/descriptor.proto that these tests read.
 
 #[derive(Clone, PartialEq, Message)]
 struct FileSet {
