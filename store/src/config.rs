@@ -1,4 +1,4 @@
-//! The flags of `gauntlet store`: etcd's own, as far as they mean something here
+//! The flags of `gauntlet store`: the subset of etcd's flags that applies to this store
 //! (server/etcdmain/config.go, server/embed/config.go).
 
 use std::collections::BTreeMap;
@@ -9,18 +9,18 @@ use clap::Parser;
 
 use crate::bugs::{Bug, Bugs};
 
-/// What a member is started with. A flag that is given twice counts as given last.
+/// A member's command-line flags. If a flag is repeated, the last value wins.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "gauntlet store",
-    about = "A member of an embedded etcd-compatible store, in which known bugs can be switched on",
+    about = "Run one member of the embedded etcd-compatible store, optionally with planted bugs",
     args_override_self = true
 )]
 pub struct Flags {
     /// Print the version and exit
     #[arg(long)]
     pub version: bool,
-    /// Switch on a bug, by its number among etcd's issues or its name; may be repeated
+    /// Enable a planted bug, by etcd issue number or name; may be repeated
     #[arg(long = "bug", value_name = "ID")]
     bugs: Vec<Bug>,
     /// Human-readable name of this member
@@ -32,123 +32,123 @@ pub struct Flags {
     /// URLs to listen on for clients
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2379")]
     pub listen_client_urls: Vec<Url>,
-    /// URLs that are advertised to clients
+    /// Client URLs to advertise
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2379")]
     pub advertise_client_urls: Vec<String>,
     /// URLs to listen on for peers
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub listen_peer_urls: Vec<Url>,
-    /// This member's peer URLs as they are advertised
+    /// Peer URLs to advertise
     #[arg(long, value_delimiter = ',', default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Vec<String>,
-    /// First members, as name=url,… [default: this one]
+    /// Initial members, as name=url,… [default: only this member]
     #[arg(long)]
     initial_cluster: Option<String>,
-    /// Whether the cluster begins with this member's start
+    /// Whether to bootstrap a new cluster or join an existing one
     #[arg(long, value_enum, default_value = "new")]
     pub initial_cluster_state: ClusterState,
-    /// Begin anew as the only member, on the data that is there
+    /// Start a new one-member cluster from the existing data
     #[arg(long)]
     pub force_new_cluster: bool,
-    /// Tells clusters with the same addresses apart
+    /// Token that distinguishes clusters with the same addresses
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
     /// Milliseconds between heartbeats
     #[arg(long, default_value = "100")]
     heartbeat_interval: u64,
-    /// Milliseconds until a silent leader is replaced
+    /// Milliseconds without a heartbeat before an election starts
     #[arg(long, default_value = "1000")]
     election_timeout: u64,
     /// Applied entries between two raft snapshots
     #[arg(long, default_value = "100000")]
     pub snapshot_count: u64,
-    /// Entries kept for followers that are behind a raft snapshot
+    /// Entries kept after a raft snapshot, so that slow followers can catch up
     #[arg(long, default_value = "5000")]
     pub experimental_snapshot_catchup_entries: u64,
-    /// WAL files to keep: all are kept, whatever is given
+    /// Ignored: all WAL files are kept
     #[arg(long, default_value = "0")]
     max_wals: u64,
-    /// Snapshot files to keep: all are kept, whatever is given
+    /// Ignored: all snapshot files are kept
     #[arg(long, default_value = "0")]
     max_snapshots: u64,
-    /// Do not wait for the disk: it is waited for, whatever is given
+    /// Ignored: writes are always synced
     #[arg(long, default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     unsafe_no_fsync: bool,
-    /// How lines are logged
+    /// Log format
     #[arg(long, default_value = "zap", value_parser = ["zap"])]
     logger: String,
-    /// Where lines are logged
+    /// Log destination
     #[arg(long, default_value = "stderr", value_parser = ["stderr", "default"])]
     log_outputs: String,
-    /// Which lines are logged: info and above, whatever is given
+    /// Ignored: the log level is always info
     #[arg(long, default_value = "info", value_parser = ["debug", "info", "warn", "error", "panic", "fatal"])]
     log_level: String,
-    /// Cost of hashing passwords
+    /// bcrypt cost for hashing passwords
     #[arg(long, default_value = "10", value_parser = clap::value_parser!(u32).range(4..=31))]
     pub bcrypt_cost: u32,
-    /// Kind of tokens
+    /// Auth token type
     #[arg(long, default_value = "simple", value_parser = ["simple"])]
     auth_token: String,
-    /// Seconds until an unused token is forgotten
+    /// Seconds until an unused token expires
     #[arg(long, default_value = "300")]
     pub auth_token_ttl: u64,
-    /// Bytes that the database may have; 0: 2 GiB, less: any
+    /// Database size limit in bytes; 0 means 2 GiB, negative means no limit
     #[arg(long, default_value = "0", allow_negative_numbers = true)]
     pub quota_backend_bytes: i64,
-    /// Longest time between two commits; 0: 100ms
-    #[arg(long, default_value = "0", value_parser = duration)]
+    /// Maximum time between commits; 0 means 100ms
+    #[arg(long, default_value = "0", value_parser = parse_duration)]
     backend_batch_interval: Duration,
-    /// Most writes between two commits; 0: 10000
+    /// Maximum number of writes between commits; 0 means 10000
     #[arg(long, default_value = "0")]
     backend_batch_limit: usize,
-    /// Most revisions that a compaction deletes at once
+    /// Maximum number of revisions deleted in one compaction batch
     #[arg(long, default_value = "1000")]
     pub experimental_compaction_batch_limit: usize,
     /// Pause between two batches of a compaction
-    #[arg(long, default_value = "10ms", value_parser = duration)]
+    #[arg(long, default_value = "10ms", value_parser = parse_duration)]
     pub experimental_compaction_sleep_interval: Duration,
     /// Time between two progress notifications
-    #[arg(long, default_value = "10m", value_parser = duration)]
+    #[arg(long, default_value = "10m", value_parser = parse_duration)]
     pub experimental_watch_progress_notify_interval: Duration,
-    /// Most operations in a transaction
+    /// Maximum number of operations in a transaction
     #[arg(long, default_value = "128")]
     pub max_txn_ops: usize,
-    /// Most bytes in a request
+    /// Maximum request size in bytes
     #[arg(long, default_value = "1572864")]
     pub max_request_bytes: usize,
-    /// Ask before standing for election
+    /// Enable raft's pre-vote phase
     #[arg(long, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub pre_vote: bool,
-    /// Refuse changes of the configuration that could lose the quorum
+    /// Reject membership changes that could cause quorum loss
     #[arg(long, default_value = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub strict_reconfig_check: bool,
-    /// Certificate for clients
+    /// TLS certificate for client connections
     #[arg(long)]
     cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key for --cert-file
     #[arg(long)]
     key_file: Option<PathBuf>,
-    /// Who signs clients' certificates
+    /// CA that signs client certificates
     #[arg(long)]
     trusted_ca_file: Option<PathBuf>,
-    /// Demand certificates of clients
+    /// Require client certificates
     #[arg(long, default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     client_cert_auth: bool,
-    /// Certificate for peers
+    /// TLS certificate for peer connections
     #[arg(long)]
     peer_cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key for --peer-cert-file
     #[arg(long)]
     peer_key_file: Option<PathBuf>,
-    /// Who signs peers' certificates
+    /// CA that signs peer certificates
     #[arg(long)]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// Demand certificates of peers: done wherever there is a CA
+    /// Ignored: peer certificates are required whenever a peer CA is set
     #[arg(long, default_value = "false", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     peer_client_cert_auth: bool,
 }
 
-/// Whether a member can be started with this flag, written as one word.
+/// Whether the store accepts this flag, passed as a single argument such as `--name=value`.
 pub fn takes(flag: &str) -> bool {
     Flags::try_parse_from(["store", flag]).is_ok()
 }
@@ -174,13 +174,13 @@ impl std::str::FromStr for Url {
         let (tls, rest) = match text.split_once("://") {
             Some(("http", rest)) => (false, rest),
             Some(("https", rest)) => (true, rest),
-            _ => return Err("a URL begins with http:// or https://".into()),
+            _ => return Err("the URL must start with http:// or https://".into()),
         };
         let port = rest
             .rsplit_once(':')
             .and_then(|(_, port)| port.parse::<u16>().ok());
         if port.is_none() {
-            return Err("a URL to listen on is scheme://host:port".into());
+            return Err("the URL must have the form scheme://host:port".into());
         }
         Ok(Self {
             tls,
@@ -190,14 +190,13 @@ impl std::str::FromStr for Url {
 }
 
 impl Url {
-    /// The addresses that it stands for.
-    /// Fails when the host has none.
+    /// Resolves the URL to socket addresses. Fails if the host cannot be resolved.
     pub fn addresses(&self) -> std::io::Result<Vec<std::net::SocketAddr>> {
         std::net::ToSocketAddrs::to_socket_addrs(&self.authority).map(Iterator::collect)
     }
 }
 
-/// Certificate, key and, where others must show theirs, who signs them; PEM.
+/// A PEM certificate and key, plus the CA if the other side must present a certificate.
 #[derive(Clone)]
 pub struct Tls {
     pub cert: Vec<u8>,
@@ -205,13 +204,13 @@ pub struct Tls {
     pub ca: Option<Vec<u8>>,
 }
 
-/// What a member runs with: [`Flags`] and what they stand for.
+/// A member's validated configuration: [`Flags`] and the values derived from them.
 #[derive(Clone)]
 pub struct Config {
     pub flags: Flags,
     pub bugs: Bugs,
     pub data_dir: PathBuf,
-    /// Peer URLs by the names of the first members.
+    /// The peer URLs of the initial members, by member name.
     pub initial_cluster: BTreeMap<String, Vec<String>>,
     pub client_tls: Option<Tls>,
     pub peer_tls: Option<Tls>,
@@ -226,8 +225,8 @@ impl std::ops::Deref for Config {
 }
 
 impl Flags {
-    /// Reads the files that are named, and looks for contradictions.
-    /// Fails when they contradict one another, or a file cannot be read.
+    /// Validates the flags and reads the TLS files.
+    /// Fails if flags contradict each other or a file cannot be read.
     pub fn settle(self) -> anyhow::Result<Config> {
         use anyhow::{Context as _, ensure};
 
@@ -252,7 +251,7 @@ impl Flags {
             urls.push(url.to_owned());
         }
         let read = |path: &PathBuf| {
-            std::fs::read(path).with_context(|| format!("{} cannot be read", path.display()))
+            std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
         };
         let tls = |cert: &Option<PathBuf>, key: &Option<PathBuf>, ca: Option<&PathBuf>| {
             anyhow::Ok(match (cert, key) {
@@ -262,7 +261,7 @@ impl Flags {
                     ca: ca.map(read).transpose()?,
                 }),
                 (None, None) => None,
-                _ => anyhow::bail!("a certificate needs its key, and a key its certificate"),
+                _ => anyhow::bail!("a certificate file and its key file must be passed together"),
             })
         };
         let client_ca = self
@@ -281,14 +280,14 @@ impl Flags {
         )?;
         ensure!(
             client_tls.is_some() || !self.listen_client_urls.iter().any(|url| url.tls),
-            "--listen-client-urls has https, and there is no --cert-file"
+            "an https URL in --listen-client-urls needs --cert-file"
         );
         let peers = self.initial_advertise_peer_urls.iter();
         let peer_https = self.listen_peer_urls.iter().any(|url| url.tls)
             || peers.into_iter().any(|url| url.starts_with("https:"));
         ensure!(
             peer_tls.is_some() || !peer_https,
-            "peer URLs have https, and there is no --peer-cert-file"
+            "an https peer URL needs --peer-cert-file"
         );
         let data_dir = self.data_dir.clone();
         Ok(Config {
@@ -327,9 +326,9 @@ impl Flags {
     }
 }
 
-/// A duration as Go writes it: `100ms`, `1m30s`, `0`.
-fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is not a duration such as 100ms, 10s or 1m30s");
+/// Parses a duration in Go syntax: `100ms`, `1m30s`, `0`.
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("`{text}` is not a duration such as 100ms, 10s or 1m30s");
     if text == "0" {
         return Ok(Duration::ZERO);
     }
@@ -338,7 +337,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     while !rest.is_empty() {
         let number_end = rest
             .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .ok_or_else(wrong)?;
+            .ok_or_else(invalid)?;
         let (number, unit_on) = rest.split_at(number_end);
         let unit_end = unit_on.find(|c: char| c.is_ascii_digit() || c == '.');
         let (unit, next) = unit_on.split_at(unit_end.unwrap_or(unit_on.len()));
@@ -349,14 +348,14 @@ fn duration(text: &str) -> Result<Duration, String> {
             "s" => 1.0,
             "m" => 60.0,
             "h" => 3600.0,
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
-        seconds += number.parse::<f64>().map_err(|_| wrong())? * unit;
+        seconds += number.parse::<f64>().map_err(|_| invalid())? * unit;
         rest = next;
     }
     match Duration::try_from_secs_f64(seconds) {
         Ok(duration) if !text.is_empty() => Ok(duration),
-        _ => Err(wrong()),
+        _ => Err(invalid()),
     }
 }
 
@@ -370,12 +369,12 @@ mod tests {
 
     #[test]
     fn durations_are_written_as_in_go() {
-        assert_eq!(duration("100ms"), Ok(Duration::from_millis(100)));
-        assert_eq!(duration("1m30s"), Ok(Duration::from_secs(90)));
-        assert_eq!(duration("1.5h"), Ok(Duration::from_secs(5400)));
-        assert_eq!(duration("0"), Ok(Duration::ZERO));
-        for wrong in ["", "5", "s", "5x", "-1s", "1m3"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
+        assert_eq!(parse_duration("100ms"), Ok(Duration::from_millis(100)));
+        assert_eq!(parse_duration("1m30s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse_duration("1.5h"), Ok(Duration::from_secs(5400)));
+        assert_eq!(parse_duration("0"), Ok(Duration::ZERO));
+        for invalid in ["", "5", "s", "5x", "-1s", "1m3"] {
+            assert!(parse_duration(invalid).is_err(), "{invalid}");
         }
     }
 

@@ -1,16 +1,16 @@
-//! The errors that refuse a request, with etcd's codes and texts
+//! Request errors, with etcd's codes and messages
 //! (api/v3rpc/rpctypes/error.go at v3.5.16).
 
 use tonic::{Code, Status};
 
 macro_rules! errors {
     ($($variant:ident $code:ident $message:literal;)+) => {
-        /// Why a request was refused.
+        /// The reason why a request failed.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Error { $(#[doc = $message] $variant),+ }
 
         impl Error {
-            /// Every one of them.
+            /// All errors.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
             /// The gRPC code.
@@ -18,7 +18,7 @@ macro_rules! errors {
                 match self { $(Self::$variant => Code::$code),+ }
             }
 
-            /// The text.
+            /// The error message.
             pub fn message(self) -> &'static str {
                 match self { $(Self::$variant => $message),+ }
             }
@@ -87,7 +87,7 @@ errors! {
 }
 
 impl Error {
-    /// Which one a peer answered with, if it is one of ours.
+    /// Converts a peer's gRPC status back to an error, if it matches one.
     pub fn of(status: &Status) -> Option<Self> {
         Self::ALL
             .iter()
@@ -105,7 +105,7 @@ impl std::fmt::Display for Error {
 impl std::error::Error for Error {}
 
 impl Error {
-    /// The status of what checks who asks without translating errors: maintenance
+    /// Converts an auth error to the raw status that etcd's Maintenance service returns for it
     /// (`AuthInfoFromCtx` and `IsAdminPermitted` in server/etcdserver/api/v3rpc/maintenance.go).
     pub fn untranslated(self) -> Status {
         let text = match self {

@@ -1,18 +1,17 @@
-//! The embedded store: an etcd-compatible store in one process, run as `gauntlet store` with etcd's
-//! own flags, that real clients, disks and signals work on.
+//! The embedded store: a single-process, etcd-compatible store, run as `gauntlet store` with etcd's flags.
+//! It uses real sockets, files and signals.
 //!
-//! It is a test subject, not a product: small and clear beats fast. Its healthy form behaves as etcd
-//! does; with `--bug ID` one of the bugs in [`bugs`] is switched on.
+//! It is for testing only, and favours clarity over speed. By default it behaves as etcd does;
+//! `--bug ID` enables one of the planted [`bugs`].
 //!
-//! A tour, from the disk up:
+//! The layers, from the disk up:
 //!
-//! * [`backend`] is one file under a batched transaction; [`mvcc`] keeps every key at every revision
-//!   in it, [`watch`] sends watchers what changes, [`lease`] lets keys expire, [`auth`] says who may
-//!   do what;
-//! * [`replication`] agrees on a log of [`request`]s, keeps it on disk and sends it to peers;
-//! * [`server`] applies that log to the layers above and answers the waiting caller;
-//! * [`service`] is the gRPC front end; [`config`] the flags; [`failpoint`] the places where a
-//!   harness can stop, delay or kill it; [`log`] writes JSON lines as etcd does.
+//! * [`backend`] is a database file with batched transactions. [`mvcc`] stores every revision of every key
+//!   in it, [`watch`] sends changes to watchers, [`lease`] expires keys, and [`auth`] checks permissions.
+//! * [`replication`] replicates a raft log of [`request`]s and keeps it on disk.
+//! * [`server`] applies that log to the layers above and responds to the waiting caller.
+//! * [`service`] is the gRPC front end, [`config`] has the flags, [`failpoint`] lets a harness delay or
+//!   crash the member, and [`log`] writes JSON lines as etcd does.
 #![forbid(unsafe_code)]
 
 pub mod auth;
@@ -36,5 +35,5 @@ mod member;
 
 pub use member::run;
 
-/// The release of etcd whose behaviour the healthy store has.
+/// The etcd release whose behaviour the store imitates.
 pub const ETCD_VERSION: &str = "3.5.16";

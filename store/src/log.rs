@@ -1,7 +1,7 @@
-//! Log lines on standard error: JSON, with the fields and, where there is one, the text of etcd's
-//! own line, so that a tool that reads etcd's logs reads these.
+//! JSON log lines on standard error. They use etcd's fields and, if etcd has an equivalent line, its
+//! message, so that tools that parse etcd's logs can parse these.
 //!
-//! Only a member has a log: code that uses parts of the store for something else prints nothing but why it ends.
+//! Logging is only enabled in a member process. Code that uses the store as a library prints only fatal lines.
 
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +11,13 @@ pub use serde_json::{Value, json};
 
 static IS_MEMBER: AtomicBool = AtomicBool::new(false);
 
-/// This process is a member from now on.
+/// Enables logging, because this process is a member.
 pub(crate) fn open() {
     IS_MEMBER.store(true, Ordering::Relaxed);
 }
 
-/// Writes one line. `fields` is a JSON object; its fields come after the text. A line that cannot be
-/// written is lost: there is nowhere to report that.
+/// Writes one line. `fields` is a JSON object whose fields follow the message. Write errors are ignored,
+/// since there is nowhere to report them.
 pub fn line(level: &str, message: &str, fields: &Value) {
     if level != "fatal" && !IS_MEMBER.load(Ordering::Relaxed) {
         return;
@@ -34,7 +34,7 @@ pub fn line(level: &str, message: &str, fields: &Value) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
-/// `info!("applied snapshot", "index": 7)`: a line of level info.
+/// Logs at level info, for example `info!("applied snapshot", "index": 7)`.
 #[macro_export]
 macro_rules! info {
     ($message:expr $(, $name:literal : $value:expr)* $(,)?) => {
@@ -42,7 +42,7 @@ macro_rules! info {
     };
 }
 
-/// A line of level warn.
+/// Logs at level warn.
 #[macro_export]
 macro_rules! warning {
     ($message:expr $(, $name:literal : $value:expr)* $(,)?) => {
@@ -50,7 +50,7 @@ macro_rules! warning {
     };
 }
 
-/// A line of level fatal; the process then ends with exit code 1.
+/// Logs at level fatal, then exits with code 1.
 #[macro_export]
 macro_rules! fatal {
     ($message:expr $(, $name:literal : $value:expr)* $(,)?) => {{

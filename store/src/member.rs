@@ -12,27 +12,27 @@ use crate::server::{Ending, Server};
 use crate::service::Listeners;
 use crate::{failpoint, log};
 
-/// Wrong flags (`EX_USAGE`).
+/// The exit code for invalid flags (`EX_USAGE`).
 const USAGE: u8 = 64;
-/// Threads that requests are served on.
+/// The number of threads that serve requests.
 const THREADS: usize = 4;
 
-/// Runs a member until it is asked to end, with the flags behind the program's name. Ends the process
-/// by itself where it cannot go on: with code 1 and a fatal line, or with code 2 after a panic.
+/// Runs a member until it is stopped. `args` are the flags, without the program name.
 ///
-/// Gives 0 in the end, and 64 for wrong flags.
+/// Returns 0 after a clean shutdown and 64 for invalid flags. Exits the process with code 1 after a fatal
+/// error, and with code 2 after a panic.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     log::open();
     let args = std::iter::once("etcd".into()).chain(args);
     let config = match Flags::try_parse_from(args) {
         Ok(flags) if flags.version => {
             println!("etcd Version: {}", crate::ETCD_VERSION);
-            println!("gauntlet's embedded store, which behaves as that release does");
+            println!("gauntlet's embedded store, which imitates that release");
             return ExitCode::SUCCESS;
         }
         Ok(flags) => flags.settle(),
         Err(error) => {
-            // Where it cannot be printed nobody reads it.
+            // There is nowhere to report a failure to print.
             let _ = error.print();
             return match error.kind() {
                 ErrorKind::DisplayHelp => ExitCode::SUCCESS,
@@ -60,7 +60,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         .enable_all()
         .build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(live(config)),
+        Ok(runtime) => runtime.block_on(run_member(config)),
         Err(error) => Err(error.into()),
     };
     match result {
@@ -69,7 +69,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-async fn live(config: Config) -> anyhow::Result<()> {
+async fn run_member(config: Config) -> anyhow::Result<()> {
     let bugs: Vec<_> = config.bugs.iter().map(|bug| format!("#{bug}")).collect();
     crate::info!("embedded store",
         "name": config.name, "etcd-version": crate::ETCD_VERSION,
@@ -101,7 +101,7 @@ async fn live(config: Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Others learn of the removal before this member is gone.
+/// Delays the exit of a removed member, so that its peers learn of the removal first.
 async fn leave() {
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     crate::warning!("server error",

@@ -1,14 +1,13 @@
-//! The entries of the log: one [`Request`] each, as in etcd's raft_internal.proto.
+//! The payload of raft entries: one [`Request`] each, as in etcd's raft_internal.proto.
 
 use api::pb::etcdserverpb as pb;
 
-/// Who asks, and which waiter is to be woken.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestHeader {
-    /// Of the waiting caller: unique among members and over restarts.
+    /// The request ID, used to wake the waiting caller. Unique across members and restarts.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The user, where auth is on.
+    /// The user name, if auth is enabled.
     #[prost(string, tag = "2")]
     pub user: String,
     /// The auth revision that the user was checked at.
@@ -73,15 +72,14 @@ pub enum Body {
     RoleGrantPermission(pb::AuthRoleGrantPermissionRequest),
     #[prost(message, tag = "32")]
     RoleRevokePermission(pb::AuthRoleRevokePermissionRequest),
-    /// Lists and status go through the log too, as in etcd.
+    /// As in etcd, auth list and status requests also go through the raft log.
     #[prost(message, tag = "40")]
     AuthList(AuthList),
-    /// What a member says of itself once it runs.
+    /// The attributes that a member publishes at startup.
     #[prost(message, tag = "41")]
     Publish(Publish),
 }
 
-/// The name and client URLs of a member.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Publish {
     #[prost(uint64, tag = "1")]
@@ -92,7 +90,7 @@ pub struct Publish {
     pub client_urls: Vec<String>,
 }
 
-/// A log-in whose password has been checked, with the token to be made valid.
+/// A login whose password has been checked, with the token to activate.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Authenticate {
     #[prost(string, tag = "1")]
@@ -101,7 +99,7 @@ pub struct Authenticate {
     pub simple_token: String,
 }
 
-/// A list of users or roles, or auth's status.
+/// A request for the user list, the role list or the auth status.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct AuthList {
     #[prost(enumeration = "AuthListOf", tag = "1")]

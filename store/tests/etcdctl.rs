@@ -1,8 +1,8 @@
-//! The real `etcdctl` against the store. Where one member is enough the same commands go to a real
-//! etcd too, and what they print has to be the same.
+//! Runs the real `etcdctl` against the store. Single-member commands also go to a real etcd, and the
+//! output must be the same.
 //!
-//! `ETCD=/path/to/etcd cargo test -p gauntlet-store --test etcdctl -- --ignored`; `etcdctl` lies
-//! beside etcd.
+//! `ETCD=/path/to/etcd cargo test -p gauntlet-store --test etcdctl -- --ignored`; `etcdctl` must be in
+//! the same directory as etcd.
 #![allow(clippy::unwrap_used)]
 
 #[path = "etcdctl/cluster.rs"]
@@ -12,12 +12,13 @@ mod ctl;
 #[allow(dead_code)]
 #[path = "conformance/member.rs"]
 mod member;
-mod member_support;
+#[path = "support/processes.rs"]
+mod processes;
 
 use ctl::{Ctl, Transcript, compare};
 
 #[tokio::test]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn keys() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
@@ -59,7 +60,7 @@ async fn keys() {
 }
 
 #[tokio::test]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn transactions() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
@@ -80,7 +81,7 @@ async fn transactions() {
 }
 
 #[tokio::test]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn watches() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
@@ -104,7 +105,7 @@ async fn watches() {
 }
 
 #[tokio::test]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn leases() {
     compare(|mut ctl: Ctl| {
         let mut all = Transcript::default();
@@ -133,7 +134,7 @@ async fn leases() {
 }
 
 #[tokio::test]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn users_and_roles() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();
@@ -190,7 +191,7 @@ async fn users_and_roles() {
 }
 
 #[tokio::test]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn one_member() {
     compare(|ctl: Ctl| {
         let mut all = Transcript::default();

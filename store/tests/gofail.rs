@@ -1,4 +1,4 @@
-//! Failpoints as the harness's own gofail client sees them.
+//! Tests the store's failpoints through the harness's gofail client.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ fn endpoint() -> Gofail {
 async fn points_are_listed_set_counted_and_cleared_over_http() {
     let gofail = endpoint();
     let listed: Vec<_> = gofail.list().await.unwrap();
-    let mut names: Vec<_> = listed.iter().map(|one| one.name.as_str()).collect();
+    let mut names: Vec<_> = listed.iter().map(|item| item.name.as_str()).collect();
     let mut all = NAMES.to_vec();
     names.sort_unstable();
     all.sort_unstable();
@@ -38,7 +38,7 @@ async fn points_are_listed_set_counted_and_cleared_over_http() {
     let text = gofail.get(name).await.unwrap();
     assert_eq!(text.as_deref(), Some("2*print->1*off"));
     let listed = gofail.list().await.unwrap();
-    let listed = listed.into_iter().find(|one| one.name == name).unwrap();
+    let listed = listed.into_iter().find(|item| item.name == name).unwrap();
     assert_eq!(listed.terms, text);
 
     gofail.set(name, &terms("1*print")).await.unwrap();
@@ -67,7 +67,7 @@ async fn names_and_terms_that_are_none_are_refused() {
 async fn a_sleep_holds_whoever_reaches_it_and_nobody_else() {
     let gofail = endpoint();
     let name = "defragBeforeCopy";
-    gofail.set(name, &terms("1*sleep(400)")).await.unwrap();
+    gofail.set(name, &terms("1*sleep(3000)")).await.unwrap();
     let start = Instant::now();
     let held = std::thread::spawn(move || fail::fail_point!(name));
     while gofail.count(name).await.unwrap() != Some(1) {
@@ -75,9 +75,9 @@ async fn a_sleep_holds_whoever_reaches_it_and_nobody_else() {
     }
     fail::fail_point!(name);
     assert!(gofail.clear(name).await.unwrap());
-    assert!(start.elapsed() < Duration::from_millis(400));
+    assert!(!held.is_finished());
     held.join().unwrap();
-    assert!(start.elapsed() >= Duration::from_millis(400));
+    assert!(start.elapsed() >= Duration::from_secs(3));
 }
 
 #[test]
@@ -91,9 +91,9 @@ fn a_percentage_acts_about_so_often() {
     assert!((800..1200).contains(&hits), "{hits} of 4000");
 }
 
-/// What the next test runs as a process of its own.
+/// The child process of the tests below.
 #[test]
-#[ignore = "run by the test of the environment"]
+#[ignore = "needs its parent test, which runs it as a child process"]
 fn child() {
     failpoint::panic_hook();
     failpoint::start().unwrap();
@@ -123,7 +123,7 @@ fn a_panic_in_any_thread_ends_the_process_as_go_does() {
     let log = String::from_utf8(ended.stderr).unwrap();
     assert_eq!(ended.status.code(), Some(2), "{log}");
     let line = "panic: failpoint panic: beforeCommit";
-    assert!(log.lines().any(|one| one == line), "{log}");
+    assert!(log.lines().any(|item| item == line), "{log}");
 }
 
 #[tokio::test]

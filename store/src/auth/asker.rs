@@ -7,12 +7,12 @@ use super::{AuthInfo, AuthStore};
 use crate::Error;
 use crate::bugs::{Bug, Bugs};
 
-/// A user who asks for keys. Everything is allowed while auth is off; else all of this fails with
-/// [`Error::UserEmpty`], [`Error::AuthOldRevision`], [`Error::PermissionDenied`].
+/// Checks one user's permissions for key-value requests. Everything is allowed while auth is disabled.
+/// Otherwise each check can fail with [`Error::UserEmpty`], [`Error::AuthOldRevision`], [`Error::PermissionDenied`].
 pub struct Asker<'a, K> {
     pub auth: &'a AuthStore,
     pub who: &'a AuthInfo,
-    /// The keys of a lease; none where there is no such lease: that is found when it is to be used.
+    /// Looks up the keys attached to a lease. Returns no keys for an unknown lease, which is rejected later.
     pub keys_of: K,
     pub bugs: Bugs,
 }
@@ -47,13 +47,13 @@ impl<K: Fn(i64) -> Vec<Vec<u8>>> Asker<'_, K> {
                 Some(Request::RequestRange(range)) => {
                     auth.may_range(who, &range.key, &range.range_end)?;
                 }
-                // Planted CVE-2026-44283: the right code asks what it asks for a put by itself.
+                // Planted CVE-2026-44283: the correct code runs the same checks as for a standalone put.
                 Some(Request::RequestPut(put)) if self.bugs.has(Bug::PutInTxn) => {
                     auth.may_put(who, &put.key)?;
                 }
                 Some(Request::RequestPut(put)) => self.may_put(put)?,
                 Some(Request::RequestDeleteRange(delete)) => self.may_delete(delete)?,
-                // Planted CVE-2026-33343: the right code checks those within, too.
+                // Planted CVE-2026-33343: the correct code also checks nested transactions.
                 Some(Request::RequestTxn(_)) if self.bugs.has(Bug::NestedTxn) => {}
                 Some(Request::RequestTxn(nested)) => self.may_txn(nested)?,
                 None => {}
@@ -62,8 +62,7 @@ impl<K: Fn(i64) -> Vec<Vec<u8>>> Asker<'_, K> {
         Ok(())
     }
 
-    /// A lease with keys that a user may not write is not the user's to revoke, nor to put more
-    /// keys on.
+    /// Revoking a lease, or attaching a key to it, requires write permission on all of its keys.
     pub fn may_write_lease(&self, lease: i64) -> Result<(), Error> {
         if lease == 0 || self.auth.is_admin(self.who).is_ok() {
             return Ok(());

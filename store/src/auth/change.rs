@@ -1,4 +1,4 @@
-//! Changes to users, roles and permissions, each in the transaction of the entry that asks for it.
+//! Changes to users, roles and permissions. Each is written in the transaction of its raft entry.
 
 use api::pb::authpb::{Permission, Role, User, UserAddOptions};
 use api::pb::etcdserverpb as pb;
@@ -29,13 +29,13 @@ impl State {
 }
 
 impl AuthStore {
-    /// Bumps the auth revision, and works permissions out anew.
-    fn changed(&self, state: &mut State, batch: &mut Batch<'_>) {
+    /// Bumps the auth revision and rebuilds the permission cache.
+    fn record_change(&self, state: &mut State, batch: &mut Batch<'_>) {
         state.bump(batch, self.bugs);
-        state.grant_all();
+        state.rebuild_permissions();
     }
 
-    /// Switches auth on. The auth revision stays.
+    /// Enables auth without changing the auth revision.
     /// Fails with [`Error::RootUserNotExist`], [`Error::RootRoleNotExist`].
     pub fn enable(&self, batch: &mut Batch<'_>) -> Result<(), Error> {
         let mut state = self.write();
@@ -48,13 +48,13 @@ impl AuthStore {
         }
         batch.put(Bucket::Auth, ENABLED_KEY, &[1]);
         state.enabled = true;
-        state.grant_all();
+        state.rebuild_permissions();
         self.tokens().enable();
         crate::info!("enabled authentication");
         Ok(())
     }
 
-    /// Switches auth off; all tokens are void.
+    /// Disables auth and invalidates all tokens.
     pub fn disable(&self, batch: &mut Batch<'_>) {
         let mut state = self.write();
         if !state.enabled {
@@ -67,9 +67,9 @@ impl AuthStore {
         crate::info!("disabled authentication");
     }
 
-    /// Adds a user with the hash in `hashed_password`; `password` is not looked at.
-    /// Fails with [`Error::UserEmpty`], [`Error::UserAlreadyExist`]; [`Error::NoPasswordUser`] when the hash is no
-    /// base64.
+    /// Adds a user with the hash in `hashed_password`; `password` is ignored.
+    /// Fails with [`Error::UserEmpty`], [`Error::UserAlreadyExist`], or [`Error::NoPasswordUser`] if the hash is not
+    /// valid base64.
     pub fn user_add(&self, batch: &mut Batch<'_>, r: &pb::AuthUserAddRequest) -> Result<(), Error> {
         if r.name.is_empty() {
             return Err(Error::UserEmpty);
@@ -91,11 +91,11 @@ impl AuthStore {
             options: Some(options),
         };
         state.put_user(batch, &r.name, user);
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         Ok(())
     }
 
-    /// Deletes a user; its tokens are void.
+    /// Deletes a user and invalidates the user's tokens.
     /// Fails with [`Error::InvalidAuthManagement`] for root while auth is on, [`Error::UserNotFound`].
     pub fn user_delete(&self, batch: &mut Batch<'_>, name: &str) -> Result<(), Error> {
         let mut state = self.write();
@@ -104,13 +104,13 @@ impl AuthStore {
         }
         state.users.remove(name).ok_or(Error::UserNotFound)?;
         batch.delete(Bucket::AuthUsers, name.as_bytes());
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         self.tokens().invalidate(name);
         Ok(())
     }
 
-    /// Gives a user the hash in `hashed_password`; its tokens are void.
-    /// Fails with [`Error::UserNotFound`]; [`Error::NoPasswordUser`] when the hash is no base64.
+    /// Sets a user's password hash to `hashed_password` and invalidates the user's tokens.
+    /// Fails with [`Error::UserNotFound`], or [`Error::NoPasswordUser`] if the hash is not valid base64.
     pub fn user_change_password(
         &self,
         batch: &mut Batch<'_>,
@@ -118,19 +118,19 @@ impl AuthStore {
     ) -> Result<(), Error> {
         let mut state = self.write();
         let mut user = state.user(&r.name)?;
-        user.password = if password::has_none(&user) {
+        user.password = if password::is_passwordless(&user) {
             Vec::new()
         } else {
             password::decode(&r.hashed_password).ok_or(Error::NoPasswordUser)?
         };
         state.put_user(batch, &r.name, user);
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         self.tokens().invalidate(&r.name);
         Ok(())
     }
 
-    /// Gives a user a role. One that it has already changes nothing, the auth revision included.
-    /// Fails with [`Error::UserNotFound`]; [`Error::RoleNotFound`], but not for root.
+    /// Grants a role to a user. If the user already has it, nothing changes, not even the auth revision.
+    /// Fails with [`Error::UserNotFound`], or [`Error::RoleNotFound`] for any role other than root.
     pub fn user_grant_role(
         &self,
         batch: &mut Batch<'_>,
@@ -148,12 +148,12 @@ impl AuthStore {
         changed.roles.push(role.to_owned());
         changed.roles.sort();
         state.put_user(batch, user, changed);
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         Ok(())
     }
 
-    /// Takes a role from a user.
-    /// Fails with [`Error::InvalidAuthManagement`] for root's own while auth is on, [`Error::UserNotFound`],
+    /// Revokes a role from a user.
+    /// Fails with [`Error::InvalidAuthManagement`] for root's root role while auth is on, [`Error::UserNotFound`],
     /// [`Error::RoleNotGranted`].
     pub fn user_revoke_role(
         &self,
@@ -169,9 +169,9 @@ impl AuthStore {
         if !has_role(&changed, role) {
             return Err(Error::RoleNotGranted);
         }
-        changed.roles.retain(|one| one != role);
+        changed.roles.retain(|held| held != role);
         state.put_user(batch, user, changed);
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role and revokes it from all users.
     /// Fails with [`Error::InvalidAuthManagement`] for root while auth is on, [`Error::RoleNotFound`].
     pub fn role_delete(&self, batch: &mut Batch<'_>, name: &str) -> Result<(), Error> {
         let mut state = self.write();
@@ -203,22 +203,22 @@ impl AuthStore {
         }
         state.roles.remove(name).ok_or(Error::RoleNotFound)?;
         batch.delete(Bucket::AuthRoles, name.as_bytes());
-        let had: Vec<_> = state
+        let holders: Vec<_> = state
             .users
             .iter()
             .filter(|(_, user)| has_role(user, name))
-            .map(|(user, had)| (user.clone(), had.clone()))
+            .map(|(name, user)| (name.clone(), user.clone()))
             .collect();
-        for (user, mut changed) in had {
-            changed.roles.retain(|one| one != name);
+        for (user, mut changed) in holders {
+            changed.roles.retain(|role| role != name);
             state.put_user(batch, &user, changed);
         }
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         Ok(())
     }
 
-    /// Gives a role a permission, or another kind of one that it has.
-    /// Fails with [`Error::InvalidAuthManagement`] for a range that is none, [`Error::RoleNotFound`].
+    /// Grants a permission to a role, or changes the type of an existing permission on the same range.
+    /// Fails with [`Error::InvalidAuthManagement`] for an invalid range, [`Error::RoleNotFound`].
     pub fn role_grant_permission(
         &self,
         batch: &mut Batch<'_>,
@@ -231,12 +231,11 @@ impl AuthStore {
         let mut state = self.write();
         let mut changed = state.role(role)?;
         let all = &mut changed.key_permission;
-        // As etcd has it: of several permissions with the same first key, only the first is
-        // compared.
-        let at = all.partition_point(|one| one.key < permission.key);
+        // As in etcd, only the first of several permissions with the same start key is compared.
+        let at = all.partition_point(|held| held.key < permission.key);
         match all.get_mut(at) {
-            Some(one) if one.key == permission.key && one.range_end == permission.range_end => {
-                one.perm_type = permission.perm_type;
+            Some(held) if held.key == permission.key && held.range_end == permission.range_end => {
+                held.perm_type = permission.perm_type;
             }
             _ => {
                 all.push(permission.clone());
@@ -244,11 +243,11 @@ impl AuthStore {
             }
         }
         state.put_role(batch, role, changed);
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         Ok(())
     }
 
-    /// Takes a permission from a role, by its exact range.
+    /// Revokes the permission with exactly this range from a role.
     /// Fails with [`Error::RoleNotFound`], [`Error::PermissionNotGranted`].
     pub fn role_revoke_permission(
         &self,
@@ -260,13 +259,13 @@ impl AuthStore {
         let mut state = self.write();
         let mut changed = state.role(role)?;
         let all = &mut changed.key_permission;
-        let had = all.len();
-        all.retain(|one| one.key != key || one.range_end != end);
-        if all.len() == had {
+        let count = all.len();
+        all.retain(|held| held.key != key || held.range_end != end);
+        if all.len() == count {
             return Err(Error::PermissionNotGranted);
         }
         state.put_role(batch, role, changed);
-        self.changed(&mut state, batch);
+        self.record_change(&mut state, batch);
         Ok(())
     }
 }

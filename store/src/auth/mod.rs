@@ -1,13 +1,13 @@
 //! Users, roles, permissions and simple tokens, as in etcd's server/auth.
 //!
-//! What passes between server and this module, as etcd has it:
+//! The server uses this module as etcd does:
 //!
-//! * A password is hashed where the request is proposed ([`AuthStore::hash_password`]), so that every
-//!   member stores the same hash.
-//! * A log-in is checked where the client is ([`AuthStore::check_password`]); its token becomes valid
-//!   at apply, on every member. If the auth revision has moved meanwhile, the log-in starts anew.
-//! * A token carries the index of the entry that made it valid ([`token_index`]): a client that shows it to
-//!   a member that is behind has to wait until that entry is applied there.
+//! * The proposing member hashes the password ([`AuthStore::hash_password`]), so that every member
+//!   stores the same hash.
+//! * The member that receives a login checks it ([`AuthStore::check_password`]). The token becomes valid
+//!   on each member at apply. If the auth revision changed in the meantime, the login is retried.
+//! * A token contains the index of the entry that made it valid ([`token_index`]). A lagging member
+//!   waits until it has applied that entry before it checks the token.
 
 mod asker;
 mod change;
@@ -25,19 +25,19 @@ use prost::Message;
 use crate::Error;
 use crate::backend::{Backend, Batch, Bucket};
 use crate::bugs::{Bug, Bugs};
-use permissions::{Access, Granted};
+use permissions::{Access, UserPermissions};
 use token::Tokens;
 
 pub use asker::Asker;
 pub use token::token_index;
 
-/// The user who may do everything once it has the role of the same name.
+/// The name of the superuser, and of the role that permits everything.
 const ROOT: &str = "root";
 
 const ENABLED_KEY: &[u8] = b"authEnabled";
 const REVISION_KEY: &[u8] = b"authRevision";
 
-/// Who asks, and what auth revision that was known at.
+/// The user behind a request, and the auth revision at which the user was authenticated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthInfo {
     pub user: String,
@@ -50,11 +50,11 @@ struct State {
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Role>,
-    /// What each user may touch, worked out from roles at every change.
-    granted: HashMap<String, Granted>,
+    /// The permission cache: each user's key ranges, rebuilt from the roles after every change.
+    granted: HashMap<String, UserPermissions>,
 }
 
-/// Users, roles and permissions. Changes come from the log, so that every member makes the same.
+/// Users, roles and permissions. Changes arrive through the raft log, so all members apply the same ones.
 pub struct AuthStore {
     state: RwLock<State>,
     tokens: Mutex<Tokens>,
@@ -76,14 +76,15 @@ impl State {
         }
     }
 
-    fn grant_all(&mut self) {
-        let grant = |(name, user): (&String, &User)| (name.clone(), Granted::of(user, &self.roles));
+    fn rebuild_permissions(&mut self) {
+        let grant =
+            |(name, user): (&String, &User)| (name.clone(), UserPermissions::of(user, &self.roles));
         self.granted = self.users.iter().map(grant).collect();
     }
 
     fn bump(&mut self, batch: &mut Batch<'_>, bugs: Bugs) {
         self.revision += 1;
-        // Planted #11651: the right code saves the revision in the same transaction as the change.
+        // Planted #11651: the correct code saves the revision in the same transaction as the change.
         if !bugs.has(Bug::AuthRevisionLost) {
             batch.put(Bucket::Auth, REVISION_KEY, &self.revision.to_be_bytes());
         }
@@ -101,15 +102,15 @@ fn read_all<M: Message + Default>(backend: &Backend, bucket: Bucket) -> BTreeMap
 }
 
 fn has_role(user: &User, role: &str) -> bool {
-    user.roles.iter().any(|one| one == role)
+    user.roles.iter().any(|held| held == role)
 }
 
 impl AuthStore {
-    /// Reads the backend; an empty one gets the first auth revision. A `bcrypt_cost` outside of
-    /// 4..=31 becomes 10.
+    /// Loads the auth state from the backend; an empty backend starts at auth revision 1. A `bcrypt_cost`
+    /// outside 4..=31 is replaced by 10.
     ///
     /// # Panics
-    /// When the database holds what is no user, role or revision.
+    /// If a stored user, role or revision cannot be decoded.
     pub fn open(backend: &Backend, bcrypt_cost: u32, bugs: Bugs) -> Self {
         let mut state = State::read(backend);
         if state.revision == 0 {
@@ -117,7 +118,7 @@ impl AuthStore {
             let first = state.revision.to_be_bytes();
             backend.batch().put(Bucket::Auth, REVISION_KEY, &first);
         }
-        state.grant_all();
+        state.rebuild_permissions();
         let mut tokens = Tokens::default();
         if state.enabled {
             tokens.enable();
@@ -130,24 +131,24 @@ impl AuthStore {
         }
     }
 
-    /// Tokens that are not used live so long (`--auth-token-ttl`); 5 minutes if this is not called.
+    /// Sets how long an unused token stays valid (`--auth-token-ttl`). The default is 5 minutes.
     pub fn set_token_ttl(&self, ttl: Duration) {
         self.tokens().ttl = ttl;
     }
 
-    /// Reads everything anew from a replaced backend.
+    /// Reloads the auth state after the backend was replaced.
     ///
     /// # Panics
     /// As [`AuthStore::open`].
     pub fn restore(&self, backend: &Backend) {
         let mut fresh = State::read(backend);
-        fresh.grant_all();
+        fresh.rebuild_permissions();
         let mut state = self.write();
-        // Planted #14571: the right code works out everyone's permissions anew.
+        // Planted #14571: the correct code rebuilds the permission cache for all users.
         if self.bugs.has(Bug::EmptyPermissions) {
             fresh.granted = std::mem::take(&mut state.granted);
         }
-        // Planted #13883: who was known keeps what he had; the right code forgets that.
+        // Planted #13883: cached users keep their old permissions. The correct code discards them.
         if self.bugs.has(Bug::StalePermissions) {
             fresh.granted.extend(std::mem::take(&mut state.granted));
         }
@@ -157,48 +158,44 @@ impl AuthStore {
         }
     }
 
-    /// Whether requests need a user.
     pub fn is_enabled(&self) -> bool {
         self.read().enabled
     }
 
-    /// How often users, roles or permissions have changed, from 1 on.
+    /// The auth revision. Starts at 1 and increases with each change to users, roles or permissions.
     pub fn revision(&self) -> u64 {
         self.read().revision
     }
 
-    /// A user.
-    /// Fails with [`Error::UserNotFound`].
+    /// Looks up a user. Fails with [`Error::UserNotFound`].
     pub fn user(&self, name: &str) -> Result<User, Error> {
         let state = self.read();
         state.users.get(name).cloned().ok_or(Error::UserNotFound)
     }
 
-    /// A role.
-    /// Fails with [`Error::RoleNotFound`].
+    /// Looks up a role. Fails with [`Error::RoleNotFound`].
     pub fn role(&self, name: &str) -> Result<Role, Error> {
         let state = self.read();
         state.roles.get(name).cloned().ok_or(Error::RoleNotFound)
     }
 
-    /// All names, sorted.
+    /// All user names, sorted.
     pub fn users(&self) -> Vec<String> {
         self.read().users.keys().cloned().collect()
     }
 
-    /// All names, sorted.
+    /// All role names, sorted.
     pub fn roles(&self) -> Vec<String> {
         self.read().roles.keys().cloned().collect()
     }
 
-    /// The base64 of a bcrypt hash, for `hashed_password` of a request that is proposed.
-    /// The error: the text of what is wrong with the password: it is too long (72 bytes).
+    /// Returns the base64-encoded bcrypt hash for the `hashed_password` field of a proposal.
+    /// Fails with a message if the password is longer than 72 bytes.
     pub fn hash_password(&self, password: &str) -> Result<String, String> {
         password::hash(password, self.bcrypt_cost)
     }
 
-    /// Checks a log-in. Gives the auth revision that the password was checked at. This takes as
-    /// long as bcrypt does.
+    /// Checks a password and returns the auth revision at which it was checked. Blocks while bcrypt runs.
     /// Fails with [`Error::AuthNotEnabled`], [`Error::AuthFailed`], [`Error::NoPasswordUser`].
     pub fn check_password(&self, name: &str, password: &str) -> Result<u64, Error> {
         let (user, revision) = {
@@ -209,7 +206,7 @@ impl AuthStore {
             let user = state.users.get(name).ok_or(Error::AuthFailed)?;
             (user.clone(), state.revision)
         };
-        if password::has_none(&user) {
+        if password::is_passwordless(&user) {
             return Err(Error::NoPasswordUser);
         }
         if password::matches(&user.password, password) {
@@ -225,7 +222,7 @@ impl AuthStore {
         token::random()
     }
 
-    /// Makes `<token>.<index>` valid for this user, and gives it. For every member, at apply.
+    /// Makes the token `<token>.<index>` valid for this user and returns it. Every member calls this at apply.
     /// Fails with [`Error::AuthNotEnabled`], [`Error::AuthFailed`].
     pub fn assign_token(&self, name: &str, token: &str, index: u64) -> Result<String, Error> {
         let state = self.read();
@@ -233,7 +230,7 @@ impl AuthStore {
             return Err(Error::AuthNotEnabled);
         }
         match state.users.get(name) {
-            Some(user) if !password::has_none(user) => {
+            Some(user) if !password::is_passwordless(user) => {
                 let token = format!("{token}.{index}");
                 self.tokens().assign(name, &token);
                 Ok(token)
@@ -242,26 +239,26 @@ impl AuthStore {
         }
     }
 
-    /// Who a token is of, at the auth revision of now; it lives on by being used. None: the token
-    /// is not valid, or not yet; see [`token_index`].
+    /// Returns the token's user with the current auth revision, and resets the token's TTL. Returns `None`
+    /// if the token is invalid or not yet valid; see [`token_index`].
     pub fn info_of(&self, token: &str) -> Option<AuthInfo> {
         let revision = self.revision();
         let user = self.tokens().user_of(token)?;
         Some(AuthInfo { user, revision })
     }
 
-    /// Whether the user may write the key. As the others, it allows everything while auth is off.
+    /// Checks that the user may write the key. All permission checks pass while auth is disabled.
     /// Fails with [`Error::UserEmpty`] without a user, [`Error::AuthOldRevision`], [`Error::PermissionDenied`].
     pub fn may_put(&self, who: &AuthInfo, key: &[u8]) -> Result<(), Error> {
         self.may(who, key, &[], Access::Write)
     }
 
-    /// Whether the user may read the range.
+    /// Checks that the user may read the range.
     pub fn may_range(&self, who: &AuthInfo, key: &[u8], end: &[u8]) -> Result<(), Error> {
         self.may(who, key, end, Access::Read)
     }
 
-    /// Whether the user may delete the range.
+    /// Checks that the user may delete the range.
     pub fn may_delete(&self, who: &AuthInfo, key: &[u8], end: &[u8]) -> Result<(), Error> {
         self.may(who, key, end, Access::Write)
     }
@@ -297,7 +294,7 @@ impl AuthStore {
         }
     }
 
-    /// Whether the user has role root.
+    /// Checks that the user has the root role.
     /// Fails with [`Error::UserEmpty`], [`Error::UserNotFound`], [`Error::PermissionDenied`].
     pub fn is_admin(&self, who: &AuthInfo) -> Result<(), Error> {
         let state = self.read();
@@ -315,7 +312,6 @@ impl AuthStore {
         }
     }
 
-    /// Whether there is such a user and has the role.
     pub fn has_role(&self, user: &str, role: &str) -> bool {
         let state = self.read();
         state

@@ -1,13 +1,13 @@
-//! Passwords: hashed with bcrypt, stored as the hash's text.
+//! Password hashing with bcrypt. The hash is stored in its text form.
 
 use api::pb::authpb::User;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// What bcrypt looks at of a password, in bytes.
-const LIMIT: usize = 72;
+/// The longest password that bcrypt supports, in bytes.
+const MAX_PASSWORD_BYTES: usize = 72;
 
-/// The cost to work with; as in golang.org/x/crypto/bcrypt.
+/// Returns the bcrypt cost to use, replacing an invalid cost as golang.org/x/crypto/bcrypt does.
 pub(super) fn cost(wanted: u32) -> u32 {
     if (4..=31).contains(&wanted) {
         return wanted;
@@ -19,24 +19,26 @@ pub(super) fn cost(wanted: u32) -> u32 {
     10
 }
 
-pub(super) fn has_none(user: &User) -> bool {
+pub(super) fn is_passwordless(user: &User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 
 pub(super) fn hash(password: &str, cost: u32) -> Result<String, String> {
-    if password.len() > LIMIT {
-        return Err(format!("bcrypt: password length exceeds {LIMIT} bytes"));
+    if password.len() > MAX_PASSWORD_BYTES {
+        return Err(format!(
+            "bcrypt: password length exceeds {MAX_PASSWORD_BYTES} bytes"
+        ));
     }
     let hash = bcrypt::hash(password, cost).map_err(|error| error.to_string())?;
     Ok(STANDARD.encode(hash))
 }
 
-/// The hash's text, of the base64 that a request has.
+/// Decodes the base64-encoded hash of a request.
 pub(super) fn decode(hashed: &str) -> Option<Vec<u8>> {
     STANDARD.decode(hashed).ok()
 }
 
-/// No password matches what is no hash.
+/// Verifies a password. A malformed hash matches no password.
 pub(super) fn matches(hash: &[u8], password: &str) -> bool {
     std::str::from_utf8(hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false))
 }

@@ -1,5 +1,5 @@
-//! The ranges that a user may read and write: those of all its roles, overlapping and adjacent ones merged, so that
-//! a request may span them (server/auth/range_perm_cache.go).
+//! The key ranges that a user may read and write. Overlapping and adjacent ranges of the user's roles are
+//! merged, so that a request may span them (server/auth/range_perm_cache.go).
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -13,15 +13,15 @@ pub(super) enum Access {
     Write,
 }
 
-/// The end of a range of keys: `Open` is behind every key.
+/// The end of a key range. `Open` sorts after every key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     Before(Vec<u8>),
     Open,
 }
 
-impl End {
-    /// As requests have it: empty for the one key, `[0]` for all from it on.
+impl RangeEnd {
+    /// Parses a request's `range_end`: empty for a single key, `[0]` for all keys from `key` on.
     fn of(key: &[u8], end: &[u8]) -> Self {
         match end {
             [] => Self::Before([key, &[0]].concat()),
@@ -31,20 +31,20 @@ impl End {
     }
 }
 
-/// Ranges that neither overlap nor touch, by their first key.
+/// Disjoint, non-adjacent ranges, indexed by start key.
 #[derive(Debug, Default)]
-struct Ranges(BTreeMap<Vec<u8>, End>);
+struct Ranges(BTreeMap<Vec<u8>, RangeEnd>);
 
 impl Ranges {
     fn of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Self {
         let mut all: Vec<_> = permissions
-            .map(|one| (&one.key, End::of(&one.key, &one.range_end)))
+            .map(|perm| (&perm.key, RangeEnd::of(&perm.key, &perm.range_end)))
             .collect();
         all.sort();
-        let mut merged = BTreeMap::<Vec<u8>, End>::new();
+        let mut merged = BTreeMap::<Vec<u8>, RangeEnd>::new();
         for (key, end) in all {
             match merged.last_entry() {
-                Some(mut last) if *last.get() >= End::Before(key.clone()) => {
+                Some(mut last) if *last.get() >= RangeEnd::Before(key.clone()) => {
                     if *last.get() < end {
                         last.insert(end);
                     }
@@ -61,25 +61,25 @@ impl Ranges {
             .range::<[u8], _>((Unbounded, Included(key)))
             .next_back();
         up_to_key.is_some_and(|(_, last)| {
-            *last > End::Before(key.to_vec()) && *last >= End::of(key, end)
+            *last > RangeEnd::Before(key.to_vec()) && *last >= RangeEnd::of(key, end)
         })
     }
 }
 
-/// What a user may read and write.
 #[derive(Debug, Default)]
-pub(super) struct Granted {
+pub(super) struct UserPermissions {
     read: Ranges,
     write: Ranges,
 }
 
-impl Granted {
+impl UserPermissions {
     pub(super) fn of(user: &User, roles: &BTreeMap<String, Role>) -> Self {
         let of = |types: [Type; 2]| {
             let roles = user.roles.iter().filter_map(|role| roles.get(role));
             let permissions = roles.flat_map(|role| &role.key_permission);
-            // A type that there is not grants nothing.
-            let grants = |one: &&Permission| types.iter().any(|it| i32::from(*it) == one.perm_type);
+            // An unknown permission type grants nothing.
+            let grants =
+                |perm: &&Permission| types.iter().any(|kind| i32::from(*kind) == perm.perm_type);
             Ranges::of(permissions.filter(grants))
         };
         Self {
@@ -96,7 +96,7 @@ impl Granted {
     }
 }
 
-/// Whether a permission may have this range.
+/// Whether the range is valid for a permission.
 pub(super) fn valid(key: &[u8], end: &[u8]) -> bool {
     !key.is_empty() && (end.is_empty() || end == [0] || key < end)
 }

@@ -8,8 +8,8 @@ use rand::seq::IndexedRandom as _;
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LENGTH: usize = 16;
 
-/// The index of the entry that made this token valid: until a member has applied it, the token is
-/// unknown there. None: the text is no token.
+/// Returns the index of the raft entry that made this token valid, or `None` for a malformed token.
+/// A member does not know the token until it has applied that entry.
 pub fn token_index(token: &str) -> Option<u64> {
     let (_, index) = token.split_once('.')?;
     index.parse().ok()
@@ -23,10 +23,10 @@ pub(super) fn random() -> String {
 
 struct Token {
     user: String,
-    until: Instant,
+    expiry: Instant,
 }
 
-/// Tokens that are valid. While switched off, none is, and none is made.
+/// The valid tokens. While auth is disabled there are none, and none are assigned.
 pub(super) struct Tokens {
     pub(super) ttl: Duration,
     valid: Option<HashMap<String, Token>>,
@@ -55,9 +55,9 @@ impl Tokens {
             return;
         };
         let now = Instant::now();
-        valid.retain(|_, token| now <= token.until);
-        let (user, until) = (user.to_owned(), now + self.ttl);
-        valid.insert(token.to_owned(), Token { user, until });
+        valid.retain(|_, token| now <= token.expiry);
+        let (user, expiry) = (user.to_owned(), now + self.ttl);
+        valid.insert(token.to_owned(), Token { user, expiry });
     }
 
     pub(super) fn invalidate(&mut self, user: &str) {
@@ -66,14 +66,14 @@ impl Tokens {
         }
     }
 
-    /// Whose it is; it is valid for the whole time again.
+    /// Returns the token's user and resets the token's TTL.
     pub(super) fn user_of(&mut self, token: &str) -> Option<String> {
         let now = Instant::now();
         let token = self.valid.as_mut()?.get_mut(token)?;
-        if now > token.until {
+        if now > token.expiry {
             return None;
         }
-        token.until = now + self.ttl;
+        token.expiry = now + self.ttl;
         Some(token.user.clone())
     }
 }

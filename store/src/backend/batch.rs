@@ -6,7 +6,6 @@ use super::commit::commit;
 use super::pending::Pending;
 use super::{Bucket, Pair, Shared};
 
-/// What only the holder of the writers' lock may know.
 #[derive(Default)]
 pub(super) struct Writer {
     /// Writes since the last commit.
@@ -14,8 +13,8 @@ pub(super) struct Writer {
     pub(super) closed: bool,
 }
 
-/// The batch transaction, locked: nobody else writes, and no commit happens until it is dropped.
-/// Dropping it lets readers see its writes, and commits if the batch is full.
+/// The locked batch transaction. It blocks other writers and commits until it is dropped.
+/// Dropping it makes its writes visible to readers, and commits if the batch is full.
 pub struct Batch<'a> {
     shared: &'a Shared,
     writer: MutexGuard<'a, Writer>,
@@ -25,7 +24,7 @@ pub struct Batch<'a> {
 
 impl Shared {
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().expect("the writers' lock")
+        self.writer.lock().expect("lock poisoned")
     }
 }
 
@@ -51,15 +50,15 @@ impl Batch<'_> {
         self.written += 1;
     }
 
-    /// A value, pending writes included.
+    /// Reads a value, including pending writes.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Option<Vec<u8>> {
         self.own
             .get(bucket, key)
             .unwrap_or_else(|| self.shared.view().get(bucket, key))
     }
 
-    /// Pairs with `start <= key < end` in key order (no `end`: to the last), pending ones
-    /// included; at most `limit` of them (0: all).
+    /// Reads up to `limit` pairs (0: no limit) with `start <= key < end` in key order, including pending
+    /// writes. Without `end` the range is open-ended.
     pub fn range(
         &self,
         bucket: Bucket,
@@ -67,39 +66,38 @@ impl Batch<'_> {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Vec<Pair> {
-        // Each of its own writes hides at most one pair of those below.
+        // Each write of this batch hides at most one underlying pair.
         let below = match limit {
             0 => 0,
             limit => limit.saturating_add(self.written),
         };
         let below = self.shared.view().range(bucket, start, end, below);
         let below = below.into_iter().map(Ok::<_, std::convert::Infallible>);
-        match self.own.over(bucket, start, end, limit, below) {
+        match self.own.overlay(bucket, start, end, limit, below) {
             Ok(pairs) => pairs,
             Err(never) => match never {},
         }
     }
 
-    /// Lets readers see what it has written so far, still holding the lock.
+    /// Makes the writes so far visible to readers, without releasing the lock.
     pub fn write_back(&mut self) {
         if self.written == 0 {
             return;
         }
-        let mut view = self.shared.change_view();
+        let mut view = self.shared.view_mut();
         fail_point!("beforeWritebackBuf");
         view.pending.absorb(&mut self.own);
         fail_point!("afterWritebackBuf");
         self.writer.pending += std::mem::take(&mut self.written);
     }
 
-    /// How often the database has been replaced, as [`super::Backend::generation`].
+    /// How many times the database has been replaced; see [`super::Backend::generation`].
     pub fn generation(&self) -> u64 {
         self.shared.view().generation
     }
 
-    /// Commits, with what the hook writes.
     pub(super) fn commit(&mut self) {
-        let hook = self.shared.hook.lock().expect("the hook's lock").clone();
+        let hook = self.shared.hook.lock().expect("lock poisoned").clone();
         if let Some(hook) = hook.filter(|_| !self.writer.closed) {
             fail_point!("commitBeforePreCommitHook");
             hook(self);

@@ -16,7 +16,7 @@ pub enum Bucket {
 }
 
 impl Bucket {
-    /// Every one, in the order of their names, in which etcd hashes them.
+    /// All buckets, sorted by name, which is the order in which etcd hashes them.
     pub const ALL: [Self; 10] = [
         Self::Alarm,
         Self::Auth,
@@ -30,7 +30,7 @@ impl Bucket {
         Self::Meta,
     ];
 
-    /// Its name in the file, and in hashes.
+    /// The bucket's name in the database file and in hashes.
     pub fn name(self) -> &'static str {
         match self {
             Self::Key => "key",

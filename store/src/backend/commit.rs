@@ -4,8 +4,8 @@ use redb::{Database, WriteTransaction};
 use super::Shared;
 use super::pending::Pending;
 
-/// Writes what is pending to the file, durably. Readers go on meanwhile; the caller holds the
-/// writers' lock. The process ends if that fails, as etcd does: durability cannot be guaranteed.
+/// Durably commits the pending writes without blocking readers. The caller holds the write lock.
+/// On failure the process exits, as etcd does, because durability cannot be guaranteed.
 pub(super) fn commit(shared: &Shared) {
     let database = shared.database();
     let written = {
@@ -19,7 +19,7 @@ pub(super) fn commit(shared: &Shared) {
         crate::fatal!("failed to commit tx", "error": error.to_string());
     }
     fail_point!("beforeStartDBTxn");
-    shared.change_view().pending = Pending::default();
+    shared.view_mut().pending = Pending::default();
     fail_point!("afterStartDBTxn");
 }
 
@@ -37,7 +37,7 @@ fn write(database: &Database, pending: &Pending) -> Result<WriteTransaction, red
     Ok(transaction)
 }
 
-/// A durable transaction in two phases: see the module's head.
+/// Begins a durable transaction with two-phase commit; see the `backend` module's documentation.
 pub(super) fn begin(database: &Database) -> Result<WriteTransaction, redb::Error> {
     let mut transaction = database.begin_write()?;
     transaction.set_two_phase_commit(true);

@@ -7,7 +7,6 @@ use std::thread::JoinHandle;
 use super::Shared;
 use super::batch::Batch;
 
-/// The thread that commits every batch interval.
 pub(super) struct Committer {
     running: Mutex<Option<(SyncSender<()>, JoinHandle<()>)>>,
 }
@@ -30,9 +29,9 @@ impl Committer {
         }
     }
 
-    /// Ends the thread. A panic in it has been reported, and has poisoned the writers' lock.
+    /// Stops the thread. A panic in the thread has already been reported and has poisoned the write lock.
     pub(super) fn stop(&self) {
-        let running = self.running.lock().expect("the committer's lock").take();
+        let running = self.running.lock().expect("lock poisoned").take();
         if let Some((stop, thread)) = running {
             drop(stop);
             let _ = thread.join();

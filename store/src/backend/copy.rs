@@ -10,17 +10,16 @@ use redb::{
 use super::commit::begin;
 use super::{BackendError, Bucket};
 
-/// Pairs in one transaction of a copy, as etcd's defragLimit.
+/// The number of pairs copied per transaction (etcd's defragLimit).
 const CHUNK: usize = 10_000;
 
-/// Of the file's pages, at most so many bytes are kept in memory.
-const CACHE: usize = 128 << 20;
+const CACHE_BYTES: usize = 128 << 20;
 
-/// Opens or creates a database with all its buckets, and verifies what is in it.
+/// Opens or creates a database with all its buckets, and verifies its integrity.
 pub(super) fn open_database(path: &Path) -> Result<Database, BackendError> {
     let failed = |error: redb::Error| BackendError::new("opening the database", path, error);
     let database = Builder::new()
-        .set_cache_size(CACHE)
+        .set_cache_size(CACHE_BYTES)
         .set_check_integrity_on_open(true)
         .create(path)
         .map_err(|error| failed(error.into()))?;
@@ -49,7 +48,7 @@ fn create_buckets(database: &Database) -> Result<(), redb::Error> {
     Ok(transaction.commit()?)
 }
 
-/// Makes a new name last.
+/// Syncs the parent directory, so that a newly created or renamed file survives a crash.
 pub(super) fn sync_directory(path: &Path) -> Result<(), BackendError> {
     let directory = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
@@ -60,7 +59,7 @@ pub(super) fn sync_directory(path: &Path) -> Result<(), BackendError> {
         .map_err(|error| BackendError::new("syncing", directory, error))
 }
 
-/// The database as of its last commit.
+/// A read-only view of the database as of its last commit.
 pub(super) struct Source {
     transaction: ReadTransaction,
     path: PathBuf,
@@ -77,7 +76,7 @@ impl Source {
         })
     }
 
-    /// Copies all pairs to a new file, synced with its name.
+    /// Copies all pairs to a new file, and syncs the file and its directory.
     pub(super) fn copy_to(&self, path: &Path) -> Result<(), BackendError> {
         match fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -110,7 +109,6 @@ impl Source {
         Ok(())
     }
 
-    /// See [`super::Backend::hash`].
     pub(super) fn hash(&self) -> Result<u32, BackendError> {
         self.hash_buckets()
             .map_err(|error| BackendError::new("reading", &self.path, error))
@@ -133,7 +131,7 @@ impl Source {
         Ok(hash)
     }
 
-    /// The bytes of all pages that hold pairs.
+    /// The total size of all pages that hold pairs, in bytes.
     pub(super) fn size(&self) -> Result<i64, BackendError> {
         let mut bytes = 0;
         for bucket in Bucket::ALL {

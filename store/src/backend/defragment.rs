@@ -9,15 +9,15 @@ use super::batch::Batch;
 use super::{BackendError, Shared, copy};
 use crate::bugs::Bug;
 
-/// What the copy of a defragmentation is called begins so, as etcd's does.
+/// The name prefix of the temporary defragmentation file, as in etcd.
 const PREFIX: &str = "db.tmp.defrag";
 
 pub(super) fn run(shared: &Shared) -> Result<(), BackendError> {
     let began = Instant::now();
     let mut batch = Batch::lock(shared);
     if shared.options.bugs.has(Bug::DefragIndex) {
-        // Planted #14685: this commit leaves out the hook, and with it the consistent index that
-        // belongs to the data. The right code runs it before every commit.
+        // Planted #14685: this commit skips the pre-commit hook, so the data is committed without its
+        // consistent index. The correct code runs the hook before every commit.
         batch.commit_without_hook();
     } else {
         batch.commit();
@@ -27,7 +27,7 @@ pub(super) fn run(shared: &Shared) -> Result<(), BackendError> {
         (view.database.clone(), view.generation)
     };
     let path = &shared.path;
-    let temporary = beside(path).join(format!("{PREFIX}.{}", std::process::id()));
+    let temporary = parent_dir(path).join(format!("{PREFIX}.{}", std::process::id()));
     crate::info!("defragmenting", "path": path.display().to_string());
     fail_point!("defragBeforeCopy");
     let copied = copy::Source::begin(&database, path).and_then(|source| source.copy_to(&temporary));
@@ -42,9 +42,9 @@ pub(super) fn run(shared: &Shared) -> Result<(), BackendError> {
     }
     let reopened = copy::sync_directory(path).and_then(|()| copy::open_database(path));
     match reopened {
-        // Only #20271 lets somebody else's database be there.
+        // Only with #20271 can a snapshot have replaced the database in the meantime.
         Ok(_) if shared.view().generation != generation => {}
-        Ok(database) => shared.change_view().database = database.into(),
+        Ok(database) => shared.view_mut().database = database.into(),
         Err(error) => crate::fatal!("failed to open database", "error": error.0),
     }
     crate::info!(
@@ -55,9 +55,9 @@ pub(super) fn run(shared: &Shared) -> Result<(), BackendError> {
     Ok(())
 }
 
-/// Removes copies whose defragmentation did not come to its end.
+/// Removes the temporary files of interrupted defragmentations.
 pub(super) fn remove_leftovers(path: &Path) -> Result<(), BackendError> {
-    let directory = beside(path);
+    let directory = parent_dir(path);
     let failed = |error| BackendError::new("reading", &directory, error);
     for entry in fs::read_dir(&directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -77,7 +77,7 @@ fn remove(path: &Path) -> Result<(), BackendError> {
     }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn parent_dir(path: &Path) -> PathBuf {
     match path.parent() {
         Some(parent) if parent != Path::new("") => parent.to_owned(),
         _ => PathBuf::from("."),

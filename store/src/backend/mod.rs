@@ -1,19 +1,17 @@
 //! One database file under a batched transaction, as in etcd's server/mvcc/backend.
 //!
-//! Writes go to a buffer that every reader sees. A thread commits the buffer every batch interval,
-//! and the writer that fills it commits it at once; a commit is one durable transaction of the database
-//! below. Readers look at the buffer over the last committed state, so that they do not wait for a
-//! commit: until its end the buffer stays, and hides whether the state below has its writes yet.
+//! Writes go to a buffer that is visible to all readers. The buffer is committed, as one durable database
+//! transaction, every batch interval or as soon as it is full. Readers overlay the buffer on the last
+//! committed state, so they never wait for a commit: the buffer is only cleared after the commit ends.
 //!
-//! The database below is [redb](https://docs.rs/redb): one file, in Rust alone, transactions, and a
-//! checksum on every page. It does not map the file into memory as bbolt does, so that bytes that a
-//! disk lost or flipped are seen where they are read. Two settings follow from what a harness
-//! does to files:
+//! The database is [redb](https://docs.rs/redb): a single file, pure Rust, transactional, with a checksum
+//! on every page. Unlike bbolt it does not use mmap, so lost or flipped bytes are detected when they are
+//! read. Two settings are chosen because the harness injects disk faults:
 //!
-//! * a commit has two phases (data, sync, the page that points to it, sync), so that after a kill
-//!   or a loss of power the last commit stands, and a damaged one is distinguished from a torn one;
-//! * opening verifies every page, after a clean end too: a damaged file is refused, not served.
-//!   That takes time by the size of the file, not by what was going on when it was left.
+//! * Commits have two phases (write data, sync, write the root page, sync). The last commit therefore
+//!   survives a kill or power loss, and corruption can be distinguished from a torn commit.
+//! * Opening verifies every page, even after a clean shutdown, and rejects a corrupt file. The time this
+//!   takes depends only on the file's size.
 
 mod batch;
 mod bucket;
@@ -36,10 +34,9 @@ use self::view::View;
 use crate::bugs::{Bug, Bugs};
 use committer::Committer;
 
-/// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
 
-/// What goes wrong below: I/O and corruption. The caller cannot go on.
+/// An I/O error or corruption in the database. The caller cannot recover from it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct BackendError(pub String);
@@ -50,33 +47,30 @@ impl BackendError {
     }
 }
 
-/// `--backend-batch-interval`, `--backend-batch-limit` and so on.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// A batch is committed after this time.
     pub batch_interval: Duration,
-    /// A batch is committed when it has so many writes.
+    /// A batch is committed when it has this many writes.
     pub batch_limit: usize,
     pub bugs: Bugs,
 }
 
-/// What runs before every commit, inside the transaction: writes the consistent index.
+/// A hook that runs inside the transaction before every commit, to write the consistent index.
 pub type PreCommit = Box<dyn Fn(&mut Batch<'_>) + Send + Sync>;
 
 /// The database. Clones share it.
 ///
-/// When the last clone is dropped without [`close`](Self::close), what is pending is lost, as in a
-/// crash.
+/// If the last clone is dropped without [`close`](Self::close), pending writes are lost, as in a crash.
 #[derive(Clone)]
 pub struct Backend {
     shared: Arc<Shared>,
     committer: Arc<Committer>,
 }
 
-/// What clones and the committing thread share. Locks are taken in this order.
+/// State shared by all clones and the commit thread. Locks are taken in field order.
 struct Shared {
     path: PathBuf,
-    /// The file was there before.
     reopened: bool,
     options: Options,
     writer: Mutex<Writer>,
@@ -85,8 +79,8 @@ struct Shared {
 }
 
 impl Backend {
-    /// Opens or creates the file; removes what an unfinished defragmentation left beside it.
-    /// Fails when it cannot be opened, or is corrupt.
+    /// Opens or creates the file, and removes the leftovers of an interrupted defragmentation.
+    /// Fails if the file cannot be opened or is corrupt.
     pub fn open(path: &Path, options: Options) -> Result<Self, BackendError> {
         defragment::remove_leftovers(path)?;
         let reopened = path.exists();
@@ -103,13 +97,12 @@ impl Backend {
         Ok(Self { shared, committer })
     }
 
-    /// Sets what runs before every commit.
     pub fn set_pre_commit(&self, hook: PreCommit) {
         let _batch = self.batch();
-        *self.shared.hook.lock().expect("the hook's lock") = Some(Arc::new(hook));
+        *self.shared.hook.lock().expect("lock poisoned") = Some(Arc::new(hook));
     }
 
-    /// Whether the file was there before this process opened it.
+    /// Whether the file existed before this process opened it.
     pub fn is_reopened(&self) -> bool {
         self.shared.reopened
     }
@@ -118,12 +111,12 @@ impl Backend {
         Batch::lock(&self.shared)
     }
 
-    /// A value, pending writes included.
+    /// Reads a value, including pending writes.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Option<Vec<u8>> {
         self.shared.view().get(bucket, key)
     }
 
-    /// The values of several keys, in their order, all at the same time.
+    /// Reads several keys atomically. Returns the values in the order of `keys`.
     pub fn get_all<K: AsRef<[u8]>>(&self, bucket: Bucket, keys: &[K]) -> Vec<Option<Vec<u8>>> {
         self.shared.view().get_all(bucket, keys)
     }
@@ -139,17 +132,17 @@ impl Backend {
         self.shared.view().range(bucket, start, end, limit)
     }
 
-    /// Commits what is pending, the hook's writes included.
+    /// Runs the pre-commit hook and commits all pending writes.
     pub fn force_commit(&self) {
         self.batch().commit();
     }
 
-    /// How often the whole database has been [replaced](Self::replace) since it was opened.
+    /// How many times the database has been [replaced](Self::replace) since it was opened.
     pub fn generation(&self) -> u64 {
         self.shared.view().generation
     }
 
-    /// Commits, and copies the database as of now to a new file at `path`, synced.
+    /// Commits, then copies the database to a new, synced file at `path`.
     /// Fails when the copy cannot be written.
     pub fn copy_to(&self, path: &Path) -> Result<(), BackendError> {
         let database = {
@@ -160,15 +153,13 @@ impl Backend {
         database.copy_to(path)
     }
 
-    /// Copies what is alive to a new file and renames that over the old one. Writers wait, readers
-    /// do not.
-    /// Fails when the copy cannot be written; the old file then stays.
+    /// Copies the live data to a new file and renames it over the old file. Blocks writers but not readers.
+    /// Fails, keeping the old file, if the copy cannot be written.
     pub fn defragment(&self) -> Result<(), BackendError> {
         defragment::run(&self.shared)
     }
 
-    /// A CRC-32C of every bucket's pairs, pending ones committed before. The consistent index and
-    /// the term are left out, as in etcd.
+    /// Commits, then returns a CRC-32C of all buckets. As in etcd, the consistent index and term are excluded.
     pub fn hash(&self) -> u32 {
         self.force_commit();
         copy::Source::begin(&self.shared.database(), &self.shared.path)
@@ -187,35 +178,34 @@ impl Backend {
         }
     }
 
-    /// The part of it that is in use, in bytes.
+    /// The part of the file that is in use, in bytes.
     pub fn size_in_use(&self) -> i64 {
         copy::Source::begin(&self.shared.database(), &self.shared.path)
             .and_then(|source| source.size())
             .unwrap_or_else(|error| crate::fatal!("failed to read sizes", "error": error.0))
     }
 
-    /// Replaces the whole database by the file at `new` (a snapshot from a peer, on the same file
-    /// system), which is renamed over the old one. Every clone sees the new content; what was
-    /// pending is gone.
-    /// Fails when it cannot be renamed or opened.
+    /// Replaces the database by renaming `new` (a peer's snapshot, on the same file system) over it.
+    /// All clones see the new content, and pending writes are discarded.
+    /// Fails if the file cannot be renamed or opened.
     pub fn replace(&self, new: &Path) -> Result<(), BackendError> {
-        // Planted #20271: the writers' lock, which a defragmentation holds from its copy to its
-        // rename, is not taken. The right code waits for the defragmentation.
+        // Planted #20271: skips the write lock, which a defragmentation holds from its copy to its rename.
+        // The correct code waits for the defragmentation.
         let writer =
             (!self.shared.options.bugs.has(Bug::DefragSnapshot)).then(|| self.shared.lock_writer());
         let path = &self.shared.path;
         fs::rename(new, path).map_err(|error| BackendError::new("renaming to", path, error))?;
         copy::sync_directory(path)?;
         let database = copy::open_database(path)?;
-        self.shared.change_view().replace(database);
+        self.shared.view_mut().replace(database);
         if let Some(mut writer) = writer {
             writer.pending = 0;
         }
         Ok(())
     }
 
-    /// Commits, and commits no more: later writes are lost with the process. The file is free for
-    /// others when the last clone is dropped.
+    /// Commits for the last time; later writes are never persisted. The file is unlocked when the last
+    /// clone is dropped.
     pub fn close(&self) {
         self.committer.stop();
         let mut batch = self.batch();

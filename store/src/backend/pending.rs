@@ -3,7 +3,7 @@ use std::ops::Bound;
 
 use super::{Bucket, Pair};
 
-/// Writes that are still to be committed: the last one of every key, `None` where it is removed.
+/// Uncommitted writes: the latest value of each key, or `None` if the key was deleted.
 #[derive(Default)]
 pub(super) struct Pending([BTreeMap<Vec<u8>, Option<Vec<u8>>>; Bucket::ALL.len()]);
 
@@ -12,7 +12,7 @@ impl Pending {
         self.0[bucket as usize].insert(key.to_vec(), value);
     }
 
-    /// `Some(None)`: removed. `None`: not written.
+    /// Returns `Some(None)` if the key was deleted, and `None` if it has no pending write.
     pub(super) fn get(&self, bucket: Bucket, key: &[u8]) -> Option<Option<Vec<u8>>> {
         self.0[bucket as usize].get(key).cloned()
     }
@@ -33,8 +33,8 @@ impl Pending {
             .filter(|(_, writes)| !writes.is_empty())
     }
 
-    /// These writes over pairs that lie below, both in key order.
-    pub(super) fn over<E>(
+    /// Overlays these writes on the pairs in `below`. Input and output are in key order.
+    pub(super) fn overlay<E>(
         &self,
         bucket: Bucket,
         start: &[u8],

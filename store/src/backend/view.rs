@@ -5,7 +5,7 @@ use redb::{Database, ReadableDatabase as _};
 use super::pending::Pending;
 use super::{Bucket, Pair, Shared};
 
-/// What readers see: pending writes over the last commit.
+/// The readers' view: pending writes overlaid on the last commit.
 pub(super) struct View {
     pub(super) database: Arc<Database>,
     pub(super) pending: Pending,
@@ -36,7 +36,7 @@ impl View {
         bucket: Bucket,
         keys: &[K],
     ) -> Vec<Option<Vec<u8>>> {
-        self.found(bucket, keys)
+        self.try_get_all(bucket, keys)
             .unwrap_or_else(|error| failed_to_read(&error))
     }
 
@@ -47,11 +47,11 @@ impl View {
         end: Option<&[u8]>,
         limit: usize,
     ) -> Vec<Pair> {
-        self.merged(bucket, start, end, limit)
+        self.try_range(bucket, start, end, limit)
             .unwrap_or_else(|error| failed_to_read(&error))
     }
 
-    fn found<K: AsRef<[u8]>>(
+    fn try_get_all<K: AsRef<[u8]>>(
         &self,
         bucket: Bucket,
         keys: &[K],
@@ -72,7 +72,7 @@ impl View {
         Ok(values)
     }
 
-    fn merged(
+    fn try_range(
         &self,
         bucket: Bucket,
         start: &[u8],
@@ -87,22 +87,22 @@ impl View {
         };
         let below = below
             .map(|pair| pair.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())));
-        Ok(self.pending.over(bucket, start, end, limit, below)?)
+        Ok(self.pending.overlay(bucket, start, end, limit, below)?)
     }
 }
 
-/// Without its data a member cannot go on.
+/// Exits the process: a member cannot run without its data.
 fn failed_to_read(error: &redb::Error) -> ! {
     crate::fatal!("failed to read the database", "error": error.to_string())
 }
 
 impl Shared {
     pub(super) fn view(&self) -> RwLockReadGuard<'_, View> {
-        self.view.read().expect("the view's lock")
+        self.view.read().expect("lock poisoned")
     }
 
-    pub(super) fn change_view(&self) -> RwLockWriteGuard<'_, View> {
-        self.view.write().expect("the view's lock")
+    pub(super) fn view_mut(&self) -> RwLockWriteGuard<'_, View> {
+        self.view.write().expect("lock poisoned")
     }
 
     pub(super) fn database(&self) -> Arc<Database> {

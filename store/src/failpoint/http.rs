@@ -13,42 +13,41 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 
-use super::{FailpointError, NAMES, clear, pairs, set, status};
+use super::{FailpointError, NAMES, clear, parse_list, set, status};
 
-/// A connection has one request, and this much time for it.
-const CONNECTION_LIMIT: Duration = Duration::from_secs(5);
-/// So long a panic waits for answers that are under way.
-const PANIC_LIMIT: Duration = Duration::from_secs(1);
+/// The time limit for a connection, which carries a single request.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a panic action waits for in-flight HTTP responses.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const BODY_LIMIT: usize = 1 << 16;
 
-/// Connections whose request has come and whose answer has not left.
-static ANSWERING: AtomicUsize = AtomicUsize::new(0);
+/// The number of connections that have received a request and not yet sent the response.
+static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
-struct Answering;
+struct InFlightGuard;
 
-impl Answering {
+impl InFlightGuard {
     fn new() -> Self {
-        ANSWERING.fetch_add(1, Ordering::SeqCst);
+        IN_FLIGHT.fetch_add(1, Ordering::SeqCst);
         Self
     }
 }
 
-impl Drop for Answering {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        ANSWERING.fetch_sub(1, Ordering::SeqCst);
+        IN_FLIGHT.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-/// Waits until answers that are under way have left, so that a panic does not take the answer to
-/// the request that asked for it.
-pub(super) fn let_answers_out() {
-    let until = Instant::now() + PANIC_LIMIT;
-    while ANSWERING.load(Ordering::SeqCst) > 0 && Instant::now() < until {
+/// Waits for in-flight responses, so that a panic does not cut off the response to the request that set it.
+pub(super) fn flush_responses() {
+    let until = Instant::now() + FLUSH_TIMEOUT;
+    while IN_FLIGHT.load(Ordering::SeqCst) > 0 && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// Serves on a thread of its own: it has to answer while every other thread is held.
+/// Serves on a dedicated thread, so that it responds even while all other threads sleep in failpoints.
 pub(super) fn start(listener: TcpListener) -> std::io::Result<SocketAddr> {
     let address = listener.local_addr()?;
     listener.set_nonblocking(true)?;
@@ -78,16 +77,16 @@ async fn accept(listener: TcpListener) {
 }
 
 async fn connection(stream: tokio::net::TcpStream) {
-    let answering = OnceLock::new();
+    let guard = OnceLock::new();
     let service = service_fn(|request: Request<Incoming>| {
-        answering.get_or_init(Answering::new);
-        async { Ok::<_, Infallible>(answer(request).await) }
+        guard.get_or_init(InFlightGuard::new);
+        async { Ok::<_, Infallible>(handle(request).await) }
     });
     let served = http1::Builder::new()
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
-    // A client that goes away or says nothing is its own affair.
-    let _ = tokio::time::timeout(CONNECTION_LIMIT, served).await;
+    // Clients that disconnect or stay silent are ignored.
+    let _ = tokio::time::timeout(CONNECTION_TIMEOUT, served).await;
 }
 
 fn respond(code: StatusCode, text: String) -> Response<Full<Bytes>> {
@@ -96,29 +95,29 @@ fn respond(code: StatusCode, text: String) -> Response<Full<Bytes>> {
     response
 }
 
-fn refused(code: StatusCode, why: String) -> Response<Full<Bytes>> {
+fn error_response(code: StatusCode, why: String) -> Response<Full<Bytes>> {
     respond(code, why + "\n")
 }
 
-async fn answer(request: Request<Incoming>) -> Response<Full<Bytes>> {
+async fn handle(request: Request<Incoming>) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let key = head.uri.path().trim_start_matches('/');
     match head.method {
         Method::GET => get(key),
         Method::PUT => match Limited::new(body, BODY_LIMIT).collect().await {
             Ok(body) => put(key, &String::from_utf8_lossy(&body.to_bytes())),
-            Err(_) => refused(StatusCode::BAD_REQUEST, "failed ReadAll in PUT".to_owned()),
+            Err(_) => error_response(StatusCode::BAD_REQUEST, "failed ReadAll in PUT".to_owned()),
         },
         Method::DELETE => match clear(key) {
             Ok(()) => respond(StatusCode::NO_CONTENT, String::new()),
-            Err(why) => refused(
+            Err(why) => error_response(
                 StatusCode::BAD_REQUEST,
                 format!("failed to delete failpoint {why}"),
             ),
         },
         _ => {
             let why = "Method not allowed".to_owned();
-            refused(StatusCode::METHOD_NOT_ALLOWED, why)
+            error_response(StatusCode::METHOD_NOT_ALLOWED, why)
         }
     }
 }
@@ -127,7 +126,7 @@ fn get(key: &str) -> Response<Full<Bytes>> {
     if key.is_empty() {
         return respond(StatusCode::OK, list());
     }
-    let failed = |code, why| refused(code, format!("failed to GET: {why}"));
+    let failed = |code, why| error_response(code, format!("failed to GET: {why}"));
     match key.strip_suffix("/count") {
         Some(name) => match status(name) {
             Ok((_, hits)) => respond(StatusCode::OK, hits.to_string()),
@@ -153,9 +152,9 @@ fn list() -> String {
 
 fn put(key: &str, body: &str) -> Response<Full<Bytes>> {
     let all = if key.eq_ignore_ascii_case("failpoints") {
-        match pairs(body) {
+        match parse_list(body) {
             Ok(all) => all,
-            Err(why) => return refused(StatusCode::BAD_REQUEST, why.to_string()),
+            Err(why) => return error_response(StatusCode::BAD_REQUEST, why.to_string()),
         }
     } else {
         vec![(key, body)]
@@ -163,7 +162,7 @@ fn put(key: &str, body: &str) -> Response<Full<Bytes>> {
     for (name, terms) in all {
         if let Err(why) = set(name, terms) {
             let why = format!("fail to set failpoint: {why}");
-            return refused(StatusCode::BAD_REQUEST, why);
+            return error_response(StatusCode::BAD_REQUEST, why);
         }
     }
     respond(StatusCode::NO_CONTENT, String::new())

@@ -1,9 +1,9 @@
-//! Failpoints under the names that etcd's gofail points have, set by `GOFAIL_FAILPOINTS` and served
-//! as gofail serves them at `GOFAIL_HTTP`.
+//! Failpoints with the names of etcd's gofail points. As with gofail, they are set by `GOFAIL_FAILPOINTS`
+//! or over HTTP at `GOFAIL_HTTP`.
 //!
-//! In the code they are `fail::fail_point!("beforeCommit")`. What happens there is decided here, by
-//! gofail's terms: crate `fail` only leads the way, since it neither counts hits nor reads those.
-//! Source: gofail's `runtime/runtime.go`, `terms.go` and `http.go`.
+//! In the code they appear as `fail::fail_point!("beforeCommit")`. The `fail` crate only calls back into this
+//! module, because it neither counts hits nor parses gofail's terms.
+//! Modelled on gofail's `runtime/runtime.go`, `terms.go` and `http.go`.
 
 mod http;
 
@@ -26,14 +26,14 @@ pub const NAMES: &[&str] = &[
     "commitBeforePreCommitHook",
     "defragBeforeCopy",
     "defragBeforeRename",
-    // Keys and their history.
+    // Compaction.
     "compactAfterCommitBatch",
     "compactAfterCommitScheduledCompact",
     "compactAfterSetFinishedCompact",
     "compactBeforeCommitBatch",
     "compactBeforeCommitScheduledCompact",
     "compactBeforeSetFinishedCompact",
-    // The log.
+    // Raft and the WAL.
     "raftAfterApplySnap",
     "raftAfterSave",
     "raftAfterSaveSnap",
@@ -44,7 +44,7 @@ pub const NAMES: &[&str] = &[
     "raftBeforeSave",
     "raftBeforeSaveSnap",
     "raftBeforeWALSaveSnaphot",
-    // Applying it. `applyBeforeData` is ours: between the index of an entry and its data.
+    // Apply. `applyBeforeData` is not in etcd: it lies between setting the consistent index and writing the data.
     "applyAfterOpenSnapshot",
     "applyBeforeData",
     "applyBeforeOpenSnapshot",
@@ -56,54 +56,55 @@ pub const NAMES: &[&str] = &[
     "beforeSyncWatchers",
 ];
 
-/// Why a failpoint could not be set or asked. Texts are gofail's.
+/// An error from setting or querying a failpoint. The messages are gofail's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FailpointError {
-    /// There is none of that name.
+    /// No failpoint has that name.
     #[error("failpoint: failpoint does not exist")]
     NoSuchName,
     #[error("failpoint: failpoint is disabled")]
     Off,
-    /// Its terms are none.
+    /// The terms cannot be parsed.
     #[error("failpoint: could not parse terms")]
     BadTerms,
 }
 
-/// Why the environment could not be followed.
+/// An error from applying the `GOFAIL_*` environment variables.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// `GOFAIL_FAILPOINTS` is not `NAME=TERMS[;NAME=TERMS]`.
     #[error("fail to parse failpoint: bad failpoint {0:?}")]
     BadList(String),
-    /// `GOFAIL_HTTP` cannot be listened at.
+    /// The address in `GOFAIL_HTTP` cannot be bound.
     #[error("listen tcp {0}: {1}")]
     Listen(String, std::io::Error),
 }
 
-/// A point that is on.
-struct Armed {
+/// An enabled failpoint.
+struct ArmedFailpoint {
     text: String,
     chain: Vec<(Vec<Modifier>, Action)>,
     hits: u64,
 }
 
-static ARMED: LazyLock<Mutex<BTreeMap<&'static str, Armed>>> = LazyLock::new(Mutex::default);
+static ARMED: LazyLock<Mutex<BTreeMap<&'static str, ArmedFailpoint>>> =
+    LazyLock::new(Mutex::default);
 
-fn armed() -> MutexGuard<'static, BTreeMap<&'static str, Armed>> {
+fn armed() -> MutexGuard<'static, BTreeMap<&'static str, ArmedFailpoint>> {
     ARMED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn known(name: &str) -> Result<&'static str, FailpointError> {
-    let found = NAMES.iter().copied().find(|one| *one == name);
+    let found = NAMES.iter().copied().find(|known| *known == name);
     found.ok_or(FailpointError::NoSuchName)
 }
 
-/// Does what `GOFAIL_FAILPOINTS` and `GOFAIL_HTTP` say. Names that do not exist are passed over, as
-/// gofail does; terms that are none are printed. To be called once, before anything else.
-/// Fails with [`StartError`]. gofail prints it and ends the process with exit code 1.
+/// Applies `GOFAIL_FAILPOINTS` and `GOFAIL_HTTP`. As in gofail, unknown names are ignored and invalid terms
+/// are printed. Call this once, at startup.
+/// Fails with [`StartError`], which gofail prints before it exits with code 1.
 pub fn start() -> Result<(), StartError> {
     if let Ok(list) = std::env::var("GOFAIL_FAILPOINTS") {
-        for (name, terms) in pairs(&list)? {
+        for (name, terms) in parse_list(&list)? {
             if set(name, terms) == Err(FailpointError::BadTerms) {
                 println!("failed to enable \"{name}={terms}\"");
             }
@@ -118,26 +119,24 @@ pub fn start() -> Result<(), StartError> {
     }
 }
 
-/// Serves gofail's HTTP endpoint, on a thread of its own, at `host:port`. Gives the address, with
-/// the port that was found for port 0.
-/// Fails when it cannot be listened there.
+/// Serves gofail's HTTP endpoint at `host:port` on a dedicated thread. Returns the bound address, which
+/// has the actual port if port 0 was requested. Fails if the address cannot be bound.
 pub fn serve(address: &str) -> std::io::Result<SocketAddr> {
     let addresses: Vec<_> = address.to_socket_addrs()?.collect();
     http::start(std::net::TcpListener::bind(&addresses[..])?)
 }
 
-fn pairs(list: &str) -> Result<Vec<(&str, &str)>, StartError> {
-    let all = list.split(';').filter(|one| !one.is_empty());
-    all.map(|one| match one.split('=').collect::<Vec<_>>()[..] {
+fn parse_list(list: &str) -> Result<Vec<(&str, &str)>, StartError> {
+    let all = list.split(';').filter(|pair| !pair.is_empty());
+    all.map(|pair| match pair.split('=').collect::<Vec<_>>()[..] {
         [name, terms] => Ok((name, terms)),
-        _ => Err(StartError::BadList(one.to_owned())),
+        _ => Err(StartError::BadList(pair.to_owned())),
     })
     .collect()
 }
 
-/// Sets a failpoint, in gofail's terms; its hits count from 0.
-/// Fails with [`FailpointError::NoSuchName`]; [`FailpointError::BadTerms`], also for `break`, which here is no
-/// action.
+/// Enables a failpoint with gofail terms, and resets its hit count.
+/// Fails with [`FailpointError::NoSuchName`] or [`FailpointError::BadTerms`]. The `break` action is not supported.
 pub fn set(name: &str, terms: &str) -> Result<(), FailpointError> {
     let name = known(name)?;
     let parsed: Terms = terms.parse().map_err(|_| FailpointError::BadTerms)?;
@@ -151,11 +150,11 @@ pub fn set(name: &str, terms: &str) -> Result<(), FailpointError> {
     }
     let (text, hits) = (terms.to_owned(), 0);
     let mut armed = armed();
-    armed.insert(name, Armed { text, chain, hits });
-    fail::cfg_callback(name, move || reach(name)).map_err(|_| FailpointError::BadTerms)
+    armed.insert(name, ArmedFailpoint { text, chain, hits });
+    fail::cfg_callback(name, move || on_hit(name)).map_err(|_| FailpointError::BadTerms)
 }
 
-/// Switches a failpoint off. A thread that sleeps there sleeps on.
+/// Disables a failpoint. A thread that is sleeping in it is not woken.
 /// Fails with [`FailpointError::NoSuchName`], [`FailpointError::Off`].
 pub fn clear(name: &str) -> Result<(), FailpointError> {
     let name = known(name)?;
@@ -164,7 +163,7 @@ pub fn clear(name: &str) -> Result<(), FailpointError> {
     armed.remove(name).map(drop).ok_or(FailpointError::Off)
 }
 
-/// A failpoint's terms as they were set, and how often one of them has acted.
+/// Returns a failpoint's terms and hit count.
 /// Fails with [`FailpointError::NoSuchName`], [`FailpointError::Off`].
 pub fn status(name: &str) -> Result<(String, u64), FailpointError> {
     let name = known(name)?;
@@ -173,8 +172,8 @@ pub fn status(name: &str) -> Result<(String, u64), FailpointError> {
     Ok((point.text.clone(), point.hits))
 }
 
-/// What happens where the code reaches the point: the first term whose modifiers allow it acts.
-fn reach(name: &'static str) {
+/// Runs when execution reaches the failpoint. Executes the first term whose modifiers allow it.
+fn on_hit(name: &'static str) {
     let action = {
         let mut armed = armed();
         let Some(point) = armed.get_mut(name) else {
@@ -190,19 +189,19 @@ fn reach(name: &'static str) {
         Action::Sleep(time) => std::thread::sleep(time),
         Action::Print => println!("failpoint print: {name}"),
         Action::Panic(value) => {
-            http::let_answers_out();
+            http::flush_responses();
             match value {
                 Value::Nothing => panic!("failpoint panic: {name}"),
                 value => panic!("failpoint panic: {value}"),
             }
         }
-        // None of the points hands a value to the code behind it.
+        // No failpoint in this store uses a return value.
         Action::Off | Action::Return(_) | Action::Break => {}
     }
 }
 
 fn allowed(modifiers: &mut [Modifier]) -> bool {
-    modifiers.iter_mut().all(|one| match one {
+    modifiers.iter_mut().all(|modifier| match modifier {
         Modifier::Times(0) => false,
         Modifier::Times(left) => {
             *left -= 1;
@@ -212,8 +211,7 @@ fn allowed(modifiers: &mut [Modifier]) -> bool {
     })
 }
 
-/// From now on a panic in any thread ends the process, with exit code 2 and a line as Go writes it.
-/// For the server's main.
+/// Installs a hook that makes a panic in any thread print a Go-style panic line and exit with code 2.
 pub fn panic_hook() {
     std::panic::set_hook(Box::new(|panic| {
         let payload = panic.payload();
@@ -223,8 +221,8 @@ pub fn panic_hook() {
         let thread = std::thread::current();
         eprintln!(
             "panic: {}\n\nthread {} at {}\n{}",
-            text.unwrap_or("of unknown kind"),
-            thread.name().unwrap_or("without a name"),
+            text.unwrap_or("unknown payload"),
+            thread.name().unwrap_or("<unnamed>"),
             at.unwrap_or_default(),
             std::backtrace::Backtrace::capture(),
         );

@@ -1,4 +1,4 @@
-//! Leases, as in etcd's server/lease: granted and revoked through the log, renewed and expired by
+//! Leases, as in etcd's server/lease: granted and revoked through the raft log, renewed and expired by
 //! the leader's clock.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -15,15 +15,15 @@ use crate::bugs::{Bug, Bugs};
 /// The longest TTL, in seconds (server/lease/lessor.go, `MaxLeaseTTL`).
 pub const MAX_TTL: i64 = 9_000_000_000;
 
-/// An expired lease is named again after this time if it has not been revoked by then.
+/// An expired lease that is still not revoked after this time is reported again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What is left of a lease that does not expire here: etcd's longest duration, in seconds.
+/// The remaining TTL of a lease that does not expire on this member: Go's maximum duration, in seconds.
 const FOREVER: i64 = i64::MAX / 1_000_000_000;
 
-/// A lease as the database has it (leasepb.Lease).
+/// A lease as stored in the database (leasepb.Lease).
 #[derive(Clone, PartialEq, prost::Message)]
-struct Saved {
+struct StoredLease {
     #[prost(int64, tag = "1")]
     id: i64,
     #[prost(int64, tag = "2")]
@@ -33,9 +33,9 @@ struct Saved {
 struct Lease {
     ttl: i64,
     keys: BTreeSet<Vec<u8>>,
-    /// When it expires; never where this member does not lead.
+    /// The expiry time; `None` unless this member is the leader.
     expiry: Option<Instant>,
-    /// When it is to be named as expired, for the first time or again.
+    /// The next time at which the lease is reported as expired.
     due: Option<Instant>,
 }
 
@@ -78,13 +78,13 @@ impl Lease {
 struct State {
     leases: BTreeMap<i64, Lease>,
     keys: HashMap<Vec<u8>, i64>,
-    leads: bool,
+    is_leader: bool,
 }
 
 /// The leases of a member.
 pub struct Lessor {
     state: Mutex<State>,
-    /// Notified when a lease is gone or this member leads no more.
+    /// Notified when a lease is removed or this member loses leadership.
     changed: watch::Sender<()>,
     min_ttl: i64,
     bugs: Bugs,
@@ -92,11 +92,11 @@ pub struct Lessor {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseStanding {
-    /// As granted, in seconds; raised to the least allowed.
+    /// The granted TTL in seconds, after being raised to the minimum TTL.
     pub granted_ttl: i64,
-    /// What is left, in seconds, rounded towards zero as etcd does; negative when overdue.
+    /// The remaining TTL in seconds, rounded towards zero as in etcd; negative when overdue.
     pub remaining_ttl: i64,
-    /// Its keys, sorted.
+    /// The attached keys, sorted.
     pub keys: Vec<Vec<u8>>,
 }
 
@@ -114,16 +114,16 @@ impl Lessor {
         lessor
     }
 
-    /// Reads everything anew from a replaced backend; forgets attached keys.
+    /// Reloads the leases after the backend was replaced, and detaches all keys.
     ///
     /// # Panics
-    /// When the database holds what is no lease.
+    /// If a stored lease cannot be decoded.
     pub fn restore(&self, backend: &Backend) {
         let leases = backend
             .range(Bucket::Lease, &[], None, 0)
             .into_iter()
             .map(|(_, value)| {
-                let saved = Saved::decode(&value[..]).expect("a lease in the database");
+                let saved = StoredLease::decode(&value[..]).expect("a lease in the database");
                 (saved.id, Lease::new(saved.ttl.max(self.min_ttl)))
             })
             .collect();
@@ -133,7 +133,7 @@ impl Lessor {
         self.changed.send_replace(());
     }
 
-    /// Grants a lease. Gives the TTL that it really has, in seconds.
+    /// Grants a lease and returns its actual TTL, in seconds.
     /// Fails with [`Error::LeaseExist`], [`Error::LeaseTtlTooLarge`], [`Error::LeaseNotFound`] for id 0.
     pub fn grant(&self, batch: &mut Batch<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
         if id == 0 {
@@ -148,11 +148,11 @@ impl Lessor {
         }
         let ttl = ttl.max(self.min_ttl);
         let mut lease = Lease::new(ttl);
-        if state.leads {
+        if state.is_leader {
             lease.refresh(Duration::ZERO);
         }
         state.leases.insert(id, lease);
-        let saved = Saved { id, ttl };
+        let saved = StoredLease { id, ttl };
         batch.put(Bucket::Lease, &id.to_be_bytes(), &saved.encode_to_vec());
         Ok(ttl)
     }
@@ -165,8 +165,7 @@ impl Lessor {
         Ok(lease.keys.iter().cloned().collect())
     }
 
-    /// Forgets a lease whose keys have been deleted. To be done in the transaction that deleted
-    /// them.
+    /// Removes a lease. Call this in the transaction that deleted its keys.
     pub fn remove(&self, batch: &mut Batch<'_>, id: i64) {
         batch.delete(Bucket::Lease, &id.to_be_bytes());
         let mut state = self.lock();
@@ -178,12 +177,12 @@ impl Lessor {
         self.changed.send_replace(());
     }
 
-    /// Whether there is such a lease.
+    /// Whether the lease exists.
     pub fn exists(&self, id: i64) -> bool {
         self.lock().leases.contains_key(&id)
     }
 
-    /// The key belongs to the lease from now on. Nothing happens if there is no such lease.
+    /// Attaches the key to the lease. Does nothing if the lease does not exist.
     pub fn attach(&self, id: i64, key: &[u8]) {
         let mut state = self.lock();
         if let Some(lease) = state.leases.get_mut(&id) {
@@ -197,7 +196,7 @@ impl Lessor {
         }
     }
 
-    /// The key belongs to this lease no more.
+    /// Detaches the key from the lease.
     pub fn detach(&self, id: i64, key: &[u8]) {
         let mut state = self.lock();
         if let Some(lease) = state.leases.get_mut(&id)
@@ -207,33 +206,33 @@ impl Lessor {
         }
     }
 
-    /// The lease of a key; 0: none.
+    /// The ID of the lease that a key is attached to, or 0.
     pub fn lease_of(&self, key: &[u8]) -> i64 {
         self.lock().keys.get(key).copied().unwrap_or(0)
     }
 
-    /// This member leads: its clock decides. Every lease gets its whole TTL again, and `extend`
-    /// (an election timeout) on top.
+    /// Starts expiring leases, because this member became the leader. Every lease is reset to its full TTL
+    /// plus `extend` (an election timeout).
     pub fn promote(&self, extend: Duration) {
         let mut state = self.lock();
-        state.leads = true;
+        state.is_leader = true;
         for lease in state.leases.values_mut() {
             lease.refresh(extend);
         }
     }
 
-    /// This member does not lead: nothing expires here.
+    /// Stops expiring leases, because this member is no longer the leader.
     pub fn demote(&self) {
         let mut state = self.lock();
-        state.leads = false;
+        state.is_leader = false;
         for lease in state.leases.values_mut() {
             (lease.expiry, lease.due) = (None, None);
         }
         self.changed.send_replace(());
     }
 
-    /// Renews, on the leader. Gives the TTL in seconds. A lease that has expired cannot be renewed:
-    /// this waits until it is revoked, or until this member leads no more.
+    /// Renews a lease on the leader and returns its TTL in seconds. An expired lease cannot be renewed:
+    /// the call waits until the lease is revoked or this member loses leadership.
     /// Fails with [`Error::LeaseNotFound`], [`Error::NotLeader`].
     pub async fn renew(&self, id: i64) -> Result<i64, Error> {
         let mut changes = self.changed.subscribe();
@@ -247,7 +246,7 @@ impl Lessor {
 
     fn try_renew(&self, id: i64) -> Result<Option<i64>, Error> {
         let mut state = self.lock();
-        if !state.leads {
+        if !state.is_leader {
             return Err(Error::NotLeader);
         }
         let lease = state.leases.get_mut(&id).ok_or(Error::LeaseNotFound)?;
@@ -256,16 +255,16 @@ impl Lessor {
         }
         let due = lease.due;
         lease.refresh(Duration::ZERO);
-        // Planted early-expiry: only the deadline that clients are answered moves; the right code
-        // moves with it the time at which the lease is named as expired.
+        // Planted early-expiry: only the deadline reported to clients moves. The correct code also moves
+        // the time at which the lease is revoked.
         if self.bugs.has(Bug::EarlyExpiry) {
             lease.due = due;
         }
         Ok(Some(lease.ttl))
     }
 
-    /// At most `max` leases whose time is over, on the leader, each again only after a while, since
-    /// the revocation may be lost on its way. To be asked every 500 ms.
+    /// Returns up to `max` expired leases; the leader polls this every 500 ms. A lease is returned again
+    /// after a retry interval, since its revocation may be lost.
     pub fn expired(&self, max: usize) -> Vec<i64> {
         let now = Instant::now();
         let mut state = self.lock();
@@ -284,8 +283,8 @@ impl Lessor {
             .collect()
     }
 
-    /// How it stands, on the leader.
-    /// Fails with [`Error::LeaseNotFound`]; [`Error::LeaderChanged`] where this member does not lead.
+    /// Returns a lease's TTLs and keys.
+    /// Fails with [`Error::LeaseNotFound`], or [`Error::LeaderChanged`] if this member is not the leader.
     pub fn standing(&self, id: i64) -> Result<LeaseStanding, Error> {
         let state = self.lock();
         let lease = state.leases.get(&id).ok_or(Error::LeaseNotFound)?;
@@ -299,7 +298,7 @@ impl Lessor {
         })
     }
 
-    /// All ids, in the order in which etcd lists them: by expiry, and by id where none expires.
+    /// All lease IDs in etcd's order: by expiry, then by ID.
     pub fn ids(&self) -> Vec<i64> {
         let state = self.lock();
         let mut leases: Vec<_> = state.leases.iter().collect();

@@ -5,40 +5,40 @@ use std::thread::JoinHandle;
 use fail::fail_point;
 use tokio::sync::oneshot;
 
-use super::hash::{Hashed, Hasher};
+use super::hash::{Hasher, RevisionHash};
 use super::read::decode_key;
 use super::revision::{BUCKET, Revision};
 use super::{FINISHED, Inner};
 use crate::backend::Bucket;
 
-/// Compactions that may wait for those before; who schedules one more waits.
-const WAITING: usize = 64;
+/// The capacity of the compaction queue. Scheduling blocks while it is full.
+const QUEUE_CAPACITY: usize = 64;
 
 /// A compaction that has been scheduled.
-pub(super) struct Job {
+pub(super) struct CompactionJob {
     pub(super) rev: i64,
     pub(super) previous: i64,
-    /// Whether the one before it had come to its end: its hash then covers all since then.
-    pub(super) whole: bool,
-    /// The backend's: another one's compactions are not ours.
+    /// Whether the previous compaction finished. Only then does this compaction's hash cover all changes since.
+    pub(super) previous_finished: bool,
+    /// The backend generation. The job is abandoned if the database is replaced.
     pub(super) generation: u64,
     pub(super) done: oneshot::Sender<()>,
 }
 
 enum Work {
-    Compact(Job),
-    /// Somebody waits for all before it.
+    Compact(CompactionJob),
+    /// Signals the sender once all earlier jobs are done.
     Wait(oneshot::Sender<()>),
 }
 
-/// The thread that compacts. It ends, in the middle of a compaction, when this is dropped.
+/// The compaction thread. Dropping this stops the thread, even in the middle of a compaction.
 pub(super) struct Compactor {
     running: Option<(SyncSender<Work>, SyncSender<()>, JoinHandle<()>)>,
 }
 
 impl Compactor {
     pub(super) fn start(store: Arc<Inner>) -> Self {
-        let (schedule, jobs) = mpsc::sync_channel::<Work>(WAITING);
+        let (schedule, jobs) = mpsc::sync_channel::<Work>(QUEUE_CAPACITY);
         let (stop, stopped) = mpsc::sync_channel(0);
         let thread = std::thread::spawn(move || {
             for work in jobs {
@@ -55,7 +55,7 @@ impl Compactor {
                 let Some(hashed) = compact(&store, &job, &stopped) else {
                     continue;
                 };
-                if job.whole {
+                if job.previous_finished {
                     store.hashes().add(hashed);
                 }
                 // The caller need not wait for it.
@@ -67,11 +67,11 @@ impl Compactor {
         }
     }
 
-    pub(super) fn schedule(&self, job: Job) {
+    pub(super) fn schedule(&self, job: CompactionJob) {
         self.send(Work::Compact(job));
     }
 
-    /// Gets a message when all that is scheduled has ended.
+    /// Returns a receiver that is signalled when all scheduled compactions have ended.
     pub(super) fn idle(&self) -> oneshot::Receiver<()> {
         let (done, receiver) = oneshot::channel();
         self.send(Work::Wait(done));
@@ -80,7 +80,9 @@ impl Compactor {
 
     fn send(&self, work: Work) {
         let (schedule, ..) = self.running.as_ref().expect("not dropped");
-        schedule.send(work).expect("the compacting thread lives");
+        schedule
+            .send(work)
+            .expect("the compaction thread is running");
     }
 }
 
@@ -88,16 +90,16 @@ impl Drop for Compactor {
     fn drop(&mut self) {
         if let Some((schedule, stop, thread)) = self.running.take() {
             drop((stop, schedule));
-            // A panic in it has been reported.
+            // A panic in the thread has already been reported.
             let _ = thread.join();
         }
     }
 }
 
-/// As etcd's scheduleCompaction (server/mvcc/kvstore_compaction.go). `None`: interrupted.
-fn compact(store: &Inner, job: &Job, stopped: &Receiver<()>) -> Option<Hashed> {
+/// Follows etcd's scheduleCompaction (server/mvcc/kvstore_compaction.go). Returns `None` if interrupted.
+fn compact(store: &Inner, job: &CompactionJob, stopped: &Receiver<()>) -> Option<RevisionHash> {
     let keep = {
-        let mut state = store.change_state();
+        let mut state = store.state_mut();
         if state.generation != job.generation {
             return None;
         }

@@ -3,11 +3,11 @@ use std::collections::HashSet;
 use super::KvHash;
 use super::revision::{BUCKET, Revision, is_tombstone};
 
-/// How many hashes that compactions made are kept.
-const MOST: usize = 10;
+/// The number of compaction hashes to keep.
+const MAX_HASHES: usize = 10;
 
-/// The hash of all pairs that a store has at a revision, as in etcd's server/mvcc/hash.go at
-/// v3.5.16: a CRC-32C of the bucket's name, then of keys and values as they lie in the database.
+/// Hashes the store at a revision, as etcd's server/mvcc/hash.go does at v3.5.16: a CRC-32C of the
+/// bucket name, followed by the keys and values as stored in the database.
 pub(super) struct Hasher<'a> {
     crc: u32,
     compact_rev: i64,
@@ -17,8 +17,8 @@ pub(super) struct Hasher<'a> {
 }
 
 impl<'a> Hasher<'a> {
-    /// As of `rev`; of what is not later than `compact_rev`, only `keep` counts. `skip`: the first
-    /// pair is left out.
+    /// Hashes revisions up to `rev`. At or below `compact_rev`, only the revisions in `keep` are included.
+    /// If `skip` is set, the first pair is left out.
     pub(super) fn new(compact_rev: i64, rev: i64, keep: &'a HashSet<Revision>, skip: bool) -> Self {
         Self {
             crc: crc32c::crc32c(BUCKET.name().as_bytes()),
@@ -36,7 +36,7 @@ impl<'a> Hasher<'a> {
         let compacted = revision.main <= self.compact_rev
             && !self.keep.is_empty()
             && !self.keep.contains(&revision);
-        // Releases before 3.5.16 did not keep it.
+        // Excluded because releases before 3.5.16 did not keep this tombstone.
         let tombstone = revision.main == self.compact_rev && is_tombstone(key);
         if compacted || tombstone || std::mem::take(&mut self.skip) {
             return;
@@ -45,8 +45,8 @@ impl<'a> Hasher<'a> {
         self.crc = crc32c::crc32c_append(self.crc, value);
     }
 
-    pub(super) fn finish(self) -> Hashed {
-        Hashed {
+    pub(super) fn finish(self) -> RevisionHash {
+        RevisionHash {
             hash: self.crc,
             compact_rev: self.compact_rev,
             rev: self.rev,
@@ -55,14 +55,14 @@ impl<'a> Hasher<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Hashed {
+pub(super) struct RevisionHash {
     hash: u32,
     compact_rev: i64,
     rev: i64,
 }
 
-impl Hashed {
-    pub(super) fn answer(self, current: i64) -> KvHash {
+impl RevisionHash {
+    pub(super) fn to_kv_hash(self, current: i64) -> KvHash {
         KvHash {
             hash: self.hash,
             rev: current,
@@ -72,20 +72,20 @@ impl Hashed {
     }
 }
 
-/// The hashes of the last compactions, as of their revisions: they cover what the compactions
-/// removed, so that members can be compared however far each has compacted.
+/// The hashes computed by the latest compactions, by revision. They include the data that the
+/// compactions removed, so members can be compared even if they have compacted to different revisions.
 #[derive(Default)]
-pub(super) struct Hashes(Vec<Hashed>);
+pub(super) struct CompactionHashes(Vec<RevisionHash>);
 
-impl Hashes {
-    pub(super) fn get(&self, rev: i64) -> Option<Hashed> {
+impl CompactionHashes {
+    pub(super) fn get(&self, rev: i64) -> Option<RevisionHash> {
         self.0.iter().find(|hashed| hashed.rev == rev).copied()
     }
 
-    pub(super) fn add(&mut self, hashed: Hashed) {
+    pub(super) fn add(&mut self, hashed: RevisionHash) {
         self.0.push(hashed);
         self.0.sort_by_key(|hashed| hashed.rev);
-        let surplus = self.0.len().saturating_sub(MOST);
+        let surplus = self.0.len().saturating_sub(MAX_HASHES);
         self.0.drain(..surplus);
     }
 }

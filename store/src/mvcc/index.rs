@@ -2,12 +2,12 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::{Bound, RangeBounds};
 
-use super::key_index::{Found, KeyIndex};
+use super::key_index::{KeyIndex, KeyVersion};
 use super::revision::Revision;
 use crate::bugs::{Bug, Bugs};
 
-/// Keys as requests name them: one key if `end` is empty, all from `key` on if it is a zero byte,
-/// those with `key <= k < end` otherwise.
+/// A key range in the API's convention: a single key if `end` is empty, all keys from `key` on if `end`
+/// is a zero byte, and `key <= k < end` otherwise.
 #[derive(Clone, Copy)]
 pub(crate) struct Keys<'a> {
     pub(crate) key: &'a [u8],
@@ -23,7 +23,7 @@ impl Keys<'_> {
         }
     }
 
-    /// `None` when there can be no such key.
+    /// Returns `None` if the range is empty.
     fn bounds(&self) -> Option<impl RangeBounds<[u8]>> {
         let end = match self.end {
             [] => Bound::Included(self.key),
@@ -40,12 +40,16 @@ impl Keys<'_> {
 pub(super) struct Index(BTreeMap<Vec<u8>, KeyIndex>);
 
 impl Index {
-    pub(super) fn get(&self, key: &[u8], at: i64) -> Option<Found> {
+    pub(super) fn get(&self, key: &[u8], at: i64) -> Option<KeyVersion> {
         self.0.get(key)?.get(at)
     }
 
     /// The keys that exist at `at`, in order.
-    pub(super) fn range(&self, keys: Keys<'_>, at: i64) -> impl Iterator<Item = (&[u8], Found)> {
+    pub(super) fn range(
+        &self,
+        keys: Keys<'_>,
+        at: i64,
+    ) -> impl Iterator<Item = (&[u8], KeyVersion)> {
         keys.bounds()
             .map(|bounds| self.0.range::<[u8], _>(bounds))
             .into_iter()
@@ -60,14 +64,14 @@ impl Index {
         }
     }
 
-    /// Gives whether there was something to delete.
+    /// Records a deletion. Returns whether the key existed.
     pub(super) fn tombstone(&mut self, key: &[u8], revision: Revision) -> bool {
         self.0
             .get_mut(key)
             .is_some_and(|index| index.tombstone(revision))
     }
 
-    /// A pair that the database has, in the order of revisions.
+    /// Indexes a stored pair. Must be called in revision order.
     pub(super) fn restore(&mut self, key: Vec<u8>, revision: Revision, created: i64, version: i64) {
         match self.0.entry(key) {
             Entry::Occupied(mut known) => known.get_mut().put(revision),
@@ -78,7 +82,7 @@ impl Index {
         }
     }
 
-    /// A tombstone that the database has. Gives whether it belongs there.
+    /// Indexes a stored tombstone. Returns false if the key was already deleted.
     pub(super) fn restore_tombstone(
         &mut self,
         key: Vec<u8>,
@@ -87,8 +91,8 @@ impl Index {
     ) -> bool {
         match self.0.entry(key) {
             Entry::Occupied(mut known) => known.get_mut().tombstone(revision),
-            // Planted #19179: a tombstone whose key's creation was compacted is not taken into the
-            // index, so that the compaction that keeps it does not know it. The right code does.
+            // Planted #19179: a tombstone whose key's creation was compacted is not indexed, so the next
+            // compaction does not know that it must keep it. The correct code indexes it.
             Entry::Vacant(_) if bugs.has(Bug::TombstoneRestored) => true,
             Entry::Vacant(new) => {
                 new.insert(KeyIndex::restored_tombstone(revision));
@@ -97,20 +101,20 @@ impl Index {
         }
     }
 
-    /// Forgets what a compaction at `at` removes; gives what it keeps of that time.
+    /// Compacts the index at `at`. Returns the revisions up to `at` that are kept.
     pub(super) fn compact(&mut self, at: i64, bugs: Bugs) -> HashSet<Revision> {
-        // #17780 needs this, too: where the tombstone stays, the revision does not fall.
+        // #17780 also needs this: if the tombstone is kept, the revision does not decrease.
         let drop_tombstones = bugs.has(Bug::TombstoneCompacted) || bugs.has(Bug::RevisionFalls);
         let mut kept = HashSet::new();
         self.0.retain(|_, index| {
             index.compact(at, &mut kept);
-            // Planted #22376: without this, the value is taken for one from before the deletion.
+            // Planted #22376: without this, the new value is treated as older than the deletion.
             if !bugs.has(Bug::RewriteCompacted) {
                 index.keep_rewritten(at, &mut kept);
             }
             if drop_tombstones {
-                // Planted #18089: the tombstone at the compaction's own revision goes, too, though
-                // that revision can still be watched. The right code stops before this.
+                // Planted #18089: also drops the tombstone at the compaction revision, although that
+                // revision can still be watched. The correct code keeps it.
                 index.drop_tombstone(&mut kept);
             }
             !index.is_empty()
@@ -118,7 +122,7 @@ impl Index {
         kept
     }
 
-    /// What counts in a hash as of `at`.
+    /// The revisions that a hash at `at` includes even though they are compacted.
     pub(super) fn keep(&self, at: i64) -> HashSet<Revision> {
         let mut kept = HashSet::new();
         for index in self.0.values() {

@@ -2,9 +2,8 @@ use std::collections::HashSet;
 
 use super::revision::Revision;
 
-/// The revisions of one key, as in etcd's server/mvcc/key_index.go at v3.5.16: a generation for
-/// each of its lives, of which all but the last end with a tombstone. The last is empty where the
-/// key is deleted.
+/// The revisions of one key, as in etcd's server/mvcc/key_index.go at v3.5.16. Every generation but the
+/// last ends with a tombstone. The last generation is empty if the key is deleted.
 #[derive(Debug, Default)]
 pub(super) struct KeyIndex {
     modified: Revision,
@@ -18,16 +17,16 @@ struct Generation {
     revisions: Vec<Revision>,
 }
 
-/// A key as it is at some revision.
+/// A key's metadata at some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct KeyVersion {
     pub(super) modified: Revision,
     pub(super) created: Revision,
     pub(super) version: i64,
 }
 
 impl KeyIndex {
-    /// A key whose first change that is still known is this one.
+    /// Creates the index of a key from its oldest stored revision.
     pub(super) fn restored(created: Revision, modified: Revision, version: i64) -> Self {
         Self {
             modified,
@@ -39,7 +38,7 @@ impl KeyIndex {
         }
     }
 
-    /// A key of which no more than its deletion is known.
+    /// Creates the index of a key whose oldest stored revision is a tombstone.
     pub(super) fn restored_tombstone(deleted: Revision) -> Self {
         let mut index = Self::restored(Revision::default(), deleted, 1);
         index.generations.push(Generation::default());
@@ -49,13 +48,13 @@ impl KeyIndex {
     pub(super) fn put(&mut self, revision: Revision) {
         assert!(
             revision > self.modified,
-            "a put at {revision:?}, after one at {:?}",
+            "a put at {revision:?} follows a put at {:?}",
             self.modified
         );
         if self.generations.is_empty() {
             self.generations.push(Generation::default());
         }
-        let generation = self.generations.last_mut().expect("there is one");
+        let generation = self.generations.last_mut().expect("not empty");
         if generation.revisions.is_empty() {
             generation.created = revision;
         }
@@ -64,7 +63,7 @@ impl KeyIndex {
         self.modified = revision;
     }
 
-    /// Gives whether there was something to delete.
+    /// Records a deletion. Returns whether the key existed.
     pub(super) fn tombstone(&mut self, revision: Revision) -> bool {
         let alive = self
             .generations
@@ -78,7 +77,7 @@ impl KeyIndex {
     }
 
     /// The key as of `at`; `None` when it does not exist then.
-    pub(super) fn get(&self, at: i64) -> Option<Found> {
+    pub(super) fn get(&self, at: i64) -> Option<KeyVersion> {
         let (last, ended) = self.generations.split_last()?;
         let generation = std::iter::once(last)
             .chain(ended.iter().rev())
@@ -94,39 +93,39 @@ impl KeyIndex {
         if deleted {
             return None;
         }
-        let place = generation
+        let position = generation
             .revisions
             .iter()
             .rposition(|revision| revision.main <= at)?;
-        let later = generation.revisions.len() - place - 1;
-        Some(Found {
-            modified: generation.revisions[place],
+        let later = generation.revisions.len() - position - 1;
+        Some(KeyVersion {
+            modified: generation.revisions[position],
             created: generation.created,
             version: generation.version - i64::try_from(later).unwrap_or(i64::MAX),
         })
     }
 
-    /// Forgets what a compaction at `at` removes, and adds to `kept` what it keeps: the last
-    /// revision that is not later, even if that is a tombstone.
+    /// Compacts at `at`, and adds the surviving revision to `kept`: the latest revision up to `at`, even
+    /// if it is a tombstone.
     pub(super) fn compact(&mut self, at: i64, kept: &mut HashSet<Revision>) {
-        let (generation, place) = self.compacted(at);
+        let (generation, position) = self.first_kept(at);
         self.generations.drain(..generation);
-        if let Some(place) = place {
+        if let Some(position) = position {
             let revisions = &mut self.generations[0].revisions;
-            kept.insert(revisions[place]);
-            revisions.drain(..place);
+            kept.insert(revisions[position]);
+            revisions.drain(..position);
         }
     }
 
-    /// After [`compact`](Self::compact): adds to `kept` what a transaction put at `at` after it had
-    /// deleted the key.
+    /// Adds to `kept` the puts of a transaction at `at` that first deleted the key. Call this after
+    /// [`compact`](Self::compact).
     pub(super) fn keep_rewritten(&self, at: i64, kept: &mut HashSet<Revision>) {
-        let lives = self.generations.iter().skip(1);
-        let revisions = lives.flat_map(|life| &life.revisions);
+        let generations = self.generations.iter().skip(1);
+        let revisions = generations.flat_map(|generation| &generation.revisions);
         kept.extend(revisions.take_while(|revision| revision.main <= at));
     }
 
-    /// After [`compact`](Self::compact): forgets a tombstone that is all that is left of a life.
+    /// Drops the first generation if [`compact`](Self::compact) left only its tombstone.
     pub(super) fn drop_tombstone(&mut self, kept: &mut HashSet<Revision>) {
         if let [ended, _, ..] = self.generations.as_slice()
             && let [tombstone] = ended.revisions[..]
@@ -136,24 +135,24 @@ impl KeyIndex {
         }
     }
 
-    /// Adds to `kept` what counts in a hash as of `at`: the last revision that is not later, unless
-    /// it is a tombstone. That differs from [`compact`](Self::compact), since releases before
-    /// 3.5.16 compacted such tombstones away and hashes have to be equal.
+    /// Adds to `kept` the revision that a hash at `at` includes: the latest up to `at`, unless it is a
+    /// tombstone. This differs from [`compact`](Self::compact) because releases before 3.5.16 removed
+    /// such tombstones, and hashes must match across releases.
     pub(super) fn keep(&self, at: i64, kept: &mut HashSet<Revision>) {
-        let (generation, place) = self.compacted(at);
-        let Some(place) = place else {
+        let (generation, position) = self.first_kept(at);
+        let Some(position) = position else {
             return;
         };
         let revisions = &self.generations[generation].revisions;
         let ended = generation + 1 != self.generations.len();
-        if !(ended && place + 1 == revisions.len()) {
-            kept.insert(revisions[place]);
+        if !(ended && position + 1 == revisions.len()) {
+            kept.insert(revisions[position]);
         }
     }
 
-    /// The first generation that a compaction at `at` keeps, and in it the place of the last
-    /// revision that is not later.
-    fn compacted(&self, at: i64) -> (usize, Option<usize>) {
+    /// Returns the first generation that a compaction at `at` keeps, and the position in it of the latest
+    /// revision up to `at`.
+    fn first_kept(&self, at: i64) -> (usize, Option<usize>) {
         let last = self.generations.len() - 1;
         let generation = self.generations[..last]
             .iter()
@@ -162,14 +161,14 @@ impl KeyIndex {
                 tombstone.is_some_and(|tombstone| tombstone.main >= at)
             })
             .unwrap_or(last);
-        let place = self.generations[generation]
+        let position = self.generations[generation]
             .revisions
             .iter()
             .rposition(|revision| revision.main <= at);
-        (generation, place)
+        (generation, position)
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the key has no revisions left.
     pub(super) fn is_empty(&self) -> bool {
         matches!(&self.generations[..], [only] if only.revisions.is_empty())
     }

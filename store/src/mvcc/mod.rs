@@ -1,9 +1,9 @@
-//! Every key at every revision, as in etcd's server/mvcc: an index in memory from keys to
-//! revisions, and the pairs by revision in the backend.
+//! Multi-version storage, as in etcd's server/mvcc: an in-memory index maps keys to revisions, and the
+//! backend stores the key-value pairs by revision.
 //!
-//! A writer holds the backend's batch for the length of a transaction; then comes the lock of
-//! what is in memory, for moments. Readers hold that lock while they read, so that a compaction
-//! cannot begin to take away what they have found in the index.
+//! A writer holds the backend's batch for its whole transaction, and takes the in-memory state's lock only
+//! briefly. Readers hold that lock while they read, so that a compaction cannot start to remove
+//! revisions that they have found in the index.
 
 mod compaction;
 mod hash;
@@ -22,10 +22,10 @@ use api::pb::mvccpb::{Event, KeyValue};
 use fail::fail_point;
 use tokio::sync::oneshot;
 
-use self::compaction::{Compactor, Job};
-use self::hash::{Hasher, Hashes};
+use self::compaction::{CompactionJob, Compactor};
+use self::hash::{CompactionHashes, Hasher};
 pub(crate) use self::index::Keys;
-use self::read::{Failure, State, decode, decode_key};
+use self::read::{ReadError, State, decode, decode_key};
 use self::revision::{BUCKET, Revision, is_tombstone};
 pub use self::txn::WriteTxn;
 use crate::Error;
@@ -33,16 +33,15 @@ use crate::backend::{Backend, Bucket};
 use crate::bugs::{Bug, Bugs};
 use crate::lease::Lessor;
 
-/// In [`Bucket::Meta`]: the revisions of the last compaction that was begun, and of the last that
-/// came to its end.
+/// Keys in [`Bucket::Meta`] for the revisions of the last scheduled and the last finished compaction.
 const SCHEDULED: &[u8] = b"scheduledCompactRev";
 const FINISHED: &[u8] = b"finishedCompactRev";
 
-/// Pairs that are read at once where all are read.
+/// The number of pairs read at a time during a scan.
 const CHUNK: usize = 1000;
 
 /// How long readers wait for [`Store::restore`] after [`Backend::replace`].
-const RESTORED_WITHIN: Duration = Duration::from_secs(30);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -55,9 +54,9 @@ pub struct Options {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RangeOptions {
-    /// At most so many pairs; 0: all.
+    /// The maximum number of pairs; 0 means no limit.
     pub limit: i64,
-    /// As of this revision; 0 or less: now.
+    /// The revision to read at; 0 or less means the current revision.
     pub rev: i64,
     pub count_only: bool,
 }
@@ -65,7 +64,7 @@ pub struct RangeOptions {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RangeResult {
     pub kvs: Vec<KeyValue>,
-    /// All keys of the range, whatever the limit.
+    /// The number of keys in the range, regardless of the limit.
     pub count: i64,
     pub rev: i64,
 }
@@ -78,10 +77,10 @@ pub struct KvHash {
     pub hash_rev: i64,
 }
 
-/// Who is notified of changes, in the order of revisions, before the writer is done.
+/// Receives changes in revision order, before the write transaction ends.
 pub trait Observer: Send + Sync {
-    /// All changes of one revision. In `Event`, `prev_kv` is empty. The store is at `rev` already:
-    /// a concurrent reader sees these changes, too.
+    /// Receives all changes of one revision, without `prev_kv`. The store is already at `rev`, so a
+    /// concurrent reader also sees these changes.
     fn changed(&self, rev: i64, events: &[Event]);
     /// The store has been replaced by a snapshot and is at this revision.
     fn restored(&self, rev: i64);
@@ -92,36 +91,35 @@ pub struct Store {
     compactor: Compactor,
 }
 
-/// What the compacting thread shares.
+/// State shared with the compaction thread.
 struct Inner {
     backend: Backend,
     lessor: Arc<Lessor>,
     options: Options,
     state: RwLock<State>,
     observer: OnceLock<Arc<dyn Observer>>,
-    hashes: Mutex<Hashes>,
+    hashes: Mutex<CompactionHashes>,
 }
 
 impl Inner {
     fn state(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().expect("the state's lock")
+        self.state.read().expect("lock poisoned")
     }
 
-    fn change_state(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().expect("the state's lock")
+    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().expect("lock poisoned")
     }
 
-    fn hashes(&self) -> MutexGuard<'_, Hashes> {
-        self.hashes.lock().expect("the hashes' lock")
+    fn hashes(&self) -> MutexGuard<'_, CompactionHashes> {
+        self.hashes.lock().expect("lock poisoned")
     }
 
-    /// Planted hash-skips: after a restart, hashes leave out the first pair. The right code never
-    /// leaves one out.
+    /// Planted hash-skips: after a restart, hashes leave out the first pair. The correct code hashes all pairs.
     fn hash_skips(&self) -> bool {
         self.options.bugs.has(Bug::HashSkips) && self.backend.is_reopened()
     }
 
-    /// Calls `each` with every pair, key and value, of revisions from `min` on and before `max`.
+    /// Calls `each` with the stored key and value of every pair with `min <= revision < max`.
     fn scan(&self, min: i64, max: i64, mut each: impl FnMut(&[u8], &[u8])) {
         let mut next = Revision::main(min.max(0));
         let end = Revision::main(max.max(0)).to_key();
@@ -141,8 +139,8 @@ impl Inner {
 }
 
 impl Store {
-    /// Reads the backend: current revision, index, keys' leases; goes on with a compaction that was
-    /// scheduled and not finished.
+    /// Loads the current revision, the index and the keys' leases from the backend, and resumes an
+    /// unfinished compaction.
     pub fn open(backend: Backend, lessor: Arc<Lessor>, options: Options) -> Arc<Self> {
         let inner = Arc::new(Inner {
             backend,
@@ -161,7 +159,7 @@ impl Store {
     }
 
     fn read_backend(&self) {
-        let unfinished = restore::restore(&self.inner, &mut self.inner.change_state());
+        let unfinished = restore::restore(&self.inner, &mut self.inner.state_mut());
         if let Some(rev) = unfinished {
             match self.compact(rev) {
                 Ok(_) => crate::info!("resume scheduled compaction", "revision": rev),
@@ -172,10 +170,10 @@ impl Store {
         }
     }
 
-    /// Who is notified of changes. Once, before the first write.
+    /// Sets the observer of changes. Call this once, before the first write.
     pub fn observe(&self, observer: Arc<dyn Observer>) {
         let first = self.inner.observer.set(observer).is_ok();
-        assert!(first, "the store has an observer");
+        assert!(first, "the store already has an observer");
     }
 
     /// The current revision; 1 when empty.
@@ -188,7 +186,7 @@ impl Store {
         self.inner.state().compact_rev
     }
 
-    /// Reads. `end` as in etcd: empty for one key, `[0]` for all from `key` on.
+    /// Reads a range. As in etcd, `end` is empty for a single key and `[0]` for all keys from `key` on.
     /// Fails with [`Error::Compacted`], [`Error::FutureRev`].
     pub fn range(
         &self,
@@ -202,28 +200,28 @@ impl Store {
             let fetch = |keys: &[[u8; 17]]| self.inner.backend.get_all(BUCKET, keys);
             match state.read(Keys { key, end }, options, state.rev, fetch) {
                 Ok(result) => return Ok(result),
-                Err(Failure::Refused(error)) => return Err(error),
-                Err(Failure::Missing(revision)) => {
+                Err(ReadError::Rejected(error)) => return Err(error),
+                Err(ReadError::Missing(revision)) => {
                     let replaced = state.generation != self.inner.backend.generation();
-                    if !replaced || began.elapsed() > RESTORED_WITHIN {
+                    if !replaced || began.elapsed() > RESTORE_TIMEOUT {
                         missing(revision);
                     }
                 }
             }
-            // The database has been replaced and is still to be read.
+            // The database has been replaced, but the index has not been rebuilt yet.
             drop(state);
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// Every change with `min <= revision < max` (0: to the last) to keys in the range, in order,
-    /// tombstones included (their `kv` has key and mod revision only). `prev_kv` is empty.
+    /// Returns the changes to keys in the range with `min <= revision < max` (`max` 0: no limit), in order and
+    /// without `prev_kv`. The `kv` of a deletion has only the key and mod revision.
     ///
-    /// A compaction may begin meanwhile, or a snapshot replace everything: nothing is missing if
-    /// [`compact_rev`](Self::compact_rev) is not above `min` afterwards.
+    /// A compaction or snapshot may interfere with the call. The result is complete if
+    /// [`compact_rev`](Self::compact_rev) is still at most `min` afterwards.
     pub fn changes(&self, key: &[u8], end: &[u8], min: i64, max: i64) -> Vec<Event> {
         let keys = Keys { key, end };
-        self.of_one_database(|| {
+        self.with_stable_generation(|| {
             let (next, generation) = {
                 let state = self.inner.state();
                 (state.rev + 1, state.generation)
@@ -255,18 +253,17 @@ impl Store {
         events
     }
 
-    /// Reads until the database is, afterwards, still the one of the generation that `read` went
-    /// by: between [`Backend::replace`] and [`Store::restore`] it is not the one that is known in
-    /// memory.
-    fn of_one_database<R>(&self, read: impl Fn() -> (u64, R)) -> R {
+    /// Retries `read` until the generation that it returns matches the backend's. They differ between
+    /// [`Backend::replace`] and [`Store::restore`], while the in-memory state belongs to the old database.
+    fn with_stable_generation<R>(&self, read: impl Fn() -> (u64, R)) -> R {
         let began = Instant::now();
         loop {
             let (generation, result) = read();
             if generation == self.inner.backend.generation() {
                 return result;
             }
-            if began.elapsed() > RESTORED_WITHIN {
-                crate::fatal!("the database was replaced and is not read");
+            if began.elapsed() > RESTORE_TIMEOUT {
+                crate::fatal!("the database was replaced but not reloaded");
             }
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -276,16 +273,17 @@ impl Store {
         WriteTxn::begin(&self.inner)
     }
 
-    /// Compacts up to `rev`: from now on older revisions cannot be read, and a thread of its own
-    /// deletes them in batches. The receiver gets a message when they are gone, and an error when
-    /// the store is dropped or replaced before that.
+    /// Compacts up to `rev`. Older revisions become unreadable at once, and a background thread deletes
+    /// them in batches. The receiver is signalled when they are deleted, or gets an error if the store is
+    /// dropped or replaced first.
     /// Fails with [`Error::Compacted`], [`Error::FutureRev`].
     pub fn compact(&self, rev: i64) -> Result<oneshot::Receiver<()>, Error> {
         let inner = &self.inner;
         let mut batch = inner.backend.batch();
-        let whole = restore::marker(inner, SCHEDULED) == restore::marker(inner, FINISHED);
+        let previous_finished =
+            restore::marker(inner, SCHEDULED) == restore::marker(inner, FINISHED);
         let (previous, generation) = {
-            let mut state = inner.change_state();
+            let mut state = inner.state_mut();
             if rev <= state.compact_rev {
                 return Err(Error::Compacted);
             }
@@ -301,36 +299,36 @@ impl Store {
         inner.backend.force_commit();
         fail_point!("compactAfterCommitScheduledCompact");
         let (done, receiver) = oneshot::channel();
-        self.compactor.schedule(Job {
+        self.compactor.schedule(CompactionJob {
             rev,
             previous,
-            whole,
+            previous_finished,
             generation,
             done,
         });
         Ok(receiver)
     }
 
-    /// Gets a message when what was compacted so far is deleted.
+    /// Returns a receiver that is signalled when all scheduled compactions have ended.
     pub fn compacted(&self) -> oneshot::Receiver<()> {
         self.compactor.idle()
     }
 
-    /// A hash of all pairs up to `rev` (0: the current one) that compaction would keep, equal to
-    /// etcd 3.5's. As of the revision of one of the last compactions, what that compaction hashed.
+    /// Hashes the uncompacted pairs up to `rev` (0: the current revision), with the same result as etcd 3.5.
+    /// For the revision of a recent compaction, returns the hash that the compaction computed.
     /// Fails with [`Error::Compacted`], [`Error::FutureRev`].
     pub fn hash_kv(&self, rev: i64) -> Result<KvHash, Error> {
-        self.of_one_database(|| self.hash_once(rev))
+        self.with_stable_generation(|| self.hash_once(rev))
     }
 
-    /// Gives the generation of what was hashed, too.
+    /// Returns the generation of the hashed database along with the hash.
     fn hash_once(&self, rev: i64) -> (u64, Result<KvHash, Error>) {
         let inner = &self.inner;
         let known = inner.hashes().get(rev);
-        // No compaction can begin while this is held; one that runs removes only what is not kept.
+        // No compaction can start while this lock is held, and a running one only removes unhashed revisions.
         let state = inner.state();
         if let Some(known) = known {
-            return (state.generation, Ok(known.answer(state.rev)));
+            return (state.generation, Ok(known.to_kv_hash(state.rev)));
         }
         if rev > 0 && rev < state.compact_rev {
             return (state.generation, Err(Error::Compacted));
@@ -344,10 +342,10 @@ impl Store {
         inner.scan(0, rev.max(-1) + 1, |key, value| {
             hasher.write(key, value, decode_key(key));
         });
-        (state.generation, Ok(hasher.finish().answer(state.rev)))
+        (state.generation, Ok(hasher.finish().to_kv_hash(state.rev)))
     }
 
-    /// Reads everything anew after [`Backend::replace`].
+    /// Reloads the in-memory state after [`Backend::replace`].
     pub fn restore(&self) {
         self.read_backend();
         if let Some(observer) = self.inner.observer.get() {
@@ -356,7 +354,7 @@ impl Store {
     }
 }
 
-/// The index has a revision that the database does not have: nothing that is read can be trusted.
+/// Exits the process: the database lacks a revision that is in the index, so no read can be trusted.
 fn missing(revision: Revision) -> ! {
     crate::fatal!(
         "range failed to find revision pair",

@@ -6,13 +6,13 @@ use super::{RangeOptions, RangeResult};
 use crate::Error;
 use api::pb::mvccpb::KeyValue;
 
-/// What the store knows in memory.
+/// The store's in-memory state.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) index: Index,
     pub(super) rev: i64,
     pub(super) compact_rev: i64,
-    /// The backend's, that all this was read from.
+    /// The generation of the backend that this state was loaded from.
     pub(super) generation: u64,
 }
 
@@ -27,27 +27,27 @@ impl Default for State {
     }
 }
 
-/// Why there is no answer.
-pub(super) enum Failure {
-    Refused(Error),
-    /// The database does not have what the index has.
+/// The reason why a read failed.
+pub(super) enum ReadError {
+    Rejected(Error),
+    /// The revision is in the index but not in the database.
     Missing(Revision),
 }
 
 impl State {
-    /// Reads with `current` as the newest revision. `fetch` gives the values of revisions' keys.
+    /// Reads with `current` as the latest revision. `fetch` looks up revision keys in the backend.
     pub(super) fn read<K>(
         &self,
         keys: Keys<'_>,
         options: RangeOptions,
         current: i64,
         fetch: K,
-    ) -> Result<RangeResult, Failure>
+    ) -> Result<RangeResult, ReadError>
     where
         K: FnOnce(&[[u8; 17]]) -> Vec<Option<Vec<u8>>>,
     {
         if options.rev > current {
-            return Err(Failure::Refused(Error::FutureRev));
+            return Err(ReadError::Rejected(Error::FutureRev));
         }
         let at = if options.rev > 0 {
             options.rev
@@ -55,15 +55,15 @@ impl State {
             current
         };
         if at < self.compact_rev {
-            return Err(Failure::Refused(Error::Compacted));
+            return Err(ReadError::Rejected(Error::Compacted));
         }
         let mut found = self.index.range(keys, at).map(|(_, found)| found.modified);
-        let most = match usize::try_from(options.limit) {
+        let limit = match usize::try_from(options.limit) {
             _ if options.count_only => 0,
             Ok(0) | Err(_) => usize::MAX,
             Ok(limit) => limit,
         };
-        let revisions: Vec<_> = found.by_ref().take(most).collect();
+        let revisions: Vec<_> = found.by_ref().take(limit).collect();
         let count = revisions.len() + found.count();
         let stored: Vec<_> = revisions.iter().map(|revision| revision.to_key()).collect();
         let kvs = fetch(&stored)
@@ -71,7 +71,7 @@ impl State {
             .zip(revisions)
             .map(|(value, revision)| match value {
                 Some(value) => Ok(decode(&value)),
-                None => Err(Failure::Missing(revision)),
+                None => Err(ReadError::Missing(revision)),
             })
             .collect::<Result<_, _>>()?;
         Ok(RangeResult {
@@ -82,14 +82,14 @@ impl State {
     }
 }
 
-/// A stored pair. The process ends if it is none: the database is damaged.
+/// Decodes a stored pair. Exits the process if that fails, because the database is corrupt.
 pub(super) fn decode(value: &[u8]) -> KeyValue {
     KeyValue::decode(value).unwrap_or_else(
         |error| crate::fatal!("failed to unmarshal mvccpb.KeyValue", "error": error.to_string()),
     )
 }
 
-/// A stored key, as [`decode`].
+/// Decodes a stored revision key. Exits the process if that fails.
 pub(super) fn decode_key(key: &[u8]) -> Revision {
     Revision::from_key(key).unwrap_or_else(
         || crate::fatal!("failed to read a revision key", "key": format!("{key:?}")),

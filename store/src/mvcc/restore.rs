@@ -6,11 +6,11 @@ use super::{FINISHED, Inner, SCHEDULED};
 use crate::backend::Bucket;
 use crate::bugs::Bug;
 
-/// Pairs that are read at once.
+/// The number of pairs read at a time.
 const CHUNK: usize = 10_000;
 
-/// Reads the backend into `state`, as etcd's restore (server/mvcc/kvstore.go), and attaches keys to
-/// their leases. Gives the compaction that was scheduled and did not finish.
+/// Loads the backend into `state` and attaches keys to their leases, like etcd's restore
+/// (server/mvcc/kvstore.go). Returns the revision of an unfinished compaction, if there is one.
 pub(super) fn restore(store: &Inner, state: &mut State) -> Option<i64> {
     *state = State {
         generation: store.backend.generation(),
@@ -43,8 +43,8 @@ pub(super) fn restore(store: &Inner, state: &mut State) -> Option<i64> {
 
     // Compaction may have removed the last revisions.
     state.rev = state.rev.max(state.compact_rev);
-    // Planted #17780: a compaction that was cut off does not count, though it may have removed
-    // them, too, so that the revision falls. The right code counts it.
+    // Planted #17780: an interrupted compaction is ignored, although it may also have removed the last
+    // revisions, so the revision decreases. The correct code takes it into account.
     if !store.options.bugs.has(Bug::RevisionFalls) {
         state.rev = state.rev.max(scheduled.unwrap_or_default());
     }
@@ -70,7 +70,7 @@ fn restore_pair(
     }
 }
 
-/// One of the markers that a compaction leaves.
+/// Reads the scheduled or finished compaction revision from the meta bucket.
 pub(super) fn marker(store: &Inner, name: &[u8]) -> Option<i64> {
     let value = store.backend.get(Bucket::Meta, name)?;
     Some(decode_key(&value).main)

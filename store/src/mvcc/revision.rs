@@ -1,13 +1,13 @@
 use crate::backend::Bucket;
 
-/// A change: the revision that it belongs to, and its place among that revision's changes.
+/// Identifies a change by its main revision and its position within that revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Revision {
     pub(super) main: i64,
     pub(super) sub: i64,
 }
 
-/// Where pairs are, by revision.
+/// The bucket that stores pairs by revision.
 pub(super) const BUCKET: Bucket = Bucket::Key;
 
 const LENGTH: usize = 8 + 1 + 8;
@@ -18,7 +18,7 @@ impl Revision {
         Self { main, sub: 0 }
     }
 
-    /// The one after it: no change's key lies between the two, tombstones included.
+    /// The next sub-revision. No stored key, not even a tombstone, sorts between the two.
     pub(super) fn next(self) -> Self {
         Self {
             main: self.main,
@@ -35,14 +35,14 @@ impl Revision {
         key
     }
 
-    /// The key of a deletion is marked.
+    /// The stored key of a deletion: the revision key with a tombstone suffix.
     pub(super) fn to_tombstone_key(self) -> [u8; LENGTH + 1] {
         let mut key = [TOMBSTONE; LENGTH + 1];
         key[..LENGTH].copy_from_slice(&self.to_key());
         key
     }
 
-    /// `None` when it is no such key.
+    /// Returns `None` if `key` is not a revision key.
     pub(super) fn from_key(key: &[u8]) -> Option<Self> {
         let (main, rest) = key.split_first_chunk()?;
         let (_, rest) = rest.split_first()?;

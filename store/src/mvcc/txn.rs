@@ -3,18 +3,18 @@ use api::pb::mvccpb::{Event, KeyValue};
 use prost::Message as _;
 
 use super::index::Keys;
-use super::read::Failure;
+use super::read::ReadError;
 use super::revision::{BUCKET, Revision};
 use super::{Inner, RangeOptions, RangeResult};
 use crate::Error;
 use crate::backend::Batch;
 
-/// A write transaction: all its changes have one revision, the next one. Others wait. Dropping it
-/// ends it.
+/// A write transaction. All of its changes share the next revision. It blocks other writers until it
+/// is dropped.
 pub struct WriteTxn<'a> {
     store: &'a Inner,
     batch: Batch<'a>,
-    /// The revision that it began at.
+    /// The store's revision when the transaction began.
     begin: i64,
     events: Vec<Event>,
 }
@@ -30,14 +30,14 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// The backend transaction that its changes go to.
+    /// The backend batch that the transaction writes to.
     pub fn batch(&mut self) -> &mut Batch<'a> {
         &mut self.batch
     }
 }
 
 impl WriteTxn<'_> {
-    /// Reads, this transaction's own changes included.
+    /// Reads a range, including this transaction's own changes.
     /// Fails with [`Error::Compacted`], [`Error::FutureRev`].
     pub fn range(
         &self,
@@ -52,15 +52,15 @@ impl WriteTxn<'_> {
         };
         match state.read(Keys { key, end }, options, self.rev(), fetch) {
             Ok(result) => Ok(result),
-            Err(Failure::Refused(error)) => Err(error),
-            Err(Failure::Missing(revision)) => super::missing(revision),
+            Err(ReadError::Rejected(error)) => Err(error),
+            Err(ReadError::Missing(revision)) => super::missing(revision),
         }
     }
 
-    /// Writes a pair, and moves the key to `lease` (0: none). Gives the transaction's revision.
+    /// Writes a pair and attaches the key to `lease` (0: none). Returns the transaction's revision.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> i64 {
         let revision = self.next();
-        let mut state = self.store.change_state();
+        let mut state = self.store.state_mut();
         let known = state.index.get(key, revision.main);
         let kv = KeyValue {
             key: key.to_vec(),
@@ -80,11 +80,11 @@ impl WriteTxn<'_> {
         if lease != 0 {
             self.store.lessor.attach(lease, key);
         }
-        self.changed(EventType::Put, kv);
+        self.push_event(EventType::Put, kv);
         revision.main
     }
 
-    /// Deletes keys. Gives how many there were, and the revision after it.
+    /// Deletes a range. Returns the number of deleted keys and the resulting revision.
     pub fn delete_range(&mut self, key: &[u8], end: &[u8]) -> (i64, i64) {
         let keys: Vec<_> = {
             let state = self.store.state();
@@ -109,15 +109,15 @@ impl WriteTxn<'_> {
             &revision.to_tombstone_key(),
             &stored.encode_to_vec(),
         );
-        let there = self.store.change_state().index.tombstone(&key, revision);
-        assert!(there, "a key that was found is gone");
+        let existed = self.store.state_mut().index.tombstone(&key, revision);
+        assert!(existed, "a key disappeared from the index");
         self.detach(&key);
         let kv = KeyValue {
             key,
             mod_revision: revision.main,
             ..KeyValue::default()
         };
-        self.changed(EventType::Delete, kv);
+        self.push_event(EventType::Delete, kv);
     }
 
     fn detach(&self, key: &[u8]) {
@@ -127,7 +127,7 @@ impl WriteTxn<'_> {
         }
     }
 
-    fn changed(&mut self, kind: EventType, kv: KeyValue) {
+    fn push_event(&mut self, kind: EventType, kv: KeyValue) {
         self.events.push(Event {
             r#type: kind.into(),
             kv: Some(kv),
@@ -135,7 +135,7 @@ impl WriteTxn<'_> {
         });
     }
 
-    /// Where its next change belongs.
+    /// The revision of the transaction's next change.
     fn next(&self) -> Revision {
         Revision {
             main: self.begin + 1,
@@ -148,20 +148,20 @@ impl WriteTxn<'_> {
         self.begin + i64::from(!self.events.is_empty())
     }
 
-    /// Ends it: the revision counts, observers are notified.
+    /// Ends the transaction, which advances the store's revision and notifies the observer.
     pub fn end(self) {}
 }
 
 impl Drop for WriteTxn<'_> {
-    /// Readers see the pairs before the revision counts, and the revision counts before observers
-    /// learn of it: a watcher that catches up from the store in between finds all of it there.
+    /// Publishes the pairs, then the revision, then notifies the observer. In this order, a watcher that
+    /// catches up from the store in between finds the complete revision.
     fn drop(&mut self) {
         if self.events.is_empty() || std::thread::panicking() {
             return;
         }
         self.batch.write_back();
         let rev = self.rev();
-        self.store.change_state().rev = rev;
+        self.store.state_mut().rev = rev;
         if let Some(observer) = self.store.observer.get() {
             observer.changed(rev, &self.events);
         }

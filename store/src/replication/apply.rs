@@ -1,4 +1,4 @@
-//! The thread that applies what is committed, so that log writes and applies overlap.
+//! Applies committed entries on a separate thread, so that WAL writes and applies overlap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use anyhow::Context as _;
 use protobuf::Message as _;
 use raft::eraftpb::{self, Entry, EntryType};
 
-use super::command::{Changed, Command};
+use super::command::{AppliedConfChange, Command};
 use super::snapshots::Snapshots;
 use super::transport::Links;
-use super::wal::Mark;
+use super::wal::SnapshotMeta;
 use super::wire::Change;
 use super::{Applied, Committed, Machine, Shared};
 
-/// How many entries are applied between two changes of the status.
-const STEP: usize = 256;
+/// The number of entries applied between two status updates.
+const STATUS_INTERVAL: usize = 256;
 
 pub(super) enum Task {
     Entries(Vec<Entry>),
     Snapshot {
-        mark: Mark,
+        meta: SnapshotMeta,
         db: PathBuf,
     },
-    /// A peer needs the database with this message.
+    /// Copy the database and send it to a peer with this snapshot message.
     CopyFor(Box<eraftpb::Message>),
     Stop,
 }
@@ -37,14 +37,14 @@ pub(super) struct Applier {
     pub(super) snapshots: Snapshots,
     pub(super) shared: Arc<Shared>,
     pub(super) snapshot_count: u64,
-    pub(super) at: Mark,
+    pub(super) at: SnapshotMeta,
     pub(super) snapshot: u64,
-    /// What the machine had at the start.
+    /// The state machine's consistent index at startup.
     pub(super) consistent: u64,
 }
 
 impl Applier {
-    /// Applies until it is stopped, or nobody is there to do so.
+    /// Applies tasks until it is stopped or the raft thread exits.
     pub(super) fn run(mut self, tasks: &Receiver<Task>) -> anyhow::Result<()> {
         while let Ok(task) = tasks.recv() {
             if self.shared.stop.load(Ordering::Relaxed) {
@@ -53,35 +53,35 @@ impl Applier {
             match task {
                 Task::Entries(entries) => {
                     let bytes = size(&entries);
-                    for step in entries.chunks(STEP) {
+                    for step in entries.chunks(STATUS_INTERVAL) {
                         for entry in step {
                             if !self.entry(entry)? {
                                 return Ok(());
                             }
                         }
-                        self.report();
+                        self.publish_applied();
                     }
                     self.shared.backlog.fetch_sub(bytes, Ordering::Relaxed);
                     if !self.send(Command::Applied(self.at.index)) || !self.maybe_snapshot() {
                         return Ok(());
                     }
                 }
-                Task::Snapshot { mark, db } => self.take_over(mark, db)?,
-                Task::CopyFor(message) => self.copy_for(*message),
+                Task::Snapshot { meta, db } => self.apply_snapshot(meta, db)?,
+                Task::CopyFor(message) => self.send_snapshot(*message),
                 Task::Stop => return Ok(()),
             }
         }
         Ok(())
     }
 
-    fn report(&self) {
+    fn publish_applied(&self) {
         let applied = self.at.index;
         self.shared
             .status
             .send_modify(|status| status.applied = applied);
     }
 
-    /// False if nobody listens any more.
+    /// Sends a command to the raft thread. Returns false if that thread has exited.
     fn send(&self, command: Command) -> bool {
         self.commands.send(command).is_ok()
     }
@@ -104,17 +104,19 @@ impl Applier {
                 let change = decode(&entry.context).with_context(|| format!("entry {index}"))?;
                 let applied = self.change(index, term, &change);
                 let raft = eraftpb::ConfChange::default();
-                return Ok(self.changed(raft, change, applied));
+                return Ok(self.report_conf_change(raft, change, applied));
             }
             EntryType::EntryConfChange => {
                 let raft = eraftpb::ConfChange::parse_from_bytes(&entry.data)
                     .with_context(|| format!("entry {index}"))?;
                 let change = decode(&raft.context).with_context(|| format!("entry {index}"))?;
                 let applied = self.change(index, term, &change);
-                return Ok(self.changed(raft, change, applied));
+                return Ok(self.report_conf_change(raft, change, applied));
             }
             EntryType::EntryConfChangeV2 => {
-                anyhow::bail!("entry {index} is a joint change, which nobody proposes")
+                anyhow::bail!(
+                    "entry {index} is a joint configuration change, which is not supported"
+                )
             }
         }
         Ok(true)
@@ -135,24 +137,29 @@ impl Applier {
         }
     }
 
-    /// Notifies raft, and waits until it goes by the new configuration.
-    fn changed(&mut self, mut raft: eraftpb::ConfChange, change: Change, applied: Applied) -> bool {
-        let refused = applied == Applied::Refused;
-        if refused {
-            // To raft, a change of no member.
+    /// Reports a configuration change to raft, and waits until raft has applied it.
+    fn report_conf_change(
+        &mut self,
+        mut raft: eraftpb::ConfChange,
+        change: Change,
+        applied: Applied,
+    ) -> bool {
+        let rejected = applied == Applied::Refused;
+        if rejected {
+            // Raft treats a change with node ID 0 as a no-op.
             raft.node_id = 0;
-            crate::warning!("refused a change of the configuration",
+            crate::warning!("rejected a configuration change",
                 "index": self.at.index, "member-id": format!("{:x}", change.id));
         }
-        let (reply, answer) = sync_channel(1);
-        let sent = self.send(Command::ConfChanged(Changed {
+        let (reply, conf_state) = sync_channel(1);
+        let sent = self.send(Command::ConfChanged(AppliedConfChange {
             index: self.at.index,
             raft,
-            change: if refused { Change::default() } else { change },
-            fresh: !refused && self.at.index > self.consistent,
+            change: if rejected { Change::default() } else { change },
+            fresh: !rejected && self.at.index > self.consistent,
             reply,
         }));
-        let Some(conf) = sent.then(|| answer.recv().ok()).flatten() else {
+        let Some(conf) = sent.then(|| conf_state.recv().ok()).flatten() else {
             return false;
         };
         self.at.conf = conf;
@@ -172,23 +179,23 @@ impl Applier {
         self.send(Command::Snapshot(self.at.clone()))
     }
 
-    fn take_over(&mut self, mark: Mark, db: PathBuf) -> anyhow::Result<()> {
-        let (index, term) = (mark.index, mark.term);
+    fn apply_snapshot(&mut self, meta: SnapshotMeta, db: PathBuf) -> anyhow::Result<()> {
+        let (index, term) = (meta.index, meta.term);
         crate::info!("applying snapshot",
             "current-applied-index": self.at.index, "incoming-leader-snapshot-index": index);
         self.machine.apply(Committed::Snapshot { index, term, db });
         crate::info!("applied snapshot",
             "current-applied-index": self.at.index, "incoming-leader-snapshot-index": index);
         self.snapshots.release(index)?;
-        self.at = mark;
+        self.at = meta;
         self.snapshot = index;
-        self.report();
+        self.publish_applied();
         self.send(Command::Applied(index));
         Ok(())
     }
 
-    /// The snapshot is of what is applied here and now, whatever raft meant to send.
-    fn copy_for(&mut self, mut message: eraftpb::Message) {
+    /// Sends a snapshot at the current applied index, regardless of the index that raft chose.
+    fn send_snapshot(&mut self, mut message: eraftpb::Message) {
         let to = message.to;
         let path = self.snapshots.temporary(&format!("to-{to:x}"));
         if let Err(error) = self.machine.copy_to(&path) {
@@ -210,7 +217,6 @@ fn decode(bytes: &[u8]) -> anyhow::Result<Change> {
     Ok(Change::decode(bytes)?)
 }
 
-/// What entries weigh in the queue.
 pub(super) fn size(entries: &[Entry]) -> u64 {
     entries.iter().map(|entry| entry.data.len() as u64).sum()
 }

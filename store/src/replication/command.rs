@@ -9,21 +9,20 @@ use raft::eraftpb::{ConfState, Entry};
 use tokio::sync::oneshot;
 
 use super::reads::Reply;
-use super::wal::Mark;
+use super::wal::SnapshotMeta;
 use super::wire::Change;
 use crate::Error;
 
-/// A change of the configuration, applied by the machine.
-pub(super) struct Changed {
+/// A configuration change that the state machine has applied.
+pub(super) struct AppliedConfChange {
     pub(super) index: u64,
     pub(super) raft: eraftpb::ConfChange,
     pub(super) change: Change,
-    /// Not one of before the start.
+    /// False if the change was rejected, or is being replayed after a restart.
     pub(super) fresh: bool,
     pub(super) reply: SyncSender<ConfState>,
 }
 
-/// Messages to the thread.
 pub(super) enum Command {
     Propose(Proposal),
     Message(Box<eraftpb::Message>),
@@ -34,14 +33,14 @@ pub(super) enum Command {
     SnapshotSent { to: u64, ok: bool },
     Connected,
     Applied(u64),
-    ConfChanged(Changed),
-    Snapshot(Mark),
+    ConfChanged(AppliedConfChange),
+    Snapshot(SnapshotMeta),
     Stop,
 }
 
-/// An entry for raft, and who wants to know whether raft took it.
+/// An entry to propose, and a channel that reports whether raft accepted it.
 pub(super) struct Proposal {
     pub(super) entry: Entry,
-    pub(super) until: Instant,
+    pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<(), Error>>,
 }

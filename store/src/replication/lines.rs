@@ -2,16 +2,15 @@
 
 use slog::{Drain, Level, Logger, OwnedKVList, Record, o};
 
-/// A logger for raft of a member.
 pub(super) fn logger(id: u64) -> Logger {
-    Logger::root(Lines { id }, o!())
+    Logger::root(RaftLogger { id }, o!())
 }
 
-struct Lines {
+struct RaftLogger {
     id: u64,
 }
 
-impl Drain for Lines {
+impl Drain for RaftLogger {
     type Ok = ();
     type Err = slog::Never;
 

@@ -1,40 +1,40 @@
-//! The end of the log in memory, as raft reads it.
+//! The in-memory tail of the raft log.
 
 use std::collections::VecDeque;
 
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-use super::wal::Mark;
+use super::wal::SnapshotMeta;
 
-/// What raft may ask for.
-pub(super) struct Memory {
+/// Implements raft's [`Storage`].
+pub(super) struct MemoryStorage {
     hard_state: HardState,
     /// The last raft snapshot; index 0 for none.
-    mark: Mark,
+    meta: SnapshotMeta,
     /// Index and term of the entry before the first that is kept.
     before: (u64, u64),
     entries: VecDeque<Entry>,
 }
 
-impl Memory {
+impl MemoryStorage {
     /// `entries` begin after the snapshot, without a gap.
-    pub(super) fn new(hard_state: HardState, mark: Mark, entries: Vec<Entry>) -> Self {
+    pub(super) fn new(hard_state: HardState, meta: SnapshotMeta, entries: Vec<Entry>) -> Self {
         debug_assert!(
             entries
                 .first()
-                .is_none_or(|first| first.index == mark.index + 1)
+                .is_none_or(|first| first.index == meta.index + 1)
         );
         Self {
             hard_state,
-            before: (mark.index, mark.term),
-            mark,
+            before: (meta.index, meta.term),
+            meta,
             entries: VecDeque::from(entries),
         }
     }
 
-    pub(super) fn mark(&self) -> &Mark {
-        &self.mark
+    pub(super) fn meta(&self) -> &SnapshotMeta {
+        &self.meta
     }
 
     pub(super) fn set_hard_state(&mut self, state: HardState) {
@@ -49,7 +49,7 @@ impl Memory {
         &self.hard_state
     }
 
-    /// Puts entries at their indexes; what was there and after is gone.
+    /// Appends entries, first truncating the log at the index of the first.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.before.0 + 1);
@@ -57,23 +57,23 @@ impl Memory {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// A snapshot of a peer replaces everything.
-    pub(super) fn restore(&mut self, mark: Mark) {
-        self.before = (mark.index, mark.term);
-        self.hard_state.commit = self.hard_state.commit.max(mark.index);
+    /// Replaces the whole log with a peer's snapshot.
+    pub(super) fn restore(&mut self, meta: SnapshotMeta) {
+        self.before = (meta.index, meta.term);
+        self.hard_state.commit = self.hard_state.commit.max(meta.index);
         self.entries.clear();
-        self.mark = mark;
+        self.meta = meta;
     }
 
-    /// A snapshot was taken here: entries up to `upto` are let go.
-    pub(super) fn compact(&mut self, mark: Mark, upto: u64) {
+    /// Records a local snapshot and discards the entries up to `upto`.
+    pub(super) fn compact(&mut self, meta: SnapshotMeta, upto: u64) {
         while let Some(first) = self.entries.front()
             && first.index <= upto
         {
             self.before = (first.index, first.term);
             self.entries.pop_front();
         }
-        self.mark = mark;
+        self.meta = meta;
     }
 
     fn end(&self) -> u64 {
@@ -81,11 +81,11 @@ impl Memory {
     }
 }
 
-impl Storage for Memory {
+impl Storage for MemoryStorage {
     fn initial_state(&self) -> Result<RaftState> {
         Ok(RaftState::new(
             self.hard_state.clone(),
-            self.mark.conf.clone(),
+            self.meta.conf.clone(),
         ))
     }
 
@@ -121,8 +121,8 @@ impl Storage for Memory {
         if index == self.before.0 {
             return Ok(self.before.1);
         }
-        if index == self.mark.index {
-            return Ok(self.mark.term);
+        if index == self.meta.index {
+            return Ok(self.meta.term);
         }
         let at = index
             .checked_sub(self.before.0 + 1)
@@ -143,14 +143,14 @@ impl Storage for Memory {
 
     /// The last snapshot's metadata: the database itself is copied when the message is sent.
     fn snapshot(&self, request_index: u64, _to: u64) -> Result<Snapshot> {
-        if self.mark.index == 0 || self.mark.index < request_index {
+        if self.meta.index == 0 || self.meta.index < request_index {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
-        metadata.index = self.mark.index;
-        metadata.term = self.mark.term;
-        metadata.set_conf_state(self.mark.conf.clone());
+        metadata.index = self.meta.index;
+        metadata.term = self.meta.term;
+        metadata.set_conf_state(self.meta.conf.clone());
         Ok(snapshot)
     }
 }

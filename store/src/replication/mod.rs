@@ -1,9 +1,9 @@
-//! A replicated log by TiKV's `raft` crate: stored on disk with checksums, sent to peers, handed to a
-//! [`Machine`] entry by entry once it is committed.
+//! A replicated log built on TiKV's `raft` crate. Entries are stored on disk with checksums, sent to peers,
+//! and applied to a [`Machine`] once they are committed.
 //!
-//! One thread runs raft and writes the log (`driver`), one applies (`apply`); peers are talked to
-//! from the tokio runtime (`transport`). The parts of etcd that behave so: server/etcdserver/raft.go,
-//! server/storage/wal, api/rafthttp.
+//! One thread runs raft and writes the WAL (`driver`), and another applies entries (`apply`). Peer traffic
+//! runs on the tokio runtime (`transport`). The equivalents in etcd are server/etcdserver/raft.go,
+//! server/storage/wal and api/rafthttp.
 
 mod apply;
 mod command;
@@ -29,10 +29,9 @@ use crate::bugs::Bugs;
 pub use node::Node;
 pub use transport::ask;
 
-/// What one append may hold, as in etcd (maxSizePerMsg, server/etcdserver/raft.go).
+/// The maximum size of an append message, as in etcd (maxSizePerMsg, server/etcdserver/raft.go).
 const MESSAGE_BYTES: u64 = 1024 * 1024;
 
-/// A member as its peers reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub id: u64,
@@ -40,7 +39,6 @@ pub struct Peer {
     pub learner: bool,
 }
 
-/// Certificates between peers, PEM.
 #[derive(Clone, Debug)]
 pub struct PeerTls {
     pub cert: Vec<u8>,
@@ -48,39 +46,34 @@ pub struct PeerTls {
     pub ca: Vec<u8>,
 }
 
-/// How a member takes part.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub id: u64,
-    /// Messages of another cluster are refused.
+    /// Messages from other clusters are rejected.
     pub cluster_id: u64,
-    /// `member/wal` and `member/snap` are made below it.
+    /// The directory in which `member/wal` and `member/snap` are created.
     pub data_dir: PathBuf,
-    /// All members that are known at the start, this one included. For a new cluster they are the
-    /// first configuration; a member that joins has none of its own and gets it from the leader.
+    /// All members known at startup, including this one. A new cluster uses them as its initial
+    /// configuration; a joining member gets its configuration from the leader.
     pub peers: Vec<Peer>,
     /// `--initial-cluster-state=existing`.
     pub join: bool,
     /// `--force-new-cluster`: every other member is removed.
     pub force_new_cluster: bool,
-    /// Where peers are listened to: host and port of `--listen-peer-urls`.
+    /// The addresses of `--listen-peer-urls`.
     pub listen: Vec<std::net::SocketAddr>,
-    /// Certificates, where the URLs are https.
+    /// Certificates, if the peer URLs use https.
     pub tls: Option<PeerTls>,
-    /// `--heartbeat-interval`.
     pub heartbeat: Duration,
-    /// `--election-timeout`.
     pub election: Duration,
     /// `--snapshot-count`: applied entries between two raft snapshots.
     pub snapshot_count: u64,
     /// `--experimental-snapshot-catchup-entries`: entries kept for followers behind a snapshot.
     pub catchup_entries: u64,
-    /// `--pre-vote`.
     pub pre_vote: bool,
     pub bugs: Bugs,
 }
 
-/// A change of the configuration, as the log holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfChange {
     Add { peer: Peer, context: Vec<u8> },
@@ -89,47 +82,47 @@ pub enum ConfChange {
     Update { peer: Peer, context: Vec<u8> },
 }
 
-/// What the log has agreed on, in order.
+/// A committed item for the state machine to apply.
 #[derive(Debug)]
 pub enum Committed {
-    /// An entry; empty data for a leader's first.
+    /// A normal entry. A new leader's first entry has empty data.
     Entry {
         index: u64,
         term: u64,
         data: Vec<u8>,
     },
-    /// A change of the configuration. The machine says whether it is valid.
+    /// A configuration change, which the state machine may reject.
     ConfChange {
         index: u64,
         term: u64,
         change: ConfChange,
     },
-    /// Everything up to `index`, as a database file that a peer sent, to be taken over.
+    /// A database file from a peer, which contains all entries up to `index` and replaces the local database.
     Snapshot { index: u64, term: u64, db: PathBuf },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
     Done,
-    /// A change of the configuration that is refused: the configuration stays.
+    /// The configuration change was rejected and has no effect.
     Refused,
 }
 
-/// Who applies the log, on a thread of its own.
+/// The state machine that applies the log, on a dedicated thread.
 pub trait Machine: Send + 'static {
-    /// The entry up to which everything is in the machine's own database, at the start.
+    /// The index of the last entry that the state machine's database contains at startup.
     fn consistent_index(&self) -> u64;
-    /// Applies what is next. Entries up to the consistent index come again after a restart: the
-    /// machine ignores their effect, but sees changes of the configuration and wakes nobody.
+    /// Applies the next item. Entries up to the consistent index are replayed after a restart: the state
+    /// machine must not apply them again or wake waiters, but it does see their configuration changes.
     fn apply(&mut self, committed: Committed) -> Applied;
-    /// A raft snapshot is about to be taken at the last applied index: makes it durable.
+    /// Makes all applied entries durable. Called before a raft snapshot is taken.
     fn commit(&mut self);
     /// Copies the database, as of the last applied index, to a file for a peer that is behind.
     fn copy_to(&mut self, path: &Path) -> std::io::Result<()>;
 }
 
-/// Who answers requests of peers that are not raft's: a joining member's question for the member
-/// list, a lease renewal for the leader, and the like.
+/// Handles peer requests other than raft messages, such as a joining member's request for the member
+/// list, or a lease renewal forwarded to the leader.
 pub trait Answer: Send + Sync + 'static {
     fn answer(
         &self,
@@ -138,7 +131,6 @@ pub trait Answer: Send + Sync + 'static {
     ) -> std::pin::Pin<Box<dyn Future<Output = Result<Vec<u8>, tonic::Status>> + Send + '_>>;
 }
 
-/// What raft says of itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub leader: u64,
@@ -149,15 +141,15 @@ pub struct Status {
     pub applied: u64,
 }
 
-/// What a member found on its disk.
+/// The member and cluster IDs stored in the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub id: u64,
     pub cluster_id: u64,
 }
 
-/// Who this member is, if it has run before: the first record of its log.
-/// Fails when there is a log that cannot be read.
+/// Reads the member's identity from the first WAL record. Returns `None` if there is no WAL.
+/// Fails if the WAL cannot be read.
 pub fn identity(data_dir: &Path) -> anyhow::Result<Option<Identity>> {
     Ok(wal::read(&wal_dir(data_dir))?.map(|found| found.identity))
 }
@@ -166,7 +158,6 @@ fn wal_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("member").join("wal")
 }
 
-/// What the threads and the node share.
 struct Shared {
     status: watch::Sender<Status>,
     /// Bytes that are committed and wait to be applied.

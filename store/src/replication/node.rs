@@ -1,4 +1,4 @@
-//! The server's handle of its raft node.
+//! The server's handle to its raft node.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -17,21 +17,19 @@ use super::wire::Change;
 use super::{Answer, ConfChange, Peer, Shared, Status};
 use crate::Error;
 
-/// Entries that may be committed and not applied, as in etcd (maxGapBetweenApplyAndCommitIndex,
+/// The maximum number of committed but unapplied entries, as in etcd (maxGapBetweenApplyAndCommitIndex,
 /// server/etcdserver/v3_server.go).
 const MAX_GAP: u64 = 5000;
-/// How long what serves peers may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long things may take.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
-    /// A request: 5 s and two elections, as in etcd (ReqTimeout, server/config/config.go).
+pub(super) struct Timeouts {
+    /// 5 s plus two election timeouts, as in etcd (ReqTimeout, server/config/config.go).
     pub(super) request: Duration,
     transfer: Duration,
 }
 
-impl Limits {
+impl Timeouts {
     pub(super) fn new(heartbeat: Duration, election: Duration) -> Self {
         Self {
             request: Duration::from_secs(5) + 2 * election,
@@ -40,10 +38,9 @@ impl Limits {
     }
 }
 
-/// What a node is made of.
-pub(super) struct Parts {
+pub(super) struct NodeParts {
     pub(super) id: u64,
-    pub(super) limits: Limits,
+    pub(super) timeouts: Timeouts,
     pub(super) commands: SyncSender<Command>,
     pub(super) shared: Arc<Shared>,
     pub(super) links: Links,
@@ -53,14 +50,14 @@ pub(super) struct Parts {
     pub(super) serving: Vec<JoinHandle<()>>,
 }
 
-/// A member's part in the log. Clones share it; when the last one is dropped it ends by itself, and
-/// [`Node::stop`] waits for that.
+/// A raft node. Clones share it, and it shuts down when the last clone is dropped. Use [`Node::stop`]
+/// to wait for the shutdown.
 #[derive(Clone)]
 pub struct Node(Arc<Inner>);
 
 struct Inner {
     id: u64,
-    limits: Limits,
+    timeouts: Timeouts,
     commands: SyncSender<Command>,
     shared: Arc<Shared>,
     links: Links,
@@ -78,7 +75,7 @@ struct Running {
 impl Inner {
     fn end(&self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        // Where there is no room the thread is awake anyway.
+        // If the queue is full, the thread is awake anyway.
         let _ = self.commands.try_send(Command::Stop);
         self.stop.send_replace(true);
         self.links.close();
@@ -101,14 +98,14 @@ impl Drop for Inner {
 }
 
 impl Node {
-    pub(super) fn new(parts: Parts) -> Self {
+    pub(super) fn new(parts: NodeParts) -> Self {
         let running = Running {
             threads: parts.threads,
             serving: parts.serving,
         };
         Self(Arc::new(Inner {
             id: parts.id,
-            limits: parts.limits,
+            timeouts: parts.timeouts,
             commands: parts.commands,
             shared: parts.shared,
             links: parts.links,
@@ -118,70 +115,67 @@ impl Node {
         }))
     }
 
-    /// Hands data to raft. That it is accepted here says nothing: it counts once it is applied.
-    /// Waits while there is no leader; a future that is dropped meanwhile takes the data back.
-    /// The error: `TooManyRequests` where too much waits, `Timeout` without a leader, `NoLeader` where raft dropped
-    /// it, `Stopped`.
+    /// Proposes data to raft. Success does not mean that the entry will be committed.
+    /// Waits while there is no leader; dropping the future during that wait withdraws the proposal.
+    /// Fails with `TooManyRequests` if the queue is full, `Timeout` if no leader appears, `NoLeader` if raft
+    /// drops the proposal, or `Stopped`.
     pub async fn propose(&self, data: Vec<u8>) -> Result<(), Error> {
         let entry = Entry {
             data: data.into(),
             ..Entry::default()
         };
-        self.hand_in(entry).await
+        self.submit(entry).await
     }
 
-    /// Hands a change of the configuration to raft. One that comes while another is not applied yet
-    /// is dropped without a word, as in etcd.
+    /// Proposes a configuration change. As in etcd, it is silently dropped if another is still unapplied.
     pub async fn propose_conf_change(&self, change: ConfChange) -> Result<(), Error> {
-        self.hand_in(Change::new(change).entry()).await
+        self.submit(Change::new(change).entry()).await
     }
 
-    async fn hand_in(&self, entry: Entry) -> Result<(), Error> {
+    async fn submit(&self, entry: Entry) -> Result<(), Error> {
         let status = self.status();
         if status.committed > status.applied + MAX_GAP {
             return Err(Error::TooManyRequests);
         }
         let (reply, taken) = oneshot::channel();
-        let until = Instant::now() + self.0.limits.request;
+        let deadline = Instant::now() + self.0.timeouts.request;
         self.0.command(Command::Propose(Proposal {
             entry,
-            until,
+            deadline,
             reply,
         }))?;
-        match tokio::time::timeout_at(until.into(), taken).await {
+        match tokio::time::timeout_at(deadline.into(), taken).await {
             Ok(Ok(taken)) => taken,
             Ok(Err(_)) if self.0.shared.stop.load(Ordering::Relaxed) => Err(Error::Stopped),
             Ok(Err(_)) | Err(_) => Err(Error::Timeout),
         }
     }
 
-    /// An index such that a read after it has been applied here is linearizable: confirmed with a
-    /// quorum by the leader after this call began.
-    /// The error: `LeaderChanged`, `Timeout`, `TooManyRequests`, `Stopped`.
+    /// Returns a read index that the leader confirmed with a quorum after this call began. A read is
+    /// linearizable once that index is applied locally.
+    /// Fails with `LeaderChanged`, `Timeout`, `TooManyRequests` or `Stopped`.
     pub async fn read_index(&self) -> Result<u64, Error> {
         let (reply, index) = oneshot::channel();
         self.0.command(Command::ReadIndex(reply))?;
         index.await.unwrap_or(Err(Error::Stopped))
     }
 
-    /// What raft says of itself.
     pub fn status(&self) -> Status {
         *self.0.shared.status.borrow()
     }
 
-    /// Follows [`Status`]; `leader` and `term` change at once.
+    /// Subscribes to [`Status`] changes. `leader` and `term` change together.
     pub fn changes(&self) -> watch::Receiver<Status> {
         self.0.shared.status.subscribe()
     }
 
-    /// Waits until `index` is applied here.
     pub async fn wait_applied(&self, index: u64) {
         let mut changes = self.changes();
         // The sender lives as long as the node.
         let _ = changes.wait_for(|status| status.applied >= index).await;
     }
 
-    /// On the leader: how far each member's log is known to match; empty elsewhere.
+    /// Returns each member's match index on the leader, and an empty map on other members.
     pub async fn progress(&self) -> BTreeMap<u64, u64> {
         let (reply, progress) = oneshot::channel();
         if self.0.command(Command::Progress(reply)).is_err() {
@@ -190,19 +184,18 @@ impl Node {
         progress.await.unwrap_or_default()
     }
 
-    /// Since when the stream to a peer has been open without a break; none while it is not.
+    /// The time at which the current stream to a peer was opened; `None` while disconnected.
     pub fn active_since(&self, id: u64) -> Option<Instant> {
         self.0.links.active_since(id)
     }
 
-    /// The members as the machine knows them after a snapshot: peers that are not among them are
-    /// let go.
+    /// Replaces the set of peers after a snapshot. Connections to peers that are not listed are closed.
     pub fn update_peers(&self, peers: Vec<Peer>) {
         self.0.links.replace(peers);
     }
 
-    /// Asks the leader to hand over to this member; comes back when it has.
-    /// The error: `Timeout` after an election timeout: raft gives up then.
+    /// Transfers leadership to member `to`, and waits until it is the leader.
+    /// Fails with `Timeout` after an election timeout, which is when raft gives up.
     pub async fn transfer_leadership(&self, to: u64) -> Result<(), Error> {
         let mut changes = self.changes();
         if self.status().leader == to {
@@ -210,15 +203,14 @@ impl Node {
         }
         self.0.command(Command::Transfer(to))?;
         let done = changes.wait_for(|status| status.leader == to);
-        match tokio::time::timeout(self.0.limits.transfer, done).await {
+        match tokio::time::timeout(self.0.timeouts.transfer, done).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(Error::Stopped),
             Err(_) => Err(Error::Timeout),
         }
     }
 
-    /// Asks a member, by its URLs.
-    /// The error: what the member answered, or that it did not in time.
+    /// Sends a non-raft request to a member. Fails with the member's error, or on timeout.
     pub async fn ask(&self, id: u64, kind: &str, body: Vec<u8>) -> Result<Vec<u8>, tonic::Status> {
         if id == self.0.id {
             return self.0.answer.answer(kind.to_owned(), body).await;
@@ -226,7 +218,7 @@ impl Node {
         self.0.links.ask(id, kind, body).await
     }
 
-    /// Stops everything in order; nothing is pending after that.
+    /// Shuts the node down and waits for its threads and listeners.
     pub async fn stop(&self) {
         self.0.end();
         let running = {
@@ -239,11 +231,10 @@ impl Node {
         };
         let joined = tokio::task::spawn_blocking(move || {
             for thread in running.threads {
-                // A thread that fails ends the process.
+                // A failing thread exits the process, so there is no error to handle.
                 let _ = thread.join();
             }
         });
-        // As above.
         let _ = joined.await;
         for mut serving in running.serving {
             if tokio::time::timeout(STOP_TIMEOUT, &mut serving)

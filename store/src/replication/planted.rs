@@ -1,18 +1,18 @@
-//! The parts of planted bugs that are more than a line.
+//! Helper functions for planted bugs.
 
 use raft::eraftpb::{Entry, EntryType};
 use raft::{Raft, StateRole, Storage};
 
-/// Entries up to the first change of the configuration (#14370).
-pub(super) fn plain(entries: &[Entry]) -> &[Entry] {
+/// Returns the entries before the first configuration change (#14370).
+pub(super) fn before_conf_change(entries: &[Entry]) -> &[Entry] {
     let end = entries.iter().position(|entry| {
         entry.get_entry_type() != EntryType::EntryNormal || !entry.context.is_empty()
     });
     &entries[..end.unwrap_or(entries.len())]
 }
 
-/// Planted #learner-votes: when it decides what is committed, the leader takes a learner's
-/// acknowledgement for that of the voter that is furthest behind; the right code counts voters only.
+/// Planted #learner-votes: when advancing the commit index, the leader counts a learner's acknowledgement
+/// as that of the slowest voter. The correct code counts only voters.
 pub(super) fn count_learner<T: Storage>(raft: &mut Raft<T>, from: u64) {
     let conf = raft.prs().conf();
     if raft.state != StateRole::Leader || !conf.learners().contains(&from) {

@@ -1,9 +1,9 @@
 //! Linearizable reads: matches read index responses with waiting requests (etcd's
 //! `linearizableReadLoop`, server/etcdserver/v3_server.go).
 //!
-//! One round is under way at a time; who comes meanwhile waits for the next. A round that gets no
-//! answer is asked again every 500 ms, with any new reads, under a new id (etcd 3.5.28): an answer
-//! counts only for those who waited before the question was asked.
+//! One round is in flight at a time, and reads that arrive during it wait for the next. A round without a
+//! response is retried every 500 ms under a new ID, together with any new reads (etcd 3.5.28). A response
+//! only completes the reads that were already waiting when its request was sent.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -12,29 +12,27 @@ use tokio::sync::oneshot;
 
 use crate::Error;
 
-/// When a question is asked again.
+/// The interval between retries of a read index request.
 const RETRY: Duration = Duration::from_millis(500);
-/// Who may wait at once.
-const WAITERS: usize = 65_536;
+const MAX_WAITERS: usize = 65_536;
 
 pub(super) type Reply = oneshot::Sender<Result<u64, Error>>;
 
 struct Waiter {
-    until: Instant,
+    deadline: Instant,
     reply: Reply,
 }
 
-/// A question that was sent, for the first `covers` of those who wait.
+/// An in-flight read index request, which serves the first `covers` waiters.
 struct Attempt {
     context: Vec<u8>,
     covers: usize,
 }
 
-/// The reads of one member.
 pub(super) struct Reads {
     member: u64,
     next: u64,
-    limit: Duration,
+    timeout: Duration,
     reuse: bool,
     retry: Duration,
     waiters: VecDeque<Waiter>,
@@ -43,18 +41,18 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// `reuse` is #20418.
-    pub(super) fn new(member: u64, limit: Duration, reuse: bool) -> Self {
+    /// `reuse` enables the planted bug #20418.
+    pub(super) fn new(member: u64, timeout: Duration, reuse: bool) -> Self {
         Self {
             member,
-            // Ids of before a restart are not used again.
+            // Seeded from the clock, so that IDs are not reused after a restart.
             next: std::time::SystemTime::now()
                 .duration_since(std::time::UNIX_EPOCH)
                 .map_or(0, |since| since.as_nanos() as u64),
-            limit,
+            timeout,
             reuse,
-            // Planted #20418: retries come sooner, so that more answers come after one; the right
-            // code waits for the whole time.
+            // Planted #20418: retry sooner, so that more responses arrive after a retry. The correct
+            // code waits for the full interval.
             retry: if reuse { RETRY / 5 } else { RETRY },
             waiters: VecDeque::new(),
             attempts: VecDeque::new(),
@@ -62,29 +60,28 @@ impl Reads {
         }
     }
 
-    /// Somebody wants a read index.
-    pub(super) fn ask(&mut self, reply: Reply, now: Instant) {
-        if self.waiters.len() >= WAITERS {
+    pub(super) fn enqueue(&mut self, reply: Reply, now: Instant) {
+        if self.waiters.len() >= MAX_WAITERS {
             // The receiver may have been dropped.
             let _ = reply.send(Err(Error::TooManyRequests));
             return;
         }
         self.waiters.push_back(Waiter {
-            until: now + self.limit,
+            deadline: now + self.timeout,
             reply,
         });
     }
 
-    /// The question to send now, if any.
-    pub(super) fn question(&mut self, now: Instant) -> Option<Vec<u8>> {
+    /// Returns the context of the read index request to send now, if one is due.
+    pub(super) fn next_request(&mut self, now: Instant) -> Option<Vec<u8>> {
         let under_way = !self.attempts.is_empty();
         if self.waiters.is_empty() || under_way && !self.overdue(now) {
             return None;
         }
         self.sent = now;
         let covers = self.waiters.len();
-        // Planted #20418: a retry asks under the id of the first attempt, so that the answer to the
-        // first is taken by those who came between; the right code asks under a new one.
+        // Planted #20418: a retry reuses the first attempt's ID, so the first response also completes
+        // reads that arrived later. The correct code uses a new ID.
         if self.reuse
             && let Some(first) = self.attempts.front_mut()
         {
@@ -105,7 +102,7 @@ impl Reads {
         now.saturating_duration_since(self.sent) >= self.retry
     }
 
-    pub(super) fn answer(&mut self, context: &[u8], index: u64, now: Instant) {
+    pub(super) fn complete(&mut self, context: &[u8], index: u64, now: Instant) {
         let Some(at) = self.attempts.iter().position(|a| a.context == context) else {
             crate::warning!(
                 "ignored out-of-date read index response; local node read indexes queueing up and waiting to be in sync with leader"
@@ -113,7 +110,7 @@ impl Reads {
             return;
         };
         let mut covers = self.attempts[at].covers;
-        // Planted #20418: as above, for a retry that is due but not sent yet.
+        // Planted #20418: the same bug, for a retry that is due but not yet sent.
         if self.reuse && self.overdue(now) {
             covers = self.waiters.len();
         }
@@ -126,10 +123,10 @@ impl Reads {
         }
     }
 
-    /// There is another leader: the round under way has failed.
+    /// Fails the reads of the current round, because the leader changed.
     pub(super) fn leader_changed(&mut self) {
-        // Planted #20418: the round goes on, and an answer of the leader before is still taken; the
-        // right code fails it.
+        // Planted #20418: the round continues and accepts a response from the old leader. The correct
+        // code fails the round.
         if self.reuse {
             return;
         }
@@ -140,9 +137,8 @@ impl Reads {
         }
     }
 
-    /// Fails the reads that have waited too long.
     pub(super) fn expire(&mut self, now: Instant) {
-        while self.waiters.front().is_some_and(|w| w.until <= now) {
+        while self.waiters.front().is_some_and(|w| w.deadline <= now) {
             if let Some(waiter) = self.waiters.pop_front() {
                 let _ = waiter.reply.send(Err(Error::Timeout));
             }
@@ -155,7 +151,7 @@ impl Reads {
         }
     }
 
-    /// When [`Reads::question`] may have something again.
+    /// The time at which [`Reads::next_request`] may next return a request.
     pub(super) fn due(&self) -> Option<Instant> {
         (!self.waiters.is_empty()).then(|| self.sent + self.retry)
     }
@@ -165,32 +161,32 @@ impl Reads {
 mod tests {
     use super::*;
 
-    type Answer = oneshot::Receiver<Result<u64, Error>>;
+    type ReadResult = oneshot::Receiver<Result<u64, Error>>;
 
     fn reads(reuse: bool) -> Reads {
         Reads::new(1, Duration::from_secs(7), reuse)
     }
 
-    fn ask(reads: &mut Reads, now: Instant) -> Answer {
-        let (reply, answer) = oneshot::channel();
-        reads.ask(reply, now);
-        answer
+    fn enqueue(reads: &mut Reads, now: Instant) -> ReadResult {
+        let (reply, result) = oneshot::channel();
+        reads.enqueue(reply, now);
+        result
     }
 
-    /// A reader, a pause, another reader, a retry; then the answer to the first question. Comes back
-    /// with what the second reader got.
+    /// Runs a read, a pause, a second read and a retry, then delivers the first attempt's response.
+    /// Returns the second read's result.
     fn pause(reads: &mut Reads) -> (Option<Result<u64, Error>>, Vec<u8>) {
         let now = Instant::now();
-        let mut first = ask(reads, now);
-        let question = reads.question(now).unwrap();
-        assert_eq!(reads.question(now), None, "one round at a time");
+        let mut first = enqueue(reads, now);
+        let request = reads.next_request(now).unwrap();
+        assert_eq!(reads.next_request(now), None, "one round at a time");
         let later = now + Duration::from_secs(2);
-        let mut second = ask(reads, later);
-        let again = reads.question(later).unwrap();
-        reads.answer(&question, 5, later);
+        let mut second = enqueue(reads, later);
+        let again = reads.next_request(later).unwrap();
+        reads.complete(&request, 5, later);
         assert_eq!(first.try_recv(), Ok(Ok(5)));
         let got = second.try_recv().ok();
-        reads.answer(&again, 9, later);
+        reads.complete(&again, 9, later);
         (got.or_else(|| second.try_recv().ok()), again)
     }
 
@@ -208,15 +204,15 @@ mod tests {
     fn another_leader_fails_the_round_and_late_answers_are_ignored() {
         let now = Instant::now();
         let mut reads = reads(false);
-        let mut first = ask(&mut reads, now);
-        let question = reads.question(now).unwrap();
-        let mut second = ask(&mut reads, now);
+        let mut first = enqueue(&mut reads, now);
+        let request = reads.next_request(now).unwrap();
+        let mut second = enqueue(&mut reads, now);
         reads.leader_changed();
         assert_eq!(first.try_recv(), Ok(Err(Error::LeaderChanged)));
-        reads.answer(&question, 5, now);
+        reads.complete(&request, 5, now);
         assert!(second.try_recv().is_err());
-        let question = reads.question(now).unwrap();
-        reads.answer(&question, 9, now);
+        let request = reads.next_request(now).unwrap();
+        reads.complete(&request, 9, now);
         assert_eq!(second.try_recv(), Ok(Ok(9)));
     }
 
@@ -224,8 +220,8 @@ mod tests {
     fn a_read_that_waits_too_long_times_out() {
         let now = Instant::now();
         let mut reads = reads(false);
-        let mut first = ask(&mut reads, now);
-        reads.question(now).unwrap();
+        let mut first = enqueue(&mut reads, now);
+        reads.next_request(now).unwrap();
         reads.expire(now + Duration::from_secs(7));
         assert_eq!(first.try_recv(), Ok(Err(Error::Timeout)));
         assert_eq!(reads.due(), None);

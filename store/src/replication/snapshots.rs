@@ -1,4 +1,4 @@
-//! `member/snap`: the marks of raft snapshots, and databases that came from peers.
+//! The `member/snap` directory: raft snapshot metadata, and databases received from peers.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-use super::wal::{Mark, sync_dir};
+use super::wal::{SnapshotMeta, sync_dir};
 
 #[derive(Clone, Debug)]
 pub(super) struct Snapshots(PathBuf);
@@ -22,11 +22,11 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// Writes `<term>-<index>.snap`, as etcd names it: a CRC-32 and the mark.
-    pub(super) fn save(&self, mark: &Mark) -> std::io::Result<()> {
-        let name = Self::name(mark);
+    /// Writes a CRC-32 and the snapshot metadata to `<term>-<index>.snap`, named as in etcd.
+    pub(super) fn save(&self, meta: &SnapshotMeta) -> std::io::Result<()> {
+        let name = Self::name(meta);
         let temporary = self.0.join(format!("{name}.tmp"));
-        let body = mark.encode()?;
+        let body = meta.encode()?;
         let mut file = File::create(&temporary)?;
         file.write_all(&crc32fast::hash(&body).to_le_bytes())?;
         file.write_all(&body)?;
@@ -35,34 +35,33 @@ impl Snapshots {
         sync_dir(&self.0)
     }
 
-    /// Whether the file of a mark says the same as the log.
-    pub(super) fn holds(&self, mark: &Mark) -> bool {
+    /// Whether the snapshot file exists and matches the metadata from the WAL.
+    pub(super) fn holds(&self, meta: &SnapshotMeta) -> bool {
         let mut bytes = Vec::new();
-        let read = File::open(self.0.join(Self::name(mark)))
+        let read = File::open(self.0.join(Self::name(meta)))
             .and_then(|mut file| file.read_to_end(&mut bytes));
         let Some((crc, body)) = bytes.split_first_chunk() else {
             return false;
         };
         read.is_ok()
             && crc32fast::hash(body) == u32::from_le_bytes(*crc)
-            && Mark::decode(body).is_ok_and(|found| found == *mark)
+            && SnapshotMeta::decode(body).is_ok_and(|found| found == *meta)
     }
 
-    fn name(mark: &Mark) -> String {
-        format!("{:016x}-{:016x}.snap", mark.term, mark.index)
+    fn name(meta: &SnapshotMeta) -> String {
+        format!("{:016x}-{:016x}.snap", meta.term, meta.index)
     }
 
-    /// Where the database of a peer's snapshot is once it is whole.
+    /// The path of a completely received snapshot database.
     pub(super) fn database(&self, index: u64) -> PathBuf {
         self.0.join(format!("{index:016x}.snap.db"))
     }
 
-    /// A name for a file that is still being written.
     pub(super) fn temporary(&self, what: &str) -> PathBuf {
         self.0.join(format!("{what}.tmp"))
     }
 
-    /// Gives a received database, written and synced, its name.
+    /// Renames a received and synced database to its final name.
     pub(super) fn keep_database(&self, temporary: &Path, index: u64) -> std::io::Result<PathBuf> {
         let path = self.database(index);
         fs::rename(temporary, &path)?;
@@ -70,8 +69,7 @@ impl Snapshots {
         Ok(path)
     }
 
-    /// Removes databases of peers' snapshots up to an index: they have been taken over or are of no
-    /// use.
+    /// Removes the received databases up to an index, which are either applied or obsolete.
     pub(super) fn release(&self, upto: u64) -> std::io::Result<()> {
         self.remove(|name| {
             name.strip_suffix(".snap.db")

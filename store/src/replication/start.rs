@@ -1,4 +1,4 @@
-//! Starts the threads of a raft node from what is on disk.
+//! Starts a raft node from its on-disk state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use tokio::sync::watch;
 
 use super::apply::Applier;
 use super::driver::{Driver, State};
-use super::memory::Memory;
-use super::node::{Limits, Node, Parts};
+use super::memory::MemoryStorage;
+use super::node::{Node, NodeParts, Timeouts};
 use super::reads::Reads;
 use super::snapshots::Snapshots;
 use super::transport::{Links, Service, listen};
-use super::wal::{self, Batch, Mark, Wal};
+use super::wal::{self, Batch, SnapshotMeta, Wal};
 use super::wire::Change;
 use super::{
     Answer, Committed, ConfChange, Identity, MESSAGE_BYTES, Machine, Options, Shared, Status,
@@ -27,14 +27,13 @@ use super::{
 };
 use crate::bugs::Bug;
 
-/// What waits for raft's thread.
 const QUEUE: usize = 8192;
-/// Appends on their way to a peer, as in etcd (maxInflightMsgs, server/etcdserver/raft.go).
+/// The maximum number of in-flight appends per peer, as in etcd (maxInflightMsgs, server/etcdserver/raft.go).
 const IN_FLIGHT: usize = 512;
 
 impl Node {
-    /// Reads the log, starts listening, ticking and applying.
-    /// Fails when the log is damaged or of another member, or an address is taken.
+    /// Reads the WAL, then starts the peer listeners and the raft and apply threads.
+    /// Fails if the WAL is corrupt or belongs to another member, or if an address is in use.
     pub async fn start(
         options: Options,
         mut machine: Box<dyn Machine>,
@@ -44,14 +43,14 @@ impl Node {
         let snapshots = Snapshots::open(options.data_dir.join("member").join("snap"))?;
         wal::sync_dir(&options.data_dir)?;
         let (wal, memory) = open(&options, &snapshots)?;
-        let mark = memory.mark().clone();
-        take_over(&mark, machine.as_mut(), &snapshots)?;
+        let meta = memory.meta().clone();
+        apply_snapshot(&meta, machine.as_mut(), &snapshots)?;
         let consistent = machine.consistent_index();
         snapshots.release(consistent)?;
 
-        let config = config(&options, mark.index);
-        // As etcd (adjustTicks, server/etcdserver/server.go): where there may be a leader already, its
-        // heartbeat is given a chance to come first.
+        let config = config(&options, meta.index);
+        // As in etcd (adjustTicks, server/etcdserver/server.go): if a leader may already exist, leave time
+        // for its heartbeat to arrive first.
         let fresh = memory.hard_state().term <= 1 && !options.join;
         let head_start = config.election_tick - if fresh { 1 } else { 2 };
         let raft = RawNode::new(&config, memory, &lines::logger(options.id))?;
@@ -61,7 +60,7 @@ impl Node {
                 leader: 0,
                 term: hard_state.term,
                 committed: hard_state.commit,
-                applied: mark.index,
+                applied: meta.index,
             }),
             backlog: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -84,12 +83,12 @@ impl Node {
         let mut serving = Vec::new();
         for address in &options.listen {
             let listening = listen(&service, *address, options.tls.as_ref()).await;
-            serving.push(listening.with_context(|| format!("listening to {address}"))?);
+            serving.push(listening.with_context(|| format!("listening on {address}"))?);
         }
         for peer in options.peers {
             links.add(peer, true);
         }
-        let limits = Limits::new(options.heartbeat, options.election);
+        let timeouts = Timeouts::new(options.heartbeat, options.election);
         let driver = Driver {
             id: options.id,
             raft,
@@ -101,7 +100,7 @@ impl Node {
             tasks,
             reads: Reads::new(
                 options.id,
-                limits.request,
+                timeouts.request,
                 options.bugs.has(Bug::StaleReadIndex),
             ),
             heartbeat: options.heartbeat,
@@ -117,17 +116,17 @@ impl Node {
             snapshots,
             shared: shared.clone(),
             snapshot_count: options.snapshot_count,
-            snapshot: mark.index,
-            at: mark,
+            snapshot: meta.index,
+            at: meta,
             consistent,
         };
         let threads = vec![
             spawn("raft", move || driver.run())?,
             spawn("apply", move || applier.run(&task))?,
         ];
-        Ok(Node::new(Parts {
+        Ok(Node::new(NodeParts {
             id: options.id,
-            limits,
+            timeouts,
             commands,
             shared,
             links,
@@ -139,8 +138,8 @@ impl Node {
     }
 }
 
-/// The log of before, or a new one.
-fn open(options: &Options, snapshots: &Snapshots) -> anyhow::Result<(Wal, Memory)> {
+/// Opens the existing WAL, or creates one.
+fn open(options: &Options, snapshots: &Snapshots) -> anyhow::Result<(Wal, MemoryStorage)> {
     let dir = wal_dir(&options.data_dir);
     let identity = Identity {
         id: options.id,
@@ -161,43 +160,46 @@ fn open(options: &Options, snapshots: &Snapshots) -> anyhow::Result<(Wal, Memory
             (state.term, state.commit) = (1, entries.len() as u64);
         }
         let wal = Wal::create(&dir, identity, &entries, &state)?;
-        return Ok((wal, Memory::new(state, Mark::default(), entries)));
+        return Ok((
+            wal,
+            MemoryStorage::new(state, SnapshotMeta::default(), entries),
+        ));
     };
     ensure!(
         found.identity == identity,
-        "the WAL is of member {:x} of cluster {:x}",
+        "the WAL belongs to member {:x} of cluster {:x}",
         found.identity.id,
         found.identity.cluster_id
     );
     let mut wal = Wal::open(&dir, &found)?;
-    let mark = found.marks.pop().unwrap_or_default();
-    if mark.index > 0 && !snapshots.holds(&mark) {
-        crate::warning!("the snapshot file is missing or bad; the WAL has what it says",
-            "snapshot-index": mark.index);
+    let meta = found.snapshots.pop().unwrap_or_default();
+    if meta.index > 0 && !snapshots.holds(&meta) {
+        crate::warning!("the snapshot file is missing or corrupt; using the metadata in the WAL",
+            "snapshot-index": meta.index);
     }
     let mut state = found.hard_state;
-    state.commit = state.commit.max(mark.index);
+    state.commit = state.commit.max(meta.index);
     if options.force_new_cluster {
-        let removals = removals(options.id, &mark, &found.entries)?;
+        let removals = removals(options.id, &meta, &found.entries)?;
         found.entries.extend_from_slice(&removals);
-        // All of the log, since what is at its end may have been acknowledged.
-        state.commit = found.entries.last().map_or(mark.index, |last| last.index);
+        // Commit the whole log, since its last entries may have been acknowledged.
+        state.commit = found.entries.last().map_or(meta.index, |last| last.index);
         wal.append(&Batch {
             entries: &removals,
             hard_state: Some(&state),
-            mark: None,
+            meta: None,
         })?;
     }
     crate::info!("restarting local member",
         "cluster-id": format!("{:x}", options.cluster_id),
         "local-member-id": format!("{:x}", options.id),
         "commit-index": state.commit);
-    Ok((wal, Memory::new(state, mark, found.entries)))
+    Ok((wal, MemoryStorage::new(state, meta, found.entries)))
 }
 
-/// Entries for the end of the log that remove every other member.
-fn removals(id: u64, mark: &Mark, log: &[Entry]) -> anyhow::Result<Vec<Entry>> {
-    let snapshot = mark.conf.voters.iter().chain(&mark.conf.learners);
+/// Builds the entries that, appended to the log, remove every other member.
+fn removals(id: u64, meta: &SnapshotMeta, log: &[Entry]) -> anyhow::Result<Vec<Entry>> {
+    let snapshot = meta.conf.voters.iter().chain(&meta.conf.learners);
     let mut others: BTreeSet<u64> = snapshot.copied().collect();
     for entry in log {
         if entry.get_entry_type() == EntryType::EntryConfChange {
@@ -210,7 +212,7 @@ fn removals(id: u64, mark: &Mark, log: &[Entry]) -> anyhow::Result<Vec<Entry>> {
     }
     others.remove(&id);
     let last = log.last();
-    let (last, term) = last.map_or((mark.index, mark.term), |last| (last.index, last.term));
+    let (last, term) = last.map_or((meta.index, meta.term), |last| (last.index, last.term));
     let removals = others.into_iter().zip(last + 1..).map(|(id, index)| {
         let context = Vec::new();
         let entry = Change::new(ConfChange::Remove { id, context }).entry();
@@ -223,21 +225,25 @@ fn removals(id: u64, mark: &Mark, log: &[Entry]) -> anyhow::Result<Vec<Entry>> {
     Ok(removals.collect())
 }
 
-/// A peer's snapshot that was received before a crash, and is not in the machine's database yet
+/// Applies a peer's snapshot that was received before a crash but not yet applied to the database
 /// (etcd: recoverSnapshotBackend, server/storage/backend.go).
-fn take_over(mark: &Mark, machine: &mut dyn Machine, snapshots: &Snapshots) -> anyhow::Result<()> {
-    if mark.index <= machine.consistent_index() {
+fn apply_snapshot(
+    meta: &SnapshotMeta,
+    machine: &mut dyn Machine,
+    snapshots: &Snapshots,
+) -> anyhow::Result<()> {
+    if meta.index <= machine.consistent_index() {
         return Ok(());
     }
-    let db = snapshots.database(mark.index);
+    let db = snapshots.database(meta.index);
     ensure!(
         db.exists(),
-        "the database is at entry {}, the last snapshot at {}, and there is no {}",
+        "the database is at index {} and the last snapshot at {}, but {} is missing",
         machine.consistent_index(),
-        mark.index,
+        meta.index,
         db.display()
     );
-    let (index, term) = (mark.index, mark.term);
+    let (index, term) = (meta.index, meta.term);
     machine.apply(Committed::Snapshot { index, term, db });
     Ok(())
 }
@@ -253,8 +259,8 @@ fn config(options: &Options, applied: u64) -> Config {
         max_inflight_msgs: IN_FLIGHT,
         check_quorum: true,
         pre_vote: options.pre_vote,
-        // Planted #deposed-read: a leader answers by its own commit index, trusting that nobody else
-        // leads; the right code asks a quorum first.
+        // Planted #deposed-read: the leader serves reads at its own commit index, assuming that it is
+        // still the leader. The correct code confirms this with a quorum first.
         read_only_option: if options.bugs.has(Bug::DeposedRead) {
             ReadOnlyOption::LeaseBased
         } else {
@@ -265,12 +271,12 @@ fn config(options: &Options, applied: u64) -> Config {
     }
 }
 
-/// A thread whose failure is the process's.
+/// Spawns a thread that exits the process if it fails or panics.
 fn spawn(
     name: &str,
     run: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
 ) -> std::io::Result<thread::JoinHandle<()>> {
-    let called = name.to_owned();
+    let thread_name = name.to_owned();
     thread::Builder::new().name(name.to_owned()).spawn(move || {
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
         let error = match ended {
@@ -278,6 +284,6 @@ fn spawn(
             Ok(Err(error)) => format!("{error:#}"),
             Err(_) => "panicked".to_owned(),
         };
-        crate::fatal!("a thread has failed", "thread": called, "error": error);
+        crate::fatal!("a thread has failed", "thread": thread_name, "error": error);
     })
 }

@@ -14,9 +14,8 @@ pub(super) use generated::peer_client::PeerClient;
 pub(super) use generated::peer_server::{Peer as PeerService, PeerServer};
 pub(super) use generated::{Change, Chunk, Frame, Nothing, Question, Reply, Sum};
 
-/// The metadata that names the sender's cluster, as etcd's peers do (api/rafthttp/http.go).
+/// The metadata key for the sender's cluster ID, as in etcd (api/rafthttp/http.go).
 pub(super) const CLUSTER_HEADER: &str = "x-etcd-cluster-id";
-/// The metadata that names the sender.
 pub(super) const FROM_HEADER: &str = "x-server-from";
 
 impl Change {
@@ -60,8 +59,8 @@ impl Change {
         }
     }
 
-    /// None for a kind that is not known. A member that the cluster began with is added like any
-    /// other: one that joins later, and reads the log from its start, learns of it that way.
+    /// Returns `None` for an unknown kind. An initial member is converted to an ordinary addition, so that
+    /// a member that joins later learns of it by replaying the log.
     pub(super) fn into_conf_change(self) -> Option<ConfChange> {
         let peer = self.peer();
         let (id, context) = (self.id, self.context);
@@ -73,7 +72,7 @@ impl Change {
         })
     }
 
-    /// The entry to propose. Raft knows nothing of URLs: an update is an ordinary entry to it.
+    /// Builds the entry to propose. Raft does not track URLs, so an update is a normal entry.
     pub(super) fn entry(&self) -> Entry {
         use prost::Message as _;
         use protobuf::Message as _;

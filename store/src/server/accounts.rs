@@ -1,10 +1,10 @@
-//! Users, roles and their permissions, as the log changes and lists them
+//! Applies requests that read or change users, roles and permissions
 //! (server/etcdserver/apply.go).
 
 use api::pb::etcdserverpb as pb;
 
 use super::Server;
-use super::apply::At;
+use super::apply::EntryId;
 use super::reply::Outcome;
 use crate::Error;
 use crate::request::{AuthListOf, Body};
@@ -42,11 +42,11 @@ impl Server {
                 }
                 .into(),
             },
-            _ => unreachable!("a request that changes something"),
+            _ => unreachable!("not a read-only auth request"),
         })
     }
 
-    pub(super) fn change_auth(&self, at: At, body: &Body) -> Outcome {
+    pub(super) fn change_auth(&self, at: EntryId, body: &Body) -> Outcome {
         let auth = &*self.auth;
         let header = self.revision_header();
         let mut batch = self.batch(at);
@@ -97,7 +97,7 @@ impl Server {
                 auth.role_revoke_permission(batch, &revoke.role, &revoke.key, &revoke.range_end)?;
                 pb::AuthRoleRevokePermissionResponse { header }.into()
             }
-            _ => unreachable!("a request that is not auth's"),
+            _ => unreachable!("not an auth request"),
         })
     }
 }

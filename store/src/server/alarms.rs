@@ -1,4 +1,4 @@
-//! Alarms that are raised, as in etcd's server/etcdserver/api/v3alarm.
+//! Active alarms, as in etcd's server/etcdserver/api/v3alarm.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use crate::backend::{Backend, Batch, Bucket};
 
-/// Which member has raised which alarm.
+/// The active alarms, as (alarm type, member ID).
 #[derive(Debug)]
 pub(crate) struct Alarms(Mutex<BTreeSet<(i32, u64)>>);
 
@@ -17,11 +17,11 @@ impl Alarms {
         Self(Mutex::new(stored(backend)))
     }
 
-    pub(crate) fn read_again(&self, backend: &Backend) {
+    pub(crate) fn reload(&self, backend: &Backend) {
         *self.lock() = stored(backend);
     }
 
-    /// Gives whether it is new.
+    /// Raises an alarm. Returns false if it was already active.
     pub(crate) fn raise(&self, batch: &mut Batch<'_>, alarm: AlarmMember) -> bool {
         let new = self.lock().insert((alarm.alarm, alarm.member_id));
         if new {
@@ -30,7 +30,7 @@ impl Alarms {
         new
     }
 
-    /// Gives whether it was raised.
+    /// Disarms an alarm. Returns whether it was active.
     pub(crate) fn disarm(&self, batch: &mut Batch<'_>, alarm: AlarmMember) -> bool {
         let raised = self.lock().remove(&(alarm.alarm, alarm.member_id));
         if raised {
@@ -39,7 +39,7 @@ impl Alarms {
         raised
     }
 
-    /// Those of a type; of all types for [`AlarmType::None`].
+    /// The active alarms of one type, or of all types for [`AlarmType::None`].
     pub(crate) fn of(&self, kind: AlarmType) -> Vec<AlarmMember> {
         self.lock()
             .iter()
@@ -53,7 +53,7 @@ impl Alarms {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeSet<(i32, u64)>> {
-        self.0.lock().expect("nobody panics while holding it")
+        self.0.lock().expect("lock poisoned")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Applies the log to everything below, entry by entry (server/etcdserver/{server,apply}.go).
+//! Applies committed raft entries to the store (server/etcdserver/{server,apply}.go).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use crate::request::{AuthListOf, Body, Request};
 
 pub(super) struct Applier {
     server: Arc<Server>,
-    /// A snapshot has brought members that the network does not know yet.
-    strangers: bool,
+    /// Whether a snapshot may have changed the membership since the transport was last updated.
+    peers_outdated: bool,
 }
 
 impl Applier {
     pub(super) fn new(server: Arc<Server>) -> Self {
         Self {
             server,
-            strangers: false,
+            peers_outdated: false,
         }
     }
 }
 
-/// Where in the log an entry stands.
+/// The index and term of a raft entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct At {
+pub(super) struct EntryId {
     pub(super) index: u64,
     pub(super) term: u64,
 }
@@ -50,7 +50,7 @@ impl Machine for Applier {
         let (term, applied) = match committed {
             Committed::Entry { index, term, data } => {
                 if index > server.position.index() {
-                    server.apply_entry(At { index, term }, &data);
+                    server.apply_entry(EntryId { index, term }, &data);
                 }
                 (term, Applied::Done)
             }
@@ -60,20 +60,20 @@ impl Machine for Applier {
                 change,
             } => {
                 fail::fail_point!("beforeApplyOneConfChange");
-                (term, server.apply_change(At { index, term }, &change))
+                (term, server.apply_change(EntryId { index, term }, &change))
             }
             Committed::Snapshot { index, term, db } => {
-                server.apply_snapshot(At { index, term }, &db);
-                self.strangers = true;
+                server.apply_snapshot(EntryId { index, term }, &db);
+                self.peers_outdated = true;
                 (term, Applied::Done)
             }
         };
-        // One that was received before a crash is taken over before there is a node.
-        if self.strangers
+        // A snapshot received before a crash is applied before the raft node exists.
+        if self.peers_outdated
             && let Some(node) = server.node.get()
         {
             node.update_peers(server.members.peers());
-            self.strangers = false;
+            self.peers_outdated = false;
         }
         server.leadership.applied(term);
         applied
@@ -90,9 +90,9 @@ impl Machine for Applier {
 }
 
 impl Server {
-    fn apply_entry(&self, at: At, data: &[u8]) {
-        // Planted #13766: the right code sets the index under the lock of the batch that has the
-        // entry's data (in `writes` and `batch`), so that no commit comes between.
+    fn apply_entry(&self, at: EntryId, data: &[u8]) {
+        // Planted #13766: the correct code sets the consistent index while holding the batch that has
+        // the entry's data (in `begin_write` and `batch`), so that no commit can come between them.
         if self.bugs().has(Bug::IndexBeforeData) {
             self.position.set(at.index, at.term);
             fail::fail_point!("applyBeforeData");
@@ -113,19 +113,19 @@ impl Server {
                     "index": at.index, "error": format!("{broken:?}")),
             }
         }
-        // Those that changed nothing count as well.
+        // Entries that changed nothing also advance the consistent index.
         if self.position.index() < at.index {
             drop(self.batch(at));
         }
     }
 
-    fn apply_request(&self, at: At, id: u64, who: &AuthInfo, mut body: Body) {
+    fn apply_request(&self, at: EntryId, id: u64, who: &AuthInfo, mut body: Body) {
         let waited_for = self.waiters.is_waiting(id);
         if !waited_for {
             if has_no_effect(&body) {
                 return;
             }
-            // Planted #18667: the right code applies the same request on every member, whoever waits.
+            // Planted #18667: the correct code applies the same request on every member, with or without a waiter.
             if let Body::Txn(txn) = &mut body
                 && self.bugs().has(Bug::TxnReadsStripped)
             {
@@ -137,7 +137,7 @@ impl Server {
         if full && !self.alarms.is_raised(pb::AlarmType::Nospace) {
             crate::warning!("message exceeded backend quota; raising alarm",
                 "quota-size-bytes": self.config.quota_backend_bytes);
-            // With many before it, the alarm is on its way.
+            // If the queue is full, earlier requests are already raising the alarm.
             if self.over_quota.try_send((id, outcome)).is_ok() {
                 return;
             }
@@ -147,14 +147,12 @@ impl Server {
         }
     }
 
-    /// Refuses a request, or does it: first by alarms, then by permissions, at last by the quota,
-    /// which refuses what is done already.
-    fn outcome(&self, at: At, who: &AuthInfo, body: &Body) -> Outcome {
+    /// Checks alarms and permissions, then executes the request. A request that exceeds the quota is
+    /// executed, but still returns an error.
+    fn outcome(&self, at: EntryId, who: &AuthInfo, body: &Body) -> Outcome {
         let cost = match body {
             Body::Put(put) => Some(Cost::of_put(put)),
-            Body::Txn(txn) => {
-                Some(Cost::of_txn(txn, self.bugs())).filter(|cost| !cost.is_nothing())
-            }
+            Body::Txn(txn) => Some(Cost::of_txn(txn, self.bugs())).filter(|cost| !cost.is_zero()),
             Body::LeaseGrant(_) => Some(Cost::LEASE_GRANT),
             _ => None,
         };
@@ -183,7 +181,7 @@ impl Server {
         }
     }
 
-    fn perform(&self, at: At, body: &Body) -> Outcome {
+    fn perform(&self, at: EntryId, body: &Body) -> Outcome {
         match body {
             Body::Put(put) => {
                 kv::check_lease(&self.lessor, put)?;
@@ -201,7 +199,7 @@ impl Server {
                 if compaction.physical {
                     self.compactions.keep(compaction.revision, done);
                 }
-                // The revision is filled when the waiting caller gets it.
+                // The header is filled in when the waiting caller receives the response.
                 Ok(pb::CompactionResponse { header: None }.into())
             }
             Body::LeaseGrant(grant) => {
@@ -219,7 +217,7 @@ impl Server {
             }
             Body::LeaseRevoke(revoke) => {
                 let keys = self.lessor.keys(revoke.id)?;
-                let mut txn = self.writes(at);
+                let mut txn = self.begin_write(at);
                 for key in &keys {
                     txn.delete_range(key, &[]);
                 }
@@ -229,10 +227,10 @@ impl Server {
                 Ok(pb::LeaseRevokeResponse { header }.into())
             }
             Body::Alarm(alarm) => Ok(self.alarm(at, alarm).into()),
-            Body::Authenticate(log_in) => {
+            Body::Authenticate(login) => {
                 let token = self
                     .auth
-                    .assign_token(&log_in.name, &log_in.simple_token, at.index)?;
+                    .assign_token(&login.name, &login.simple_token, at.index)?;
                 let header = self.revision_header();
                 Ok(pb::AuthenticateResponse { header, token }.into())
             }
@@ -245,7 +243,7 @@ impl Server {
         }
     }
 
-    fn alarm(&self, at: At, request: &pb::AlarmRequest) -> pb::AlarmResponse {
+    fn alarm(&self, at: EntryId, request: &pb::AlarmRequest) -> pb::AlarmResponse {
         use pb::alarm_request::AlarmAction;
 
         let kind = request.alarm();
@@ -282,21 +280,21 @@ impl Server {
         }
     }
 
-    fn apply_change(&self, at: At, change: &ConfChange) -> Applied {
+    fn apply_change(&self, at: EntryId, change: &ConfChange) -> Applied {
         let removes_self = matches!(change, ConfChange::Remove { id, .. } if *id == self.id);
         let (result, context) = if at.index > self.position.index() {
-            self.members.believe();
+            self.members.discard_assumed();
             let result = self.members.check(change);
             let mut batch = self.batch(at);
             match result {
                 Ok(()) => match change {
-                    // Planted promotion-lost: the right code saves it as it does all others.
+                    // Planted promotion-lost: the correct code persists a promotion like any other change.
                     ConfChange::Promote { id, .. } if self.bugs().has(Bug::PromotionLost) => {
-                        self.members.promote_for_now(*id);
+                        self.members.promote_in_memory(*id);
                     }
                     change => self.members.change(&mut batch, change),
                 },
-                Err(_) => batch.put(Bucket::Cluster, &refusal_key(at.index), &[]),
+                Err(_) => batch.put(Bucket::Cluster, &rejection_key(at.index), &[]),
             }
             drop(batch);
             let (ConfChange::Add { context, .. }
@@ -306,7 +304,7 @@ impl Server {
             (result, Context::decode(context.as_slice()).ok())
         } else if self
             .backend
-            .get(Bucket::Cluster, &refusal_key(at.index))
+            .get(Bucket::Cluster, &rejection_key(at.index))
             .is_some()
         {
             return Applied::Refused;
@@ -332,11 +330,11 @@ impl Server {
         Applied::Done
     }
 
-    fn apply_snapshot(&self, at: At, db: &Path) {
+    fn apply_snapshot(&self, at: EntryId, db: &Path) {
         fail::fail_point!("applyBeforeOpenSnapshot");
-        // What is pending is committed with its own index; the new database brings another, which
-        // no commit may overwrite. Planted #20271: a commit waits for a defragmentation; it is left
-        // out, and what is pending is dropped with the old database.
+        // Commit pending writes with their own consistent index, so that no later commit overwrites the
+        // new database's index. Planted #20271: this commit would wait for a defragmentation, so it is
+        // skipped, and pending writes are dropped with the old database.
         if !self.bugs().has(Bug::DefragSnapshot) {
             self.backend.force_commit();
         }
@@ -344,7 +342,7 @@ impl Server {
         if let Err(error) = self.backend.replace(db) {
             crate::fatal!("failed to open snapshot backend", "error": error.to_string());
         }
-        self.position.read_again(&self.backend);
+        self.position.reload(&self.backend);
         if self.position.index() < at.index {
             crate::fatal!("snapshot's database is older than the snapshot",
                 "consistent-index": self.position.index(), "snapshot-index": at.index);
@@ -357,34 +355,34 @@ impl Server {
         self.store.restore();
         crate::info!("restored mvcc store", "consistent-index": self.position.index());
         crate::info!("restoring alarm store");
-        self.alarms.read_again(&self.backend);
+        self.alarms.reload(&self.backend);
         crate::info!("restored alarm store");
         crate::info!("restoring auth store");
         self.auth.restore(&self.backend);
         crate::info!("restored auth store");
         crate::info!("restoring cluster configuration");
-        self.members.read_again(&self.backend);
+        self.members.reload(&self.backend);
         crate::info!("restored cluster configuration");
         if self.members.is_removed(self.id) {
             self.end(Ending::Removed);
         }
     }
 
-    /// Begins a write transaction that the entry's index belongs to.
-    fn writes(&self, at: At) -> WriteTxn<'_> {
+    /// Begins a write transaction and advances the consistent index to `at`.
+    fn begin_write(&self, at: EntryId) -> WriteTxn<'_> {
         let txn = self.store.write();
-        self.belongs(at);
+        self.advance_index(at);
         txn
     }
 
-    /// As [`Self::writes`], for what is not a key.
-    pub(super) fn batch(&self, at: At) -> Batch<'_> {
+    /// Like [`Self::begin_write`], for data outside the key space.
+    pub(super) fn batch(&self, at: EntryId) -> Batch<'_> {
         let batch = self.backend.batch();
-        self.belongs(at);
+        self.advance_index(at);
         batch
     }
 
-    fn belongs(&self, at: At) {
+    fn advance_index(&self, at: EntryId) {
         if self.position.index() < at.index {
             self.position.set(at.index, at.term);
             fail::fail_point!("applyBeforeData");
@@ -393,10 +391,10 @@ impl Server {
 
     fn write<R: Into<Reply>>(
         &self,
-        at: At,
+        at: EntryId,
         change: impl FnOnce(&mut WriteTxn<'_>) -> Result<R, Error>,
     ) -> Outcome {
-        let mut txn = self.writes(at);
+        let mut txn = self.begin_write(at);
         let reply = change(&mut txn);
         txn.end();
         reply.map(Into::into)
@@ -407,11 +405,11 @@ impl Server {
     }
 }
 
-fn refusal_key(index: u64) -> Vec<u8> {
+fn rejection_key(index: u64) -> Vec<u8> {
     format!("refused/{index:016x}").into_bytes()
 }
 
-/// Whether a request only reports something, so that nobody needs to apply it but for a waiter.
+/// Whether a request is read-only, so that only the member with its waiter needs to apply it.
 fn has_no_effect(body: &Body) -> bool {
     match body {
         Body::UserGet(_) | Body::RoleGet(_) => true,

@@ -7,41 +7,43 @@ use crate::bugs::Bug;
 use crate::request::Body;
 
 impl Server {
-    /// Refuses a user who may not write all keys of a lease that is to be renewed, as this member knows them;
-    /// nobody while auth is off.
+    /// Checks that the caller may write all keys that this member knows to be attached to the lease.
+    /// Always passes while auth is disabled.
     /// Fails with [`Error::InvalidAuthToken`], [`Error::UserEmpty`], [`Error::PermissionDenied`],
     /// [`Error::AuthOldRevision`].
     pub async fn may_renew(&self, caller: &Caller, lease: i64) -> Result<(), Error> {
-        match self.looked_at(caller).await? {
+        match self.authenticate_local(caller).await? {
             Some(who) => self.asker(&who).may_write_lease(lease),
             None => Ok(()),
         }
     }
 
-    /// Refuses a user who may not read all keys of all these leases; nobody while auth is off.
+    /// Checks that the caller may read all keys of these leases. Always passes while auth is disabled.
     pub async fn may_list(&self, caller: &Caller, leases: &[i64]) -> Result<(), Error> {
-        let Some(who) = self.looked_at(caller).await? else {
+        let Some(who) = self.authenticate_local(caller).await? else {
             return Ok(());
         };
         if self.auth.is_admin(&who).is_ok() {
             return Ok(());
         }
-        let keys = leases.iter().filter_map(|id| self.lessor.keys(*id).ok());
-        let mut keys = keys.flatten();
-        keys.try_for_each(|key| self.auth.may_range(&who, &key, &[]))
+        leases
+            .iter()
+            .filter_map(|id| self.lessor.keys(*id).ok())
+            .flatten()
+            .try_for_each(|key| self.auth.may_range(&who, &key, &[]))
     }
 
-    /// Who asks for something that is not in the log; nobody while auth is off.
-    async fn looked_at(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {
+    /// Authenticates a request that bypasses the raft log. Returns `None` while auth is disabled.
+    async fn authenticate_local(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {
         self.logged_in(caller).await?;
-        // Planted CVE-2026-33413: the right code asks who it is.
-        match self.bugs().has(Bug::NoLogIn) {
-            true => Ok(None),
-            false => self.who(caller).await,
+        // Planted CVE-2026-33413: the correct code authenticates the caller.
+        if self.bugs().has(Bug::NoLogIn) {
+            return Ok(None);
         }
+        self.who(caller).await
     }
 
-    /// Refuses what this user may not do. The same on every member: it depends on the log alone.
+    /// Checks a request's permissions. The result depends only on the raft log, so all members agree.
     pub(super) fn authorize(&self, who: &AuthInfo, body: &Body) -> Result<(), Error> {
         let auth = &*self.auth;
         match body {

@@ -1,4 +1,4 @@
-//! Changes of the configuration as clients ask for them
+//! Handles clients' membership change requests
 //! (server/etcdserver/server.go, from AddMember on).
 
 use std::time::{Duration, Instant, SystemTime};
@@ -6,17 +6,17 @@ use std::time::{Duration, Instant, SystemTime};
 use api::pb::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::members::{Coming, Member, member_id};
+use super::members::{AddedVoter, Member, member_id};
 use super::{Caller, Server, peers};
 use crate::Error;
 use crate::replication::{ConfChange, Peer};
 
-/// A member that has been connected for so long is healthy.
+/// A member counts as healthy after it has been connected for this long.
 const HEALTHY_SINCE: Duration = Duration::from_secs(5);
-/// A learner is ready that has so much of the leader's log, in percent.
+/// The percentage of the leader's log that a learner needs before it can be promoted.
 const READY_PERCENT: u64 = 90;
 
-/// What a change of the configuration carries through the log.
+/// The context of a configuration change entry: the ID of the waiting request.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Context {
     #[prost(uint64, tag = "1")]
@@ -24,7 +24,7 @@ pub(super) struct Context {
 }
 
 impl Server {
-    /// Adds a member. Gives it.
+    /// Adds a member and returns it.
     /// Fails with [`Error::MemberBadUrls`], [`Error::PeerUrlExist`], [`Error::TooManyLearners`],
     /// [`Error::MemberNotEnoughStarted`], [`Error::Unhealthy`], and those of [`Self::request`].
     pub async fn member_add(
@@ -38,7 +38,7 @@ impl Server {
         }
         self.admin(caller).await?;
         if self.config.strict_reconfig_check {
-            if !learner && !self.members.is_ready(0, Coming::New) {
+            if !learner && !self.members.is_ready(0, AddedVoter::New) {
                 return Err(Error::MemberNotEnoughStarted);
             }
             let voters = self.members.voters();
@@ -47,7 +47,7 @@ impl Server {
             }
         }
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        // Seconds, as in etcd: the same URLs added twice within one are the same member.
+        // As in etcd, the salt is in seconds: adding the same URLs twice in one second yields the same ID.
         let salt = now.unwrap_or_default().as_secs().to_string();
         let peer = Peer {
             id: member_id(&peer_urls, &salt),
@@ -65,7 +65,7 @@ impl Server {
         Ok(member.into())
     }
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     /// Fails with [`Error::MemberNotFound`], [`Error::MemberNotEnoughStarted`], [`Error::Unhealthy`], and those of
     /// [`Self::request`].
     pub async fn member_remove(&self, caller: &Caller, id: u64) -> Result<(), Error> {
@@ -78,10 +78,10 @@ impl Server {
     }
 
     fn may_remove(&self, id: u64) -> Result<(), Error> {
-        if !self.members.is_ready(id, Coming::Nobody) {
+        if !self.members.is_ready(id, AddedVoter::None) {
             return Err(Error::MemberNotEnoughStarted);
         }
-        // One that is down, or removed already, is not part of the quorum that is active.
+        // A member that is down or already removed is not part of the active quorum.
         let counts = self.members.get(id).is_some() && self.node().active_since(id).is_some();
         if id != self.id && !counts {
             return Ok(());
@@ -93,7 +93,7 @@ impl Server {
         Ok(())
     }
 
-    /// Gives a member other peer URLs.
+    /// Updates a member's peer URLs.
     /// Fails with [`Error::MemberNotFound`], [`Error::PeerUrlExist`], [`Error::MemberBadUrls`], and those of
     /// [`Self::request`].
     pub async fn member_update(
@@ -103,7 +103,7 @@ impl Server {
         peer_urls: Vec<String>,
     ) -> Result<(), Error> {
         self.admin(caller).await?;
-        // Only then, as etcd takes any.
+        // The URLs are only checked if the member exists, since etcd accepts any URLs.
         if self.members.get(id).is_some() && !are_urls(&peer_urls) {
             return Err(Error::MemberBadUrls);
         }
@@ -127,7 +127,7 @@ impl Server {
         Ok(())
     }
 
-    /// On the leader, which alone knows how far the learner is.
+    /// Promotes a learner. Runs on the leader, because only the leader knows the learner's progress.
     pub(super) async fn promote_here(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
         if !self.leads() {
             return Err(Error::NotLeader);
@@ -138,7 +138,7 @@ impl Server {
         if learner * 100 < own * READY_PERCENT {
             return Err(Error::LearnerNotReady);
         }
-        if self.config.strict_reconfig_check && !self.members.is_ready(0, Coming::Learner) {
+        if self.config.strict_reconfig_check && !self.members.is_ready(0, AddedVoter::Learner) {
             return Err(Error::MemberNotEnoughStarted);
         }
         self.configure(|context| ConfChange::Promote { id, context })
@@ -151,16 +151,16 @@ impl Server {
 
     async fn configure(&self, change: impl FnOnce(Vec<u8>) -> ConfChange) -> Result<(), Error> {
         let start = Instant::now();
-        let until = tokio::time::Instant::now() + self.request_limit();
+        let deadline = tokio::time::Instant::now() + self.request_limit();
         let mut waiting = self.changes.register()?;
         let context = Context { id: waiting.id };
         let change = change(context.encode_to_vec());
-        let answer = async {
+        let result = async {
             self.node().propose_conf_change(change).await?;
             (&mut waiting.result).await.map_err(|_| Error::Stopped)?
         };
-        match tokio::time::timeout_at(until, answer).await {
-            Ok(answer) => answer,
+        match tokio::time::timeout_at(deadline, result).await {
+            Ok(result) => result,
             Err(_) => Err(self.timed_out(start)),
         }
     }

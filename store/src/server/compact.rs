@@ -10,30 +10,30 @@ use super::{Caller, Server};
 use crate::Error;
 use crate::request::Body;
 
-/// So many compactions can be waited for; older ones count as done.
-const MOST: usize = 16;
+/// The maximum number of compactions that can be awaited. Older ones are treated as done.
+const MAX_AWAITED: usize = 16;
 
-/// Compactions that are scheduled, by revision, until the caller takes them.
+/// Completion signals of scheduled compactions, by revision, kept until the caller takes them.
 #[derive(Debug, Default)]
 pub(crate) struct Compactions(Mutex<BTreeMap<i64, oneshot::Receiver<()>>>);
 
 impl Compactions {
     pub(crate) fn keep(&self, rev: i64, done: oneshot::Receiver<()>) {
-        let mut scheduled = self.0.lock().expect("nobody panics while holding it");
+        let mut scheduled = self.0.lock().expect("lock poisoned");
         scheduled.insert(rev, done);
-        while scheduled.len() > MOST {
+        while scheduled.len() > MAX_AWAITED {
             scheduled.pop_first();
         }
     }
 
     fn take(&self, rev: i64) -> Option<oneshot::Receiver<()>> {
-        let mut scheduled = self.0.lock().expect("nobody panics while holding it");
+        let mut scheduled = self.0.lock().expect("lock poisoned");
         scheduled.remove(&rev)
     }
 }
 
 impl Server {
-    /// Compacts; with `physical` comes back when what is compacted is deleted, and that is durable.
+    /// Compacts the store. With `physical`, waits until the compacted revisions are durably deleted.
     /// Fails with [`Error::Compacted`], [`Error::FutureRev`], and those of [`Self::request`].
     pub async fn compact(
         &self,
@@ -41,14 +41,14 @@ impl Server {
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Error> {
         let (rev, physical) = (request.revision, request.physical);
-        let answer = self.request(caller, Body::Compaction(request)).await;
-        // A repeated request waits, too, and is refused then.
-        if physical && matches!(answer, Err(Error::Compacted)) {
+        let result = self.request(caller, Body::Compaction(request)).await;
+        // A repeated request also waits for the deletion before it is rejected.
+        if physical && matches!(result, Err(Error::Compacted)) {
             let _ = self.store.compacted().await;
         }
-        let mut response: pb::CompactionResponse = answer?;
+        let mut response: pb::CompactionResponse = result?;
         if physical && let Some(done) = self.compactions.take(rev) {
-            // One that ended without a word was cut short by a snapshot or the end.
+            // An error means that a snapshot or shutdown interrupted the compaction.
             let _ = done.await;
             let backend = self.backend.clone();
             let committed = tokio::task::spawn_blocking(move || backend.force_commit());

@@ -8,7 +8,6 @@ use crate::Error;
 use crate::lease::Lessor;
 use crate::mvcc::{RangeOptions, RangeResult, Store, WriteTxn};
 
-/// What can be read from.
 pub(super) trait Read {
     fn range(&self, key: &[u8], end: &[u8], options: RangeOptions) -> Result<RangeResult, Error>;
 }
@@ -25,7 +24,7 @@ impl Read for Store {
     }
 }
 
-/// The store as it was at one revision, for a caller that reads more than once.
+/// A view of the store at a fixed revision, for a caller that reads more than once.
 pub(super) struct Snapshot<'a> {
     pub(super) store: &'a Store,
     pub(super) rev: i64,
@@ -68,7 +67,7 @@ pub(super) fn range(
     ];
     let sorted =
         request.sort_order() != SortOrder::None || request.sort_target() != SortTarget::Key;
-    // What is filtered or sorted is read whole; else one more shows whether there are more.
+    // Filtering and sorting need the whole range. Otherwise, read one extra pair to compute `more`.
     let limit = if sorted || filters.iter().any(|rev| *rev != 0) || request.limit <= 0 {
         0
     } else {
@@ -117,11 +116,11 @@ fn is_within(request: &pb::RangeRequest, kv: &KeyValue) -> bool {
 fn sort(request: &pb::RangeRequest, kvs: &mut [KeyValue]) {
     let target = request.sort_target();
     let order = match SortOrder::try_from(request.sort_order) {
-        // They come in key order; any other target is sorted upwards by default.
+        // Pairs are already in key order. Other targets are sorted in ascending order by default.
         Ok(SortOrder::None) if target == SortTarget::Key => return,
         Ok(SortOrder::None) => SortOrder::Ascend,
         Ok(order) => order,
-        // As in etcd, an order that there is not is none.
+        // As in etcd, an unknown sort order means no sorting.
         Err(_) => return,
     };
     kvs.sort_by(|a, b| {
@@ -140,18 +139,18 @@ fn sort(request: &pb::RangeRequest, kvs: &mut [KeyValue]) {
     });
 }
 
-/// A put; whether its lease exists is checked before.
+/// Executes a put. The caller has already checked that its lease exists.
 pub(super) fn put(
     txn: &mut WriteTxn<'_>,
     request: &pb::PutRequest,
 ) -> Result<pb::PutResponse, Error> {
-    let previous = if keeps(request) || request.prev_kv {
+    let previous = if reuses_previous(request) || request.prev_kv {
         let found = txn.range(&request.key, &[], RangeOptions::default())?;
         found.kvs.into_iter().next()
     } else {
         None
     };
-    if previous.is_none() && keeps(request) {
+    if previous.is_none() && reuses_previous(request) {
         return Err(Error::KeyNotFound);
     }
     let existing = previous.as_ref();
@@ -186,18 +185,18 @@ pub(super) fn delete_range(
     })
 }
 
-/// Whether it keeps what the pair before had.
-pub(super) fn keeps(put: &pb::PutRequest) -> bool {
+/// Whether the put reuses the key's existing value or lease.
+pub(super) fn reuses_previous(put: &pb::PutRequest) -> bool {
     put.ignore_value || put.ignore_lease
 }
 
-/// Refuses a put that cannot be made: its lease or its previous pair is missing.
+/// Rejects a put whose lease, or whose required previous pair, does not exist.
 pub(super) fn check_put(
     from: &impl Read,
     lessor: &Lessor,
     put: &pb::PutRequest,
 ) -> Result<(), Error> {
-    if keeps(put) {
+    if reuses_previous(put) {
         let found = from.range(&put.key, &[], RangeOptions::default())?;
         if found.kvs.is_empty() {
             return Err(Error::KeyNotFound);
@@ -206,7 +205,6 @@ pub(super) fn check_put(
     check_lease(lessor, put)
 }
 
-/// Refuses a put with a lease that there is not.
 pub(super) fn check_lease(lessor: &Lessor, put: &pb::PutRequest) -> Result<(), Error> {
     if put.lease == 0 || lessor.exists(put.lease) {
         Ok(())

@@ -8,10 +8,9 @@ use tokio::sync::watch;
 use super::Server;
 use crate::Error;
 
-/// What this member knows of elections.
 #[derive(Debug)]
 pub(crate) struct Leadership {
-    /// The last term of which an entry is applied.
+    /// The term of the last applied entry.
     applied_term: watch::Sender<u64>,
     lost: watch::Sender<bool>,
     elected: Mutex<Option<Instant>>,
@@ -26,7 +25,6 @@ impl Leadership {
         }
     }
 
-    /// An entry of this term has been applied here.
     pub(crate) fn applied(&self, term: u64) {
         self.applied_term.send_if_modified(|last| {
             let newer = term > *last;
@@ -37,7 +35,7 @@ impl Leadership {
 
     /// When this member was last elected.
     pub(crate) fn elected(&self) -> Option<Instant> {
-        *self.elected.lock().expect("nobody panics while holding it")
+        *self.elected.lock().expect("lock poisoned")
     }
 
     pub(crate) async fn lost(&self) {
@@ -47,13 +45,13 @@ impl Leadership {
     }
 }
 
-/// Misses of a leader in a row, each an election timeout, until streams are cancelled
+/// The number of consecutive election timeouts without a leader after which streams are cancelled
 /// (api/v3rpc/interceptor.go).
-const MOST_MISSES: u32 = 3;
+const MAX_MISSES: u32 = 3;
 
 impl Server {
-    /// Follows elections, and lets the lessor know whose clock decides. A new leader's
-    /// lessor waits until everything of earlier terms is applied.
+    /// Promotes or demotes the lessor when leadership changes. A new leader's lessor is only promoted once
+    /// all entries of earlier terms are applied.
     pub(super) async fn follow_leader(&self) {
         let mut changes = self.node().changes();
         let mut applied = self.leadership.applied_term.subscribe();
@@ -65,11 +63,7 @@ impl Server {
             if (status.leader, status.term) != last {
                 last = (status.leader, status.term);
                 if leads {
-                    *self
-                        .leadership
-                        .elected
-                        .lock()
-                        .expect("nobody panics while holding it") = Some(Instant::now());
+                    *self.leadership.elected.lock().expect("lock poisoned") = Some(Instant::now());
                 }
             }
             let applied_term = *applied.borrow_and_update();
@@ -87,8 +81,8 @@ impl Server {
         }
     }
 
-    /// Notices when there has been no leader for long.
-    pub(super) async fn miss_leader(&self) {
+    /// Sets the `lost` flag while there has been no leader for [`MAX_MISSES`] election timeouts.
+    pub(super) async fn detect_leader_loss(&self) {
         let mut misses = 0;
         loop {
             tokio::time::sleep(self.config.election_timeout()).await;
@@ -97,24 +91,24 @@ impl Server {
             } else {
                 0
             };
-            let lost = misses >= MOST_MISSES;
+            let lost = misses >= MAX_MISSES;
             self.leadership
                 .lost
                 .send_if_modified(|was| std::mem::replace(was, lost) != lost);
         }
     }
 
-    pub(super) async fn wait_leader(&self, until: tokio::time::Instant) -> Result<u64, Error> {
+    pub(super) async fn wait_leader(&self, deadline: tokio::time::Instant) -> Result<u64, Error> {
         let mut changes = self.node().changes();
         let leader = changes.wait_for(|status| status.leader != 0);
-        match tokio::time::timeout_at(until, leader).await {
+        match tokio::time::timeout_at(deadline, leader).await {
             Ok(Ok(status)) => Ok(status.leader),
             Ok(Err(_)) => Err(Error::Stopped),
             Err(_) => Err(Error::NoLeader),
         }
     }
 
-    /// Whether a peer has been received from since `since` at the latest, without a break.
+    /// Whether a peer has been connected continuously since `since`.
     pub(super) fn connected(&self, id: u64, since: Instant) -> bool {
         id == self.id
             || self
@@ -155,5 +149,4 @@ impl Server {
     }
 }
 
-/// A short pause between two tries.
 pub(super) const RETRY: Duration = Duration::from_millis(50);

@@ -1,5 +1,5 @@
-//! Leases as clients and the clock change them: renewals are the leader's, and expired ones are
-//! revoked through the log (server/etcdserver/{v3_server,server}.go).
+//! Lease renewal and expiry. The leader handles renewals, and revokes expired leases through the raft
+//! log (server/etcdserver/{v3_server,server}.go).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,18 +17,16 @@ use crate::bugs::Bug;
 use crate::lease::LeaseStanding;
 use crate::request::Body;
 
-/// How often expired leases are looked for, how many are revoked a second, and how many of these
-/// revocations may be on their way at once.
-const EVERY: Duration = Duration::from_millis(500);
-const MOST_A_SECOND: usize = 1000;
-const MOST_AT_ONCE: usize = 16;
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_REVOKES_PER_SECOND: usize = 1000;
+const MAX_PENDING_REVOKES: usize = 16;
 
 impl Server {
-    /// Renews a lease, on the leader wherever it is. Gives the TTL in seconds.
+    /// Renews a lease, forwarding to the leader if necessary. Returns the TTL in seconds.
     /// Fails with [`Error::LeaseNotFound`], [`Error::NoLeader`], [`Error::Timeout`].
     pub async fn lease_renew(&self, id: i64) -> Result<i64, Error> {
         let request = pb::LeaseKeepAliveRequest { id };
-        let answer: pb::LeaseKeepAliveResponse = self
+        let response: pb::LeaseKeepAliveResponse = self
             .on_leader(peers::RENEW, &request, || async move {
                 let ttl = self.renew_here(id).await?;
                 Ok(pb::LeaseKeepAliveResponse {
@@ -38,16 +36,16 @@ impl Server {
                 })
             })
             .await?;
-        Ok(answer.ttl)
+        Ok(response.ttl)
     }
 
-    /// How a lease stands, by the leader's clock.
+    /// Returns a lease's TTLs and keys, according to the leader.
     /// Fails as [`Self::lease_renew`], and [`Error::LeaderChanged`].
     pub async fn lease_standing(&self, id: i64) -> Result<LeaseStanding, Error> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-        let answer: pb::LeaseTimeToLiveResponse = self
-            .on_leader(peers::STANDING, &request, || async move {
-                let standing = self.standing_here(id).await?;
+        let response: pb::LeaseTimeToLiveResponse = self
+            .on_leader(peers::TIME_TO_LIVE, &request, || async move {
+                let standing = self.time_to_live_here(id).await?;
                 Ok(pb::LeaseTimeToLiveResponse {
                     id,
                     ttl: standing.remaining_ttl,
@@ -58,22 +56,22 @@ impl Server {
             })
             .await?;
         Ok(LeaseStanding {
-            granted_ttl: answer.granted_ttl,
-            remaining_ttl: answer.ttl,
-            keys: answer.keys,
+            granted_ttl: response.granted_ttl,
+            remaining_ttl: response.ttl,
+            keys: response.keys,
         })
     }
 
-    /// On a member that leads, and is known to by a quorum.
+    /// Renews a lease locally, after confirming this member's leadership with a quorum.
     pub(super) async fn renew_here(&self, id: i64) -> Result<i64, Error> {
-        self.still_leads().await?;
+        self.confirm_leadership().await?;
         self.lessor.renew(id).await
     }
 
-    pub(super) async fn standing_here(&self, id: i64) -> Result<LeaseStanding, Error> {
-        self.still_leads().await?;
+    pub(super) async fn time_to_live_here(&self, id: i64) -> Result<LeaseStanding, Error> {
+        self.confirm_leadership().await?;
         let standing = self.lessor.standing(id)?;
-        // What a member says that was deposed meanwhile is no more than a guess.
+        // If this member was deposed in the meantime, the result may be stale.
         if self.leads() {
             Ok(standing)
         } else {
@@ -81,9 +79,9 @@ impl Server {
         }
     }
 
-    /// A leader that was paused or cut off may have been deposed without knowing (#15247): it asks
-    /// a quorum first. Applies what is committed, too.
-    async fn still_leads(&self) -> Result<(), Error> {
+    /// Confirms leadership with a quorum, and waits until all committed entries are applied. A leader that was
+    /// paused or partitioned may have been deposed without knowing it (#15247).
+    async fn confirm_leadership(&self) -> Result<(), Error> {
         if !self.leads() {
             return Err(Error::NotLeader);
         }
@@ -95,7 +93,7 @@ impl Server {
         }
     }
 
-    /// Does something on the leader: here, or by asking it.
+    /// Runs `here` if this member is the leader, and otherwise forwards the request to the leader.
     pub(super) async fn on_leader<Q, A, F>(
         &self,
         kind: &str,
@@ -107,23 +105,23 @@ impl Server {
         A: prost::Message + Default,
         F: Future<Output = Result<A, Error>>,
     {
-        let until = Instant::now() + self.request_limit();
-        while Instant::now() < until {
-            let leader = self.wait_leader(until).await?;
-            let answer = if leader == self.id {
-                tokio::time::timeout_at(until, here())
+        let deadline = Instant::now() + self.request_limit();
+        while Instant::now() < deadline {
+            let leader = self.wait_leader(deadline).await?;
+            let response = if leader == self.id {
+                tokio::time::timeout_at(deadline, here())
                     .await
                     .map_err(|_| Error::Timeout)?
             } else {
                 let asked = self.node().ask(leader, kind, request.encode_to_vec());
-                match tokio::time::timeout_at(until, asked).await {
+                match tokio::time::timeout_at(deadline, asked).await {
                     Err(_) => Err(Error::Timeout),
                     Ok(Err(status)) => Err(Error::of(&status).unwrap_or(Error::NotLeader)),
                     Ok(Ok(bytes)) => A::decode(bytes.as_slice()).map_err(|_| Error::NotLeader),
                 }
             };
-            match answer {
-                // Somebody else leads now, or nobody can be reached: look again.
+            match response {
+                // The leader changed or is unreachable: retry.
                 Err(
                     Error::NotLeader
                     | Error::LeaderChanged
@@ -133,27 +131,27 @@ impl Server {
                 ) => {
                     tokio::time::sleep(RETRY).await;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
         Err(Error::Timeout)
     }
 
-    /// Revokes what has expired, while this member leads.
+    /// Revokes expired leases whenever this member is the leader.
     pub(super) async fn revoke_expired(self: Arc<Self>) {
-        let permits = Arc::new(Semaphore::new(MOST_AT_ONCE));
-        let most = MOST_A_SECOND * EVERY.as_millis() as usize / 1000;
+        let permits = Arc::new(Semaphore::new(MAX_PENDING_REVOKES));
+        let limit = MAX_REVOKES_PER_SECOND * EXPIRY_INTERVAL.as_millis() as usize / 1000;
         loop {
-            tokio::time::sleep(EVERY).await;
-            // Planted lease-stays: the right code goes on.
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            // Planted lease-stays: the correct code revokes expired leases.
             if !self.leads() || self.bugs().has(Bug::LeaseStays) {
                 continue;
             }
-            let expired = self.lessor.expired(most);
+            let expired = self.lessor.expired(limit);
             if expired.is_empty() {
                 continue;
             }
-            if self.still_leads().await.is_err() {
+            if self.confirm_leadership().await.is_err() {
                 crate::warning!("Ignore the lease revoking request because current member isn't a leader",
                     "local-member-id": format!("{:x}", self.id));
                 continue;
@@ -178,7 +176,7 @@ impl Server {
         }
     }
 
-    /// The member itself, which may do everything.
+    /// The root identity, which the member uses for its own requests.
     pub(super) fn root(&self) -> Option<AuthInfo> {
         self.auth.is_enabled().then(|| AuthInfo {
             user: "root".into(),

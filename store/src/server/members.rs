@@ -12,8 +12,7 @@ use crate::backend::{Backend, Batch, Bucket};
 use crate::replication::{ConfChange, Peer};
 use crate::request::Publish;
 
-/// So many members may be learners.
-const MOST_LEARNERS: usize = 1;
+const MAX_LEARNERS: usize = 1;
 
 /// A member. Stored as in etcd: JSON under its hexadecimal id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +37,7 @@ impl Member {
         }
     }
 
-    /// Whether it has ever named itself.
+    /// Whether the member has ever published its name.
     fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
@@ -68,15 +67,15 @@ impl From<pb::Member> for Member {
     }
 }
 
-/// The id of a member, made of what etcd makes it of, but with SHA-256 for SHA-1: ids need not be
-/// etcd's, only unique.
+/// Derives a member ID from the same inputs as etcd, but with SHA-256 instead of SHA-1. IDs only need
+/// to be unique, not equal to etcd's.
 pub(crate) fn member_id(peer_urls: &[String], salt: &str) -> u64 {
     let mut urls: Vec<_> = peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
     first_eight(Sha256::new().chain_update(urls.concat()).chain_update(salt))
 }
 
-/// The id of a cluster, by its first members.
+/// Derives the cluster ID from the initial members' IDs.
 pub(crate) fn cluster_id(members: impl Iterator<Item = u64>) -> u64 {
     let ids: BTreeSet<_> = members.collect();
     let hash = ids.iter().fold(Sha256::new(), |hash, id| {
@@ -88,11 +87,11 @@ pub(crate) fn cluster_id(members: impl Iterator<Item = u64>) -> u64 {
 fn first_eight(hash: Sha256) -> u64 {
     let hash = hash.finalize();
     let first = hash.first_chunk::<8>().expect("a hash of 32 bytes");
-    // Zero means nobody.
+    // ID 0 is reserved for "no member".
     u64::from_be_bytes(*first).max(1)
 }
 
-/// All members, and all who have left for good.
+/// The current members, and the IDs of removed members.
 #[derive(Debug)]
 pub(crate) struct Members(RwLock<State>);
 
@@ -100,7 +99,7 @@ pub(crate) struct Members(RwLock<State>);
 struct State {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
-    /// They are not from this member's own database.
+    /// Whether the members came from flags or a peer, rather than from this member's database.
     assumed: bool,
 }
 
@@ -109,11 +108,11 @@ impl Members {
         Self(RwLock::new(State::stored(backend)))
     }
 
-    pub(crate) fn read_again(&self, backend: &Backend) {
+    pub(crate) fn reload(&self, backend: &Backend) {
         *self.write() = State::stored(backend);
     }
 
-    /// Members known by hearsay: they count until the log says anything itself.
+    /// Sets a provisional member list, which is used until the first configuration change is applied.
     pub(crate) fn assume(&self, members: Vec<Member>) {
         *self.write() = State {
             members: members.into_iter().map(|m| (m.id, m)).collect(),
@@ -122,7 +121,7 @@ impl Members {
         };
     }
 
-    pub(crate) fn believe(&self) {
+    pub(crate) fn discard_assumed(&self) {
         let mut state = self.write();
         if state.assumed {
             *state = State::default();
@@ -155,23 +154,23 @@ impl Members {
         voters.cloned().collect()
     }
 
-    /// Of all voters but `but` and the one that is to come (`and`), enough have started to be a
-    /// quorum (IsReadyTo{Add,Remove,Promote}… in membership/cluster.go).
-    pub(crate) fn is_ready(&self, but: u64, and: Coming) -> bool {
+    /// Whether the started voters would form a quorum after removing `removed` and adding `added`
+    /// (IsReadyTo{Add,Remove,Promote}… in membership/cluster.go).
+    pub(crate) fn is_ready(&self, removed: u64, added: AddedVoter) -> bool {
         let voters = self.voters();
-        let stay = || voters.iter().filter(|member| member.id != but);
+        let stay = || voters.iter().filter(|member| member.id != removed);
         let started = stay().filter(|member| member.is_started()).count();
-        match and {
-            Coming::Nobody => started > stay().count() / 2,
-            // One alone may always get a second.
-            Coming::New => {
+        match added {
+            AddedVoter::None => started > stay().count() / 2,
+            // A single-member cluster may always add a second member.
+            AddedVoter::New => {
                 (started == 1 && voters.len() == 1) || started > voters.len().div_ceil(2)
             }
-            Coming::Learner => started + 1 > voters.len().div_ceil(2),
+            AddedVoter::Learner => started + 1 > voters.len().div_ceil(2),
         }
     }
 
-    /// Whether the log's change is one that this configuration can have.
+    /// Validates a configuration change against the current membership.
     pub(crate) fn check(&self, change: &ConfChange) -> Result<(), Error> {
         let state = self.state();
         let id = match change {
@@ -192,7 +191,7 @@ impl Members {
             ConfChange::Add { peer, .. } if clash(peer) => Err(Error::PeerUrlExist),
             ConfChange::Add { peer, .. }
                 if peer.learner
-                    && state.members.values().filter(|m| m.learner).count() >= MOST_LEARNERS =>
+                    && state.members.values().filter(|m| m.learner).count() >= MAX_LEARNERS =>
             {
                 Err(Error::TooManyLearners)
             }
@@ -206,7 +205,6 @@ impl Members {
         }
     }
 
-    /// Makes a change that was checked.
     pub(crate) fn change(&self, batch: &mut Batch<'_>, change: &ConfChange) {
         match change {
             ConfChange::Add { peer, .. } => self.put(
@@ -235,14 +233,14 @@ impl Members {
         }
     }
 
-    /// Makes a learner a voter until the next start, for a planted bug.
-    pub(crate) fn promote_for_now(&self, id: u64) {
+    /// Promotes a learner in memory only, for the planted bug promotion-lost.
+    pub(crate) fn promote_in_memory(&self, id: u64) {
         if let Some(member) = self.write().members.get_mut(&id) {
             member.learner = false;
         }
     }
 
-    /// Takes down what a member says of itself.
+    /// Stores a member's published name and client URLs.
     pub(crate) fn publish(&self, batch: &mut Batch<'_>, published: &Publish) {
         self.alter(batch, published.member_id, |member| {
             member.name.clone_from(&published.name);
@@ -251,7 +249,7 @@ impl Members {
     }
 
     fn alter(&self, batch: &mut Batch<'_>, id: u64, change: impl FnOnce(&mut Member)) {
-        // Who has left meanwhile has nothing to be changed.
+        // The member may have been removed in the meantime.
         if let Some(mut member) = self.get(id) {
             change(&mut member);
             self.put(batch, member);
@@ -265,18 +263,18 @@ impl Members {
     }
 
     fn state(&self) -> std::sync::RwLockReadGuard<'_, State> {
-        self.0.read().expect("nobody panics while holding it")
+        self.0.read().expect("lock poisoned")
     }
 
     fn write(&self) -> std::sync::RwLockWriteGuard<'_, State> {
-        self.0.write().expect("nobody panics while holding it")
+        self.0.write().expect("lock poisoned")
     }
 }
 
-/// Who is to become a voter.
+/// The voter that a membership change adds, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Coming {
-    Nobody,
+pub(crate) enum AddedVoter {
+    None,
     New,
     Learner,
 }

@@ -1,8 +1,8 @@
-//! Takes a request through the log: proposals, apply, membership, alarms
+//! Handles proposals, apply, membership and alarms
 //! (etcd's server/etcdserver).
 //!
-//! A [`Server`] is what the gRPC services ask. Writes go through [`Server::request`], reads that must
-//! be linearizable come after [`Server::barrier`].
+//! The gRPC services call a [`Server`]. Writes go through [`Server::request`], and linearizable reads
+//! first wait for [`Server::barrier`].
 
 mod accounts;
 mod alarms;
@@ -43,7 +43,7 @@ use self::alarms::Alarms;
 use self::compact::Compactions;
 use self::leader::Leadership;
 use self::members::Members;
-use self::position::Position;
+use self::position::ConsistentIndex;
 use self::reply::Outcome;
 use self::waiters::Waiters;
 
@@ -52,7 +52,6 @@ pub use self::reply::{Reply, WrongReply};
 pub(crate) use self::start::listen;
 pub use self::txn::strip_reads;
 
-/// A member of a cluster, with everything that it is made of.
 pub struct Server {
     id: u64,
     cluster_id: u64,
@@ -64,32 +63,29 @@ pub struct Server {
     auth: Arc<AuthStore>,
     members: Members,
     alarms: Alarms,
-    position: Arc<Position>,
+    position: Arc<ConsistentIndex>,
     waiters: Waiters<Outcome>,
     changes: Waiters<Result<(), Error>>,
     leadership: Leadership,
-    /// Set once the log is open; nobody asks before.
+    /// Set when the raft node has started, before any request is served.
     node: OnceLock<Node>,
     /// A request that exceeded the quota waits here until the alarm is raised.
     over_quota: tokio::sync::mpsc::Sender<(u64, Outcome)>,
     compactions: Compactions,
-    /// Why this member is to end, once it is.
+    /// The reason for the shutdown, once one has been requested.
     ending: tokio::sync::watch::Sender<Option<Ending>>,
     tasks: std::sync::Mutex<tokio::task::JoinSet<()>>,
 }
 
-/// Why a member ends by itself or is ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     Asked,
-    /// It does not belong to the cluster any more.
     Removed,
 }
 
-/// Who asks: what came with a request.
+/// The credentials sent with a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
-    /// The token of a log-in.
     pub token: Option<String>,
 }
 
@@ -102,7 +98,6 @@ impl Server {
         self.cluster_id
     }
 
-    /// The flags it runs with.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -131,27 +126,24 @@ impl Server {
         &self.auth
     }
 
-    /// What raft says of itself.
     pub fn status(&self) -> Status {
         self.node.get().map(Node::status).unwrap_or_default()
     }
 
-    /// Whether this member leads, as far as it knows.
+    /// Whether this member believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.status().leader == self.id
     }
 
-    /// Whether this member is a learner.
     pub fn is_learner(&self) -> bool {
         self.members.is_learner(self.id)
     }
 
-    /// The members, as this one knows them.
+    /// This member's view of the member list.
     pub fn members(&self) -> Vec<pb::Member> {
         self.members.all().into_iter().map(Into::into).collect()
     }
 
-    /// The alarms that are raised.
     pub fn alarms(&self) -> Vec<pb::AlarmMember> {
         self.alarms.of(pb::AlarmType::None)
     }
@@ -164,7 +156,7 @@ impl Server {
         }
     }
 
-    /// A header as answers about the cluster have it.
+    /// A header without a revision, as in the Cluster service's responses.
     pub fn header_without_revision(&self) -> pb::ResponseHeader {
         pb::ResponseHeader {
             cluster_id: self.cluster_id,
@@ -174,7 +166,7 @@ impl Server {
         }
     }
 
-    /// Fills what is missing; a revision that is there stays.
+    /// Fills in a response header, keeping its revision if one is set.
     pub fn fill(&self, header: &mut Option<pb::ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         let mut filled = self.header_without_revision();
@@ -186,11 +178,10 @@ impl Server {
         *header = Some(filled);
     }
 
-    /// Who asks, as a user: nobody while auth is off, or when there is no token.
+    /// Resolves the caller's token to a user. Returns `None` if auth is disabled or there is no token.
     ///
-    /// A token that another member made is known here once this one has applied the entry that
-    /// made it, which is waited for as long as a request may take (isValidSimpleToken in
-    /// auth/simple_token.go).
+    /// A token issued by another member is only known after its entry is applied locally, so this waits for
+    /// that entry, up to the request timeout (isValidSimpleToken in auth/simple_token.go).
     /// Fails with [`Error::InvalidAuthToken`].
     pub async fn who(&self, caller: &Caller) -> Result<Option<AuthInfo>, Error> {
         let Some(token) = caller.token.as_deref() else {
@@ -207,21 +198,21 @@ impl Server {
         info.map(Some).ok_or(Error::InvalidAuthToken)
     }
 
-    /// Refuses a user who has not logged in; nobody while auth is off.
+    /// Checks that the caller is authenticated. Always passes while auth is disabled.
     /// Fails with [`Error::InvalidAuthToken`], [`Error::UserEmpty`].
     pub async fn logged_in(&self, caller: &Caller) -> Result<(), Error> {
-        // Planted CVE-2026-33413: the right code asks who it is.
+        // Planted CVE-2026-33413: the correct code authenticates the caller.
         if self.bugs().has(Bug::NoLogIn) {
             return Ok(());
         }
-        let nobody = self.who(caller).await?.is_none();
-        if nobody && self.auth.is_enabled() {
+        let anonymous = self.who(caller).await?.is_none();
+        if anonymous && self.auth.is_enabled() {
             return Err(Error::UserEmpty);
         }
         Ok(())
     }
 
-    /// Refuses everybody but administrators; nobody while auth is off.
+    /// Checks that the caller has the root role. Always passes while auth is disabled.
     /// Fails with [`Error::InvalidAuthToken`], [`Error::UserEmpty`], [`Error::PermissionDenied`],
     /// [`Error::AuthOldRevision`].
     pub async fn admin(&self, caller: &Caller) -> Result<(), Error> {
@@ -229,16 +220,15 @@ impl Server {
         self.auth.is_admin(&who)
     }
 
-    /// How long a request may take.
     pub fn request_limit(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.config.election_timeout()
     }
 
-    /// Comes back when everything that was committed before this call is applied here.
-    /// Fails with [`Error::LeaderChanged`], [`Error::Timeout`], [`Error::Stopped`], and what raft refuses.
+    /// Waits until all entries committed before this call are applied locally.
+    /// Fails with [`Error::LeaderChanged`], [`Error::Timeout`], [`Error::Stopped`], [`Error::TooManyRequests`].
     pub async fn barrier(&self) -> Result<(), Error> {
         let applied = async {
-            // Raft's thread asks the leader once for all who wait, as etcd's linearizableReadLoop.
+            // The raft thread batches all waiting reads into one request, like etcd's linearizableReadLoop.
             let index = self.node().read_index().await?;
             self.node().wait_applied(index).await;
             Ok(())
@@ -248,18 +238,18 @@ impl Server {
         applied.unwrap_or(Err(Error::Timeout))
     }
 
-    /// An id that no other request has.
+    /// Generates a unique request ID.
     pub fn next_id(&self) -> u64 {
         self.waiters.next_id()
     }
 
-    /// Comes back when this member has had no leader for three election timeouts: streams that
-    /// require one end then.
+    /// Waits until this member has had no leader for three election timeouts. Streams that require a leader
+    /// are then closed.
     pub async fn leader_lost(&self) {
         self.leadership.lost().await;
     }
 
-    /// Comes back when the server is to end, and says why.
+    /// Waits until a shutdown is requested, and returns the reason.
     pub async fn ending(&self) -> Ending {
         let mut ending = self.ending.subscribe();
         let why = ending.wait_for(Option::is_some).await;
@@ -267,7 +257,7 @@ impl Server {
         why.ok().and_then(|why| *why).unwrap_or(Ending::Asked)
     }
 
-    /// The server is to end; the first reason counts.
+    /// Requests a shutdown. Only the first reason is kept.
     pub fn end(&self, why: Ending) {
         self.ending.send_if_modified(|ending| {
             let first = ending.is_none();
@@ -277,6 +267,6 @@ impl Server {
     }
 
     fn node(&self) -> &Node {
-        self.node.get().expect("the log is open")
+        self.node.get().expect("the raft node has started")
     }
 }

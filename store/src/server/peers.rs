@@ -1,4 +1,4 @@
-//! Requests between members beside raft's messages.
+//! Requests between members, other than raft messages.
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -10,19 +10,19 @@ use tonic::Status;
 use super::Server;
 use crate::replication::Answer;
 
-/// A member that joins asks who belongs to the cluster: nothing for [`pb::MemberListResponse`].
+/// A joining member's request for the member list. It has no body, and returns [`pb::MemberListResponse`].
 pub(super) const MEMBERS: &str = "members";
-/// [`pb::LeaseKeepAliveRequest`] for its response.
+/// A forwarded [`pb::LeaseKeepAliveRequest`].
 pub(super) const RENEW: &str = "lease/renew";
-/// [`pb::LeaseTimeToLiveRequest`] for its response.
-pub(super) const STANDING: &str = "lease/standing";
-/// [`pb::MemberPromoteRequest`] for its response; the member that passes it on has checked who asks.
+/// A forwarded [`pb::LeaseTimeToLiveRequest`].
+pub(super) const TIME_TO_LIVE: &str = "lease/standing";
+/// A forwarded [`pb::MemberPromoteRequest`]. The forwarding member has already checked permissions.
 pub(super) const PROMOTE: &str = "member/promote";
 
-/// Answers for a server that may have ended.
-pub(super) struct Desk(pub(super) Weak<Server>);
+/// Handles peer requests for as long as the server exists.
+pub(super) struct PeerHandler(pub(super) Weak<Server>);
 
-impl Answer for Desk {
+impl Answer for PeerHandler {
     fn answer(
         &self,
         kind: String,
@@ -30,13 +30,17 @@ impl Answer for Desk {
     ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, Status>> + Send + '_>> {
         Box::pin(async move {
             let server = self.0.upgrade().ok_or(crate::Error::Stopped)?;
-            server.answer(&kind, &body).await
+            server.handle_peer_request(&kind, &body).await
         })
     }
 }
 
 impl Server {
-    async fn answer(self: Arc<Self>, kind: &str, body: &[u8]) -> Result<Vec<u8>, Status> {
+    async fn handle_peer_request(
+        self: Arc<Self>,
+        kind: &str,
+        body: &[u8],
+    ) -> Result<Vec<u8>, Status> {
         if self.node.get().is_none() {
             return Err(Status::unavailable("not yet started"));
         }
@@ -49,30 +53,34 @@ impl Server {
             RENEW => {
                 let id = read::<pb::LeaseKeepAliveRequest>(body)?.id;
                 let ttl = self.renew_here(id).await?;
-                let answer = pb::LeaseKeepAliveResponse {
+                let response = pb::LeaseKeepAliveResponse {
                     id,
                     ttl,
                     ..Default::default()
                 };
-                answer.encode_to_vec()
+                response.encode_to_vec()
             }
-            STANDING => {
+            TIME_TO_LIVE => {
                 let id = read::<pb::LeaseTimeToLiveRequest>(body)?.id;
-                let standing = self.standing_here(id).await?;
-                let answer = pb::LeaseTimeToLiveResponse {
+                let standing = self.time_to_live_here(id).await?;
+                let response = pb::LeaseTimeToLiveResponse {
                     id,
                     ttl: standing.remaining_ttl,
                     granted_ttl: standing.granted_ttl,
                     keys: standing.keys,
                     ..Default::default()
                 };
-                answer.encode_to_vec()
+                response.encode_to_vec()
             }
             PROMOTE => {
                 let id = read::<pb::MemberPromoteRequest>(body)?.id;
                 self.promote_here(id).await?.encode_to_vec()
             }
-            kind => return Err(Status::unimplemented(format!("no such question: {kind}"))),
+            kind => {
+                return Err(Status::unimplemented(format!(
+                    "unknown peer request: {kind}"
+                )));
+            }
         })
     }
 }

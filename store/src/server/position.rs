@@ -1,4 +1,4 @@
-//! The consistent index: the log entry up to which the database holds every effect.
+//! The consistent index: the last raft entry whose effects are all in the database.
 
 use std::sync::Mutex;
 
@@ -7,21 +7,21 @@ use crate::backend::{Backend, Batch, Bucket};
 const INDEX_KEY: &[u8] = b"consistent_index";
 const TERM_KEY: &[u8] = b"term";
 
-/// The consistent index and its term, in memory. They are set under the lock of the batch that has
-/// the entry's data, and written by every commit of a batch, so that index and data are durable
-/// together (etcd's server/etcdserver/cindex).
+/// The in-memory consistent index and term. They are set while holding the batch that has the entry's
+/// data, and written by every commit, so that index and data become durable together
+/// (etcd's server/etcdserver/cindex).
 #[derive(Debug)]
-pub(crate) struct Position(Mutex<State>);
+pub(crate) struct ConsistentIndex(Mutex<State>);
 
 #[derive(Clone, Copy, Debug)]
 struct State {
     index: u64,
     term: u64,
-    /// The database is being replaced: commits leave the index alone.
+    /// Set while the database is being replaced. Commits then do not write the index.
     frozen: bool,
 }
 
-impl Position {
+impl ConsistentIndex {
     pub(crate) fn read(backend: &Backend) -> Self {
         let (index, term) = stored(backend);
         Self(Mutex::new(State {
@@ -41,13 +41,13 @@ impl Position {
         state.term = term;
     }
 
-    /// Nothing is written any more until the index has been read anew.
+    /// Stops saving the index until it is reloaded.
     pub(crate) fn freeze(&self) {
         self.lock().frozen = true;
     }
 
-    /// Takes over what a replaced database says.
-    pub(crate) fn read_again(&self, backend: &Backend) {
+    /// Reloads the index after the database was replaced.
+    pub(crate) fn reload(&self, backend: &Backend) {
         let (index, term) = stored(backend);
         *self.lock() = State {
             index,
@@ -56,7 +56,6 @@ impl Position {
         };
     }
 
-    /// Writes index and term.
     pub(crate) fn save(&self, batch: &mut Batch<'_>) {
         let State {
             index,
@@ -70,7 +69,7 @@ impl Position {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.0.lock().expect("nobody panics while holding it")
+        self.0.lock().expect("lock poisoned")
     }
 }
 

@@ -11,20 +11,20 @@ use crate::bugs::Bug;
 use crate::mvcc::RangeOptions;
 use crate::request::{Body, Request, RequestHeader};
 
-/// No more is accepted while so many committed entries wait to be applied.
-const MOST_BEHIND: u64 = 5000;
+/// Proposals are rejected while more than this many committed entries are unapplied.
+const MAX_APPLY_LAG: u64 = 5000;
 
 impl Server {
-    /// Has a request applied by every member, and gives its result here, header filled.
-    /// Fails with [`Error::TooManyRequests`], [`Error::RequestTooLarge`], [`Error::InvalidAuthToken`], the time-outs,
-    /// [`Error::Stopped`], and whatever the request is refused for.
+    /// Proposes a request, waits until it is applied locally, and returns the response with its header filled in.
+    /// Fails with [`Error::TooManyRequests`], [`Error::RequestTooLarge`], [`Error::InvalidAuthToken`], a timeout,
+    /// [`Error::Stopped`], or the error from applying the request.
     pub async fn request<R: TryFrom<Reply>>(
         &self,
         caller: &Caller,
         body: Body,
     ) -> Result<R, Error> {
         let status = self.status();
-        if status.committed > status.applied + MOST_BEHIND {
+        if status.committed > status.applied + MAX_APPLY_LAG {
             return Err(Error::TooManyRequests);
         }
         let who = match body {
@@ -34,13 +34,13 @@ impl Server {
         self.request_as(who, body).await
     }
 
-    /// As [`Self::request`], for somebody who is known.
+    /// Like [`Self::request`], for an already authenticated user.
     pub(super) async fn request_as<R: TryFrom<Reply>>(
         &self,
         who: Option<AuthInfo>,
         body: Body,
     ) -> Result<R, Error> {
-        // Planted prev-kv: the right code reads the previous pair where the put is applied.
+        // Planted prev-kv: the correct code reads the previous pair when the put is applied.
         let early = match &body {
             Body::Put(put) if put.prev_kv && self.bugs().has(Bug::PrevKv) => {
                 Some(self.store.range(&put.key, &[], RangeOptions::default())?)
@@ -54,7 +54,7 @@ impl Server {
         if let (Reply::Put(put), Some(early)) = (&mut reply, early) {
             put.prev_kv = early.kvs.into_iter().next();
         }
-        Ok(R::try_from(reply).unwrap_or_else(|_| unreachable!("the answer to another request")))
+        Ok(R::try_from(reply).unwrap_or_else(|_| unreachable!("mismatched response type")))
     }
 
     async fn propose(&self, who: AuthInfo, body: Body) -> Result<Outcome, Error> {
@@ -71,29 +71,28 @@ impl Server {
             return Err(Error::RequestTooLarge);
         }
         let start = Instant::now();
-        let until = tokio::time::Instant::now() + self.request_limit();
-        let answer = async {
-            self.hand_over(&request).await?;
+        let deadline = tokio::time::Instant::now() + self.request_limit();
+        let result = async {
+            self.submit(&request).await?;
             (&mut waiting.result).await.map_err(|_| Error::Stopped)
         };
-        match tokio::time::timeout_at(until, answer).await {
-            Ok(answer) => answer,
+        match tokio::time::timeout_at(deadline, result).await {
+            Ok(result) => result,
             Err(_) => Err(self.timed_out(start)),
         }
     }
 
-    /// Gives a request to raft, which waits for a leader.
-    async fn hand_over(&self, request: &Request) -> Result<(), Error> {
+    async fn submit(&self, request: &Request) -> Result<(), Error> {
         loop {
             match self.node().propose(request.encode_to_vec()).await {
-                // It went away in between; nothing was accepted.
+                // The leader was lost in the meantime, and the proposal was not accepted.
                 Err(Error::NoLeader) => tokio::time::sleep(super::leader::RETRY).await,
                 result => return result,
             }
         }
     }
 
-    /// Why a request that began at `start` has no answer (parseProposeCtxErr in server.go).
+    /// Chooses the timeout error for a request that began at `start` (parseProposeCtxErr in server.go).
     pub(super) fn timed_out(&self, start: Instant) -> Error {
         let election = self.config.election_timeout();
         if let Some(elected) = self.leadership.elected()

@@ -8,26 +8,26 @@ use crate::bugs::{Bug, Bugs};
 use crate::request::Body;
 
 const DEFAULT_BYTES: i64 = 2 << 30;
-const LEASE: usize = 64;
-const PAIR: usize = 256;
+const LEASE_OVERHEAD: usize = 64;
+const KV_OVERHEAD: usize = 256;
 
-/// About how many bytes a request takes.
+/// The approximate number of bytes that a request adds to the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost(usize);
 
 impl Cost {
-    pub const LEASE_GRANT: Self = Self(LEASE);
+    pub const LEASE_GRANT: Self = Self(LEASE_OVERHEAD);
 
     pub fn of_put(put: &pb::PutRequest) -> Self {
-        Self(PAIR + put.key.len() + put.value.len())
+        Self(KV_OVERHEAD + put.key.len() + put.value.len())
     }
 
-    /// Of a transaction: of its dearer branch.
+    /// The cost of a transaction's more expensive branch.
     pub fn of_txn(txn: &pb::TxnRequest, bugs: Bugs) -> Self {
         let branch = |ops: &[pb::RequestOp]| {
             let puts = ops.iter().map(|op| match &op.request {
                 Some(pb::request_op::Request::RequestPut(put)) => Self::of_put(put).0,
-                // Planted PR 22139: the right code counts those within, too.
+                // Planted PR 22139: the correct code also counts nested transactions.
                 Some(pb::request_op::Request::RequestTxn(nested)) if !bugs.has(Bug::NestedCost) => {
                     Self::of_txn(nested, bugs).0
                 }
@@ -38,7 +38,7 @@ impl Cost {
         Self(branch(&txn.success).max(branch(&txn.failure)))
     }
 
-    pub(super) fn is_nothing(self) -> bool {
+    pub(super) fn is_zero(self) -> bool {
         self.0 == 0
     }
 }
@@ -50,10 +50,10 @@ impl Server {
             bytes => bytes,
         };
         let after = self.backend.size().saturating_add_unsigned(cost.0 as u64);
-        quota < 0 || cost.is_nothing() || after < quota
+        quota < 0 || cost.is_zero() || after < quota
     }
 
-    /// Refuses a request that there is no room for, and raises the alarm.
+    /// Rejects a request that would exceed the quota, and raises the NOSPACE alarm.
     /// Fails with [`Error::NoSpace`].
     pub async fn check_room(&self, caller: &Caller, cost: Cost) -> Result<(), Error> {
         if self.has_room(cost) {

@@ -1,4 +1,4 @@
-//! Reads that do not go through the log (server/etcdserver/v3_server.go).
+//! Reads, which bypass the raft log (server/etcdserver/v3_server.go).
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -13,8 +13,8 @@ use crate::bugs::Bug;
 use crate::request::Body;
 
 impl Server {
-    /// Answers a range, from a state that is as new as its caller may expect.
-    /// Fails with [`Error::Compacted`], [`Error::FutureRev`], what permissions refuse, and those of
+    /// Serves a linearizable or serializable range request.
+    /// Fails with [`Error::Compacted`], [`Error::FutureRev`], a permission error, or the errors of
     /// [`Self::barrier`].
     pub async fn range(
         &self,
@@ -25,19 +25,23 @@ impl Server {
             self.barrier().await?;
         }
         let may = |who: &AuthInfo| self.auth.may_range(who, &request.key, &request.range_end);
-        let read = || match request.serializable && self.bugs().has(Bug::OldReads) {
-            true => kv::range(&self.copy(), request),
-            false => kv::range(&*self.store, request),
+        let stale = request.serializable && self.bugs().has(Bug::OldReads);
+        let read = || {
+            if stale {
+                kv::range(&self.stale_view(), request)
+            } else {
+                kv::range(&*self.store, request)
+            }
         };
         let mut response = self.read(caller, may, read).await?;
         self.fill(&mut response.header);
         Ok(response)
     }
 
-    /// Planted old-reads: the store as it was when a local read last found this older than a tenth of a second.
-    /// Right: there is no copy, and a local read sees what is applied.
-    fn copy(&self) -> Snapshot<'_> {
-        /// A member is a process of its own.
+    /// Planted old-reads: a view of the store that is only refreshed once it is 100 ms old. The correct code
+    /// serves serializable reads from the applied state.
+    fn stale_view(&self) -> Snapshot<'_> {
+        /// A static is enough, because each member runs in its own process.
         static COPY: Mutex<Option<(Instant, i64)>> = Mutex::new(None);
         let mut copy = COPY.lock().unwrap_or_else(PoisonError::into_inner);
         let fresh = copy.filter(|(at, _)| at.elapsed() < Duration::from_millis(100));
@@ -48,8 +52,8 @@ impl Server {
         }
     }
 
-    /// Does a transaction; one that only reads is answered without the log.
-    /// The error: what any of its operations is refused for, and those of [`Self::request`].
+    /// Executes a transaction. A read-only transaction bypasses the raft log.
+    /// Fails with the error of any of its operations, or the errors of [`Self::request`].
     pub async fn txn(
         &self,
         caller: &Caller,
@@ -68,7 +72,7 @@ impl Server {
         Ok(response)
     }
 
-    /// Reads what somebody may read, by permissions that do not change meanwhile.
+    /// Checks permissions and reads. Fails if the auth revision changed during the read.
     async fn read<R>(
         &self,
         caller: &Caller,
@@ -96,7 +100,7 @@ mod tests {
     use super::*;
     use crate::config::Flags;
 
-    /// A member of its own, with auth on, and root's token.
+    /// Starts a single member with auth enabled. Returns it with root's credentials.
     async fn with_auth(dir: &Path, port: &PortLease) -> (Arc<Server>, Caller) {
         let peer = port.url();
         let flags = [

@@ -1,4 +1,4 @@
-//! The results of applied requests, as those who wait get them.
+//! The responses to applied requests.
 
 use api::pb::etcdserverpb as pb;
 
@@ -6,17 +6,16 @@ use crate::Error;
 
 macro_rules! replies {
     ($($variant:ident $message:ident;)+) => {
-        /// An answer to a request that went through the log.
+        /// The response to a request that went through the raft log.
         #[allow(clippy::large_enum_variant)]
         #[derive(Clone, Debug)]
         pub enum Reply {
             $($variant(pb::$message)),+,
-            /// To a member's word of itself.
+            /// The response to a member publishing its attributes.
             Published,
         }
 
         impl Reply {
-            /// Its header, if it can have one.
             pub(crate) fn header_mut(&mut self) -> Option<&mut Option<pb::ResponseHeader>> {
                 match self {
                     $(Self::$variant(message) => Some(&mut message.header)),+,
@@ -46,7 +45,7 @@ macro_rules! replies {
     };
 }
 
-/// A request was answered by the answer to another kind of request: a defect of ours.
+/// The response type does not match the request, which is a bug in this store.
 #[derive(Clone, Copy, Debug)]
 pub struct WrongReply;
 

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use super::apply::Applier;
 use super::leader::Leadership;
 use super::members::{self, Member, Members};
-use super::peers::{self, Desk};
+use super::peers::{self, PeerHandler};
 use super::reply::Outcome;
-use super::{Alarms, Compactions, Ending, Position, Server, Waiters};
+use super::{Alarms, Compactions, ConsistentIndex, Ending, Server, Waiters};
 use crate::auth::AuthStore;
 use crate::backend::{self, Backend};
 use crate::config::{ClusterState, Config, Url};
@@ -24,13 +24,12 @@ use crate::replication::{self, Node, PeerTls};
 use crate::request::{Body, Publish};
 use crate::watch::Hub;
 
-/// How long a joining member asks the others who they are.
-const JOIN_LIMIT: Duration = Duration::from_secs(10);
-/// So many requests wait for the alarm that they caused.
-const MOST_OVER_QUOTA: usize = 64;
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of over-quota requests that wait for the NOSPACE alarm to be raised.
+const MAX_OVER_QUOTA: usize = 64;
 
-/// Who this member is and who the others are, as known before the log is open.
-struct Place {
+/// The member's identity and cluster, as known before the raft node starts.
+struct Bootstrap {
     id: u64,
     cluster_id: u64,
     members: Vec<Member>,
@@ -38,15 +37,15 @@ struct Place {
 }
 
 impl Server {
-    /// Opens the data directory, finds its place in the cluster and takes part from then on.
-    /// Fails when flags and disk contradict one another, when the disk cannot be read, when peers do not answer who
-    /// has to be asked, and when it cannot be listened at the peer URLs.
+    /// Opens the data directory and bootstraps, joins or rejoins the cluster.
+    /// Fails if the flags contradict the stored data, the data cannot be read, no peer responds to a joining
+    /// member, or a peer URL cannot be bound.
     pub async fn start(config: Config) -> anyhow::Result<Arc<Self>> {
         let snap = config.data_dir.join("member").join("snap");
         std::fs::create_dir_all(&snap)
-            .with_context(|| format!("{} cannot be made", snap.display()))?;
+            .with_context(|| format!("cannot create {}", snap.display()))?;
         let tls = peer_tls(&config)?;
-        let place = place(&config, tls.as_ref()).await?;
+        let bootstrap = bootstrap(&config, tls.as_ref()).await?;
         let (batch_interval, batch_limit) = config.batch();
         let options = backend::Options {
             batch_interval,
@@ -54,17 +53,17 @@ impl Server {
             bugs: config.bugs,
         };
         let backend = Backend::open(&snap.join("db"), options)?;
-        let (over_quota, over) = mpsc::channel(MOST_OVER_QUOTA);
-        let server = Arc::new(Self::assemble(config, &place, backend, over_quota));
+        let (over_quota, over) = mpsc::channel(MAX_OVER_QUOTA);
+        let server = Arc::new(Self::assemble(config, &bootstrap, backend, over_quota));
         if server.members.all().is_empty() {
-            server.members.assume(place.members);
+            server.members.assume(bootstrap.members);
         }
         let options = replication::Options {
-            id: place.id,
-            cluster_id: place.cluster_id,
+            id: bootstrap.id,
+            cluster_id: bootstrap.cluster_id,
             data_dir: server.config.data_dir.clone(),
             peers: server.members.peers(),
-            join: place.join,
+            join: bootstrap.join,
             force_new_cluster: server.config.force_new_cluster,
             listen: listen(&server.config.listen_peer_urls)?,
             tls,
@@ -76,29 +75,29 @@ impl Server {
             bugs: server.config.bugs,
         };
         crate::info!("starting etcd server",
-            "local-member-id": format!("{:x}", place.id),
-            "cluster-id": format!("{:x}", place.cluster_id),
+            "local-member-id": format!("{:x}", bootstrap.id),
+            "cluster-id": format!("{:x}", bootstrap.cluster_id),
             "consistent-index": server.position.index());
         let machine = Box::new(Applier::new(Arc::clone(&server)));
-        let desk = Arc::new(Desk(Arc::downgrade(&server)));
-        let node = Node::start(options, machine, desk).await?;
+        let handler = Arc::new(PeerHandler(Arc::downgrade(&server)));
+        let node = Node::start(options, machine, handler).await?;
         if server.node.set(node).is_err() {
             bail!("started twice");
         }
-        server.begin(over);
+        server.spawn_tasks(over);
         Ok(server)
     }
 
     fn assemble(
         config: Config,
-        place: &Place,
+        bootstrap: &Bootstrap,
         backend: Backend,
         over_quota: mpsc::Sender<(u64, Outcome)>,
     ) -> Self {
-        let position = Arc::new(Position::read(&backend));
+        let position = Arc::new(ConsistentIndex::read(&backend));
         let saved = Arc::clone(&position);
         backend.set_pre_commit(Box::new(move |batch| saved.save(batch)));
-        // A lease that is shorter could end before its leader is known to be gone (NewServer).
+        // A shorter lease could expire before the loss of the leader is detected (NewServer).
         let min_ttl = (config.election_timeout() * 3 / 2).as_secs_f64().ceil();
         let lessor = Arc::new(Lessor::open(&backend, min_ttl as i64, config.bugs));
         let options = mvcc::Options {
@@ -112,8 +111,8 @@ impl Server {
         let auth = AuthStore::open(&backend, config.bcrypt_cost, config.bugs);
         auth.set_token_ttl(Duration::from_secs(config.auth_token_ttl));
         Self {
-            id: place.id,
-            cluster_id: place.cluster_id,
+            id: bootstrap.id,
+            cluster_id: bootstrap.cluster_id,
             members: Members::read(&backend),
             alarms: Alarms::read(&backend),
             lessor,
@@ -121,8 +120,8 @@ impl Server {
             hub,
             auth: Arc::new(auth),
             position,
-            waiters: Waiters::new(place.id),
-            changes: Waiters::new(place.id),
+            waiters: Waiters::new(bootstrap.id),
+            changes: Waiters::new(bootstrap.id),
             leadership: Leadership::new(),
             node: OnceLock::new(),
             over_quota,
@@ -134,12 +133,12 @@ impl Server {
         }
     }
 
-    fn begin(self: &Arc<Self>, over: mpsc::Receiver<(u64, Outcome)>) {
-        let mut tasks = self.tasks.lock().expect("nobody panics while holding it");
+    fn spawn_tasks(self: &Arc<Self>, over: mpsc::Receiver<(u64, Outcome)>) {
+        let mut tasks = self.tasks.lock().expect("lock poisoned");
         let server = Arc::clone(self);
         tasks.spawn(async move { server.follow_leader().await });
         let server = Arc::clone(self);
-        tasks.spawn(async move { server.miss_leader().await });
+        tasks.spawn(async move { server.detect_leader_loss().await });
         tasks.spawn(Arc::clone(self).revoke_expired());
         tasks.spawn(Arc::clone(self).raise_alarms(over));
     }
@@ -157,8 +156,8 @@ impl Server {
         }
     }
 
-    /// Tells the cluster this member's name and client URLs, as often as it takes. Once that is
-    /// done the member is ready for clients.
+    /// Publishes this member's name and client URLs to the cluster, retrying until it succeeds. The member
+    /// is then ready for clients.
     pub async fn publish(&self) {
         loop {
             let published = Publish {
@@ -180,7 +179,7 @@ impl Server {
             "cluster-id": format!("{:x}", self.cluster_id));
     }
 
-    /// Ends in order: hands leadership over, stops the log, commits.
+    /// Shuts down gracefully: transfers leadership, stops the raft node and commits.
     pub async fn stop(&self) {
         self.end(Ending::Asked);
         if self.leads()
@@ -195,8 +194,7 @@ impl Server {
                 Err(_) => crate::warning!("leadership transfer failed", "error": "timed out"),
             }
         }
-        let mut tasks =
-            std::mem::take(&mut *self.tasks.lock().expect("nobody panics while holding it"));
+        let mut tasks = std::mem::take(&mut *self.tasks.lock().expect("lock poisoned"));
         tasks.shutdown().await;
         self.node().stop().await;
         self.waiters.clear();
@@ -205,9 +203,9 @@ impl Server {
     }
 }
 
-async fn place(config: &Config, tls: Option<&PeerTls>) -> anyhow::Result<Place> {
+async fn bootstrap(config: &Config, tls: Option<&PeerTls>) -> anyhow::Result<Bootstrap> {
     if let Some(identity) = replication::identity(&config.data_dir)? {
-        return Ok(Place {
+        return Ok(Bootstrap {
             id: identity.id,
             cluster_id: identity.cluster_id,
             members: Vec::new(),
@@ -221,8 +219,8 @@ async fn place(config: &Config, tls: Option<&PeerTls>) -> anyhow::Result<Place> 
         )
     })?;
     ensure!(
-        same(own, &config.initial_advertise_peer_urls),
-        "--initial-cluster has {} for {}, and --initial-advertise-peer-urls {}",
+        same_urls(own, &config.initial_advertise_peer_urls),
+        "--initial-cluster has {} for {}, but --initial-advertise-peer-urls is {}",
         own.join(","),
         config.name,
         config.initial_advertise_peer_urls.join(",")
@@ -236,7 +234,7 @@ async fn place(config: &Config, tls: Option<&PeerTls>) -> anyhow::Result<Place> 
                 ..Member::default()
             };
             let all: Vec<_> = config.initial_cluster.values().map(member).collect();
-            Ok(Place {
+            Ok(Bootstrap {
                 id: members::member_id(own, token),
                 cluster_id: members::cluster_id(all.iter().map(|member| member.id)),
                 members: all,
@@ -247,16 +245,16 @@ async fn place(config: &Config, tls: Option<&PeerTls>) -> anyhow::Result<Place> 
     }
 }
 
-/// Asks the others for the member list, and finds itself there by its peer URLs.
-async fn join(config: &Config, own: &[String], tls: Option<&PeerTls>) -> anyhow::Result<Place> {
+/// Fetches the member list from a peer, and finds this member in it by its peer URLs.
+async fn join(config: &Config, own: &[String], tls: Option<&PeerTls>) -> anyhow::Result<Bootstrap> {
     let others = config
         .initial_cluster
         .iter()
         .filter(|(name, _)| **name != config.name);
     let urls: Vec<_> = others.flat_map(|(_, urls)| urls).collect();
     let start = Instant::now();
-    let mut last = String::from("there is nobody to ask");
-    while start.elapsed() < JOIN_LIMIT {
+    let mut last = String::from("--initial-cluster lists no other member");
+    while start.elapsed() < JOIN_TIMEOUT {
         for url in &urls {
             let list = match replication::ask(url, tls, peers::MEMBERS, Vec::new()).await {
                 Ok(bytes) => pb::MemberListResponse::decode(bytes.as_slice())?,
@@ -268,12 +266,12 @@ async fn join(config: &Config, own: &[String], tls: Option<&PeerTls>) -> anyhow:
             let Some(me) = list
                 .members
                 .iter()
-                .find(|member| same(&member.peer_urls, own))
+                .find(|member| same_urls(&member.peer_urls, own))
             else {
                 last = format!("{url}: the cluster has no member at {}", own.join(","));
                 continue;
             };
-            return Ok(Place {
+            return Ok(Bootstrap {
                 id: me.id,
                 cluster_id: list.header.unwrap_or_default().cluster_id,
                 members: list.members.into_iter().map(Member::from).collect(),
@@ -285,7 +283,7 @@ async fn join(config: &Config, own: &[String], tls: Option<&PeerTls>) -> anyhow:
     bail!("cannot fetch cluster info from peer urls: {last}")
 }
 
-fn same(a: &[String], b: &[String]) -> bool {
+fn same_urls(a: &[String], b: &[String]) -> bool {
     a.len() == b.len() && a.iter().all(|url| b.contains(url))
 }
 
@@ -303,15 +301,15 @@ fn peer_tls(config: &Config) -> anyhow::Result<Option<PeerTls>> {
     }))
 }
 
-/// One address a URL: of a name's addresses, one of IPv4 if there is one, as Go's net.Listen.
+/// Resolves each URL to one address, preferring IPv4 as Go's net.Listen does.
 pub(crate) fn listen(urls: &[Url]) -> anyhow::Result<Vec<std::net::SocketAddr>> {
-    let one = |url: &Url| {
+    let resolve = |url: &Url| {
         let addresses = url
             .addresses()
             .with_context(|| format!("{} has no address", url.authority))?;
-        let four = addresses.iter().find(|address| address.is_ipv4());
-        let any = four.or(addresses.first()).copied();
+        let ipv4 = addresses.iter().find(|address| address.is_ipv4());
+        let any = ipv4.or(addresses.first()).copied();
         any.with_context(|| format!("{} has no address", url.authority))
     };
-    urls.iter().map(one).collect()
+    urls.iter().map(resolve).collect()
 }

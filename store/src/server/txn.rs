@@ -1,4 +1,4 @@
-//! Transactions: what they compare, what they are checked for, what they do
+//! Evaluates, validates and executes transactions
 //! (applierV3backend.Txn in server/etcdserver/apply.go).
 
 use std::cmp::Ordering;
@@ -14,9 +14,9 @@ use crate::Error;
 use crate::lease::Lessor;
 use crate::mvcc::{Keys, RangeOptions, Store, WriteTxn};
 
-/// A transaction whose branches are chosen: all comparisons, those of nested transactions too, are
-/// made before anything is done.
-struct Chosen<'a> {
+/// A transaction with its branches resolved. All comparisons, including those of nested transactions,
+/// are evaluated before any operation runs.
+struct ResolvedTxn<'a> {
     succeeded: bool,
     ops: Vec<Op<'a>>,
 }
@@ -25,16 +25,16 @@ enum Op<'a> {
     Range(&'a pb::RangeRequest),
     Put(&'a pb::PutRequest),
     DeleteRange(&'a pb::DeleteRangeRequest),
-    Txn(Chosen<'a>),
+    Txn(ResolvedTxn<'a>),
     Nothing,
 }
 
-/// Whether it only reads, so that it need not go through the log.
+/// Whether the transaction is read-only, so that it can bypass the raft log.
 pub(super) fn is_read_only(txn: &pb::TxnRequest) -> bool {
     ops(txn).all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether all its reads may be answered from this member's own state.
+/// Whether all of the transaction's operations are serializable reads.
 pub(super) fn is_serializable(txn: &pb::TxnRequest) -> bool {
     ops(txn).all(|op| match &op.request {
         Some(Request::RequestRange(range)) => range.serializable,
@@ -46,7 +46,7 @@ fn ops(txn: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
     txn.success.iter().chain(&txn.failure)
 }
 
-/// What a member that nobody waits at strips with #18667.
+/// Removes a transaction's range operations, as members other than the proposer do with #18667.
 pub fn strip_reads(txn: &mut pb::TxnRequest) {
     for ops in [&mut txn.success, &mut txn.failure] {
         ops.retain(|op| !matches!(op.request, Some(Request::RequestRange(_))));
@@ -59,32 +59,32 @@ pub(super) fn apply(
     compact_rev: i64,
     request: &pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Error> {
-    let chosen = choose(txn, request);
+    let resolved = resolve(txn, request);
     check(
-        &chosen,
+        &resolved,
         &|put| kv::check_put(txn, lessor, put),
         txn.rev(),
         compact_rev,
     )?;
-    let mut response = perform(txn, chosen)?;
+    let mut response = perform(txn, resolved)?;
     response.header = kv::header_at(txn.rev());
     Ok(response)
 }
 
-/// Answers one that only reads, from one state of the store.
+/// Serves a read-only transaction from a single revision of the store.
 pub(super) fn read(store: &Store, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
     loop {
         let at = Snapshot {
             store,
             rev: store.rev(),
         };
-        let chosen = choose(&at, request);
-        check(&chosen, &|_| Ok(()), at.rev, store.compact_rev())?;
-        match answer(&at, &chosen) {
-            // Compacted meanwhile: what it was checked against is gone.
+        let resolved = resolve(&at, request);
+        check(&resolved, &|_| Ok(()), at.rev, store.compact_rev())?;
+        match perform_reads(&at, &resolved) {
+            // The revision was compacted after the check: retry.
             Err(Error::Compacted) => {}
             Err(error) => return Err(error),
-            // A comparison that met the compaction would have been taken to fail.
+            // A comparison that hit the compaction would have evaluated to false: retry.
             Ok(_) if store.compact_rev() > at.rev => {}
             Ok(mut response) => {
                 response.header = kv::header_at(at.rev);
@@ -94,7 +94,7 @@ pub(super) fn read(store: &Store, request: &pb::TxnRequest) -> Result<pb::TxnRes
     }
 }
 
-fn choose<'a>(from: &impl Read, txn: &'a pb::TxnRequest) -> Chosen<'a> {
+fn resolve<'a>(from: &impl Read, txn: &'a pb::TxnRequest) -> ResolvedTxn<'a> {
     let succeeded = txn.compare.iter().all(|compare| holds(from, compare));
     let branch = if succeeded {
         &txn.success
@@ -105,25 +105,25 @@ fn choose<'a>(from: &impl Read, txn: &'a pb::TxnRequest) -> Chosen<'a> {
         Some(Request::RequestRange(range)) => Op::Range(range),
         Some(Request::RequestPut(put)) => Op::Put(put),
         Some(Request::RequestDeleteRange(delete)) => Op::DeleteRange(delete),
-        Some(Request::RequestTxn(txn)) => Op::Txn(choose(from, txn)),
+        Some(Request::RequestTxn(txn)) => Op::Txn(resolve(from, txn)),
         None => Op::Nothing,
     });
-    Chosen {
+    ResolvedTxn {
         succeeded,
         ops: ops.collect(),
     }
 }
 
-/// Refuses it before anything is done if a put cannot be made or a range cannot be read.
+/// Rejects a transaction, before it has any effect, if one of its puts or ranges would fail.
 fn check(
-    chosen: &Chosen<'_>,
+    resolved: &ResolvedTxn<'_>,
     check_put: &impl Fn(&pb::PutRequest) -> Result<(), Error>,
     rev: i64,
     compact_rev: i64,
 ) -> Result<(), Error> {
-    // All puts come before all ranges, as the error depends on it.
+    // All puts are checked before all ranges, because the order determines which error is returned.
     let mut deleted = Vec::new();
-    walk(chosen, &mut |op| match op {
+    walk(resolved, &mut |op| match op {
         Op::DeleteRange(delete) => {
             deleted.push(Keys {
                 key: &delete.key,
@@ -131,13 +131,15 @@ fn check(
             });
             Ok(())
         }
-        Op::Put(put) if kv::keeps(put) && deleted.iter().any(|keys| keys.contains(&put.key)) => {
+        Op::Put(put)
+            if kv::reuses_previous(put) && deleted.iter().any(|keys| keys.contains(&put.key)) =>
+        {
             Err(Error::KeyNotFound)
         }
         Op::Put(put) => check_put(put),
         _ => Ok(()),
     })?;
-    walk(chosen, &mut |op| match op {
+    walk(resolved, &mut |op| match op {
         Op::Range(range) if range.revision == 0 => Ok(()),
         Op::Range(range) if range.revision > rev => Err(Error::FutureRev),
         Op::Range(range) if range.revision < compact_rev => Err(Error::Compacted),
@@ -146,17 +148,17 @@ fn check(
 }
 
 fn walk<'a>(
-    chosen: &Chosen<'a>,
+    resolved: &ResolvedTxn<'a>,
     visit: &mut impl FnMut(&Op<'a>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    chosen.ops.iter().try_for_each(|op| match op {
+    resolved.ops.iter().try_for_each(|op| match op {
         Op::Txn(nested) => walk(nested, visit),
         op => visit(op),
     })
 }
 
-fn perform(txn: &mut WriteTxn<'_>, chosen: Chosen<'_>) -> Result<pb::TxnResponse, Error> {
-    let responses = chosen.ops.into_iter().map(|op| {
+fn perform(txn: &mut WriteTxn<'_>, resolved: ResolvedTxn<'_>) -> Result<pb::TxnResponse, Error> {
+    let responses = resolved.ops.into_iter().map(|op| {
         let response = match op {
             Op::Range(request) => Some(Response::ResponseRange(kv::range(txn, request)?)),
             Op::Put(request) => Some(Response::ResponsePut(kv::put(txn, request)?)),
@@ -170,14 +172,14 @@ fn perform(txn: &mut WriteTxn<'_>, chosen: Chosen<'_>) -> Result<pb::TxnResponse
     });
     Ok(pb::TxnResponse {
         header: kv::header_at(0),
-        succeeded: chosen.succeeded,
+        succeeded: resolved.succeeded,
         responses: responses.collect::<Result<_, Error>>()?,
     })
 }
 
-/// As [`perform`], for one that only reads.
-fn answer(from: &impl Read, chosen: &Chosen<'_>) -> Result<pb::TxnResponse, Error> {
-    let responses = chosen.ops.iter().map(|op| {
+/// Like [`perform`], for a read-only transaction.
+fn perform_reads(from: &impl Read, resolved: &ResolvedTxn<'_>) -> Result<pb::TxnResponse, Error> {
+    let responses = resolved.ops.iter().map(|op| {
         let response = match op {
             Op::Range(request) => Some(Response::ResponseRange(kv::range(from, request)?)),
             _ => None,
@@ -186,13 +188,13 @@ fn answer(from: &impl Read, chosen: &Chosen<'_>) -> Result<pb::TxnResponse, Erro
     });
     Ok(pb::TxnResponse {
         header: kv::header_at(0),
-        succeeded: chosen.succeeded,
+        succeeded: resolved.succeeded,
         responses: responses.collect::<Result<_, Error>>()?,
     })
 }
 
-/// Whether a comparison holds for every key in its range; for none at all it is made with a pair of
-/// zeros, but for values, which nothing equals.
+/// Whether a comparison holds for every key in its range. If the range is empty, a value comparison
+/// fails, and any other comparison is made against a zeroed pair.
 fn holds(from: &impl Read, compare: &pb::Compare) -> bool {
     let Ok(found) = from.range(&compare.key, &compare.range_end, RangeOptions::default()) else {
         return false;
@@ -206,7 +208,7 @@ fn holds(from: &impl Read, compare: &pb::Compare) -> bool {
 
 fn holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
     let union = compare.target_union.as_ref();
-    // What is not of the target's kind counts as nothing.
+    // An operand whose type does not match the target is treated as zero or empty.
     let Ok(target) = CompareTarget::try_from(compare.target) else {
         return holds_by(compare, Ordering::Equal);
     };
@@ -238,7 +240,7 @@ fn holds_for(compare: &pb::Compare, kv: &KeyValue) -> bool {
     holds_by(compare, ordering)
 }
 
-/// As in etcd, a result that there is not always holds, and a target that there is not is equal.
+/// As in etcd, an unknown operator always holds, and an unknown target compares as equal.
 fn holds_by(compare: &pb::Compare, ordering: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering == Ordering::Equal,
@@ -294,7 +296,7 @@ mod tests {
                 TargetUnion::Value(b"w".to_vec()),
                 true,
             ),
-            // Not of the target's kind: as if it were 0.
+            // The operand's type does not match the target, so it is treated as 0.
             (CompareTarget::Mod, Greater, TargetUnion::Version(100), true),
         ];
         for (target, result, union, expected) in cases {
@@ -320,7 +322,7 @@ mod tests {
         strip_reads(&mut txn);
         assert_eq!(txn.success, [put]);
         assert!(txn.failure.is_empty());
-        // Nothing at all is read from local state, as in etcd.
+        // As in etcd, an empty transaction is served locally.
         assert!(is_read_only(&pb::TxnRequest::default()));
         assert!(is_serializable(&pb::TxnRequest::default()));
         let serializable = pb::TxnRequest {

@@ -9,17 +9,16 @@ use tokio::sync::oneshot;
 
 use crate::Error;
 
-/// So many requests are in flight at most.
-const MOST: usize = 16 * 1024;
+const MAX_IN_FLIGHT: usize = 16 * 1024;
 
-/// Waiters by the id of their request, and the source of these ids.
+/// Waiters by request ID. Also generates these IDs.
 #[derive(Debug)]
 pub(crate) struct Waiters<T> {
     waiting: Mutex<HashMap<u64, oneshot::Sender<T>>>,
     last_id: AtomicU64,
 }
 
-/// A waiter's end; dropping it ends the wait.
+/// The receiving side of a registered waiter. Dropping it unregisters the waiter.
 #[derive(Debug)]
 pub(crate) struct Waiting<'a, T> {
     waiters: &'a Waiters<T>,
@@ -28,8 +27,8 @@ pub(crate) struct Waiting<'a, T> {
 }
 
 impl<T> Waiters<T> {
-    /// Ids are made as etcd's are (pkg/idutil): two bytes of the member, five of the time in
-    /// milliseconds, one that counts; so they are unique among members and over restarts.
+    /// IDs are generated as in etcd (pkg/idutil): two bytes of the member ID, five of the time in
+    /// milliseconds and a counter byte. They are unique across members and restarts.
     pub(crate) fn new(member: u64) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let millis = since.map_or(0, |since| since.as_millis() as u64);
@@ -48,7 +47,7 @@ impl<T> Waiters<T> {
         let id = self.next_id();
         let (sender, result) = oneshot::channel();
         let mut waiting = self.lock();
-        if waiting.len() >= MOST {
+        if waiting.len() >= MAX_IN_FLIGHT {
             return Err(Error::TooManyRequests);
         }
         waiting.insert(id, sender);
@@ -63,11 +62,10 @@ impl<T> Waiters<T> {
         self.lock().contains_key(&id)
     }
 
-    /// Wakes the waiter, if there is one.
     pub(crate) fn wake(&self, id: u64, result: T) {
         let waiter = self.lock().remove(&id);
         if let Some(waiter) = waiter {
-            // One that has just left needs no answer.
+            // The waiter may just have been dropped.
             let _ = waiter.send(result);
         }
     }
@@ -78,7 +76,7 @@ impl<T> Waiters<T> {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<u64, oneshot::Sender<T>>> {
-        self.waiting.lock().expect("nobody panics while holding it")
+        self.waiting.lock().expect("lock poisoned")
     }
 }
 

@@ -1,5 +1,5 @@
-//! The Auth service (api/v3rpc/auth.go and what is about auth in v3_server.go). Everything goes
-//! through the log, reads too, and who may ask is found when it is applied.
+//! The Auth service (api/v3rpc/auth.go and the auth parts of v3_server.go). All requests, including reads,
+//! go through the raft log, and permissions are checked at apply.
 
 use std::sync::Arc;
 
@@ -13,12 +13,11 @@ use crate::server::{Caller, Reply, Server};
 pub struct AuthService(Arc<Server>);
 
 impl AuthService {
-    /// Serves a member's users and roles.
     pub fn new(server: Arc<Server>) -> Self {
         Self(server)
     }
 
-    async fn pass<Q, A: TryFrom<Reply>>(
+    async fn propose<Q, A: TryFrom<Reply>>(
         &self,
         request: Request<Q>,
         body: impl FnOnce(Q) -> Body,
@@ -28,7 +27,7 @@ impl AuthService {
         Ok(Response::new(self.0.request(&caller, body).await?))
     }
 
-    /// Hashes a password, so that every member stores the same hash and no log has the password.
+    /// Hashes a password before proposing, so that all members store the same hash and the WAL has no plaintext.
     async fn hash(&self, password: &mut String) -> Result<String, Status> {
         let password = std::mem::take(password);
         let auth = Arc::clone(self.0.auth());
@@ -39,7 +38,7 @@ impl AuthService {
         }
     }
 
-    /// Gives the auth revision that the password was checked at.
+    /// Returns the auth revision at which the password was checked.
     async fn check_password(&self, request: &pb::AuthenticateRequest) -> Result<u64, Status> {
         let auth = Arc::clone(self.0.auth());
         let pb::AuthenticateRequest { name, password } = request.clone();
@@ -62,21 +61,21 @@ impl pb::auth_server::Auth for AuthService {
         &self,
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        self.pass(request, Body::AuthEnable).await
+        self.propose(request, Body::AuthEnable).await
     }
 
     async fn auth_disable(
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        self.pass(request, Body::AuthDisable).await
+        self.propose(request, Body::AuthDisable).await
     }
 
     async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        self.pass(request, |_| list(AuthListOf::Status)).await
+        self.propose(request, |_| list(AuthListOf::Status)).await
     }
 
     async fn authenticate(
@@ -84,12 +83,12 @@ impl pb::auth_server::Auth for AuthService {
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         admit(&self.0, &request, false)?;
-        let log_in = request.into_inner();
+        let login = request.into_inner();
         self.0.barrier().await?;
         loop {
-            let checked_at = self.check_password(&log_in).await?;
+            let checked_at = self.check_password(&login).await?;
             let body = Body::Authenticate(Authenticate {
-                name: log_in.name.clone(),
+                name: login.name.clone(),
                 simple_token: self.0.auth().new_token(),
             });
             let response = self.0.request(&Caller::default(), body).await?;
@@ -109,28 +108,28 @@ impl pb::auth_server::Auth for AuthService {
         if !user.options.is_some_and(|options| options.no_password) {
             user.hashed_password = self.hash(&mut user.password).await?;
         }
-        self.pass(request, Body::UserAdd).await
+        self.propose(request, Body::UserAdd).await
     }
 
     async fn user_get(
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-        self.pass(request, Body::UserGet).await
+        self.propose(request, Body::UserGet).await
     }
 
     async fn user_list(
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        self.pass(request, |_| list(AuthListOf::Users)).await
+        self.propose(request, |_| list(AuthListOf::Users)).await
     }
 
     async fn user_delete(
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        self.pass(request, Body::UserDelete).await
+        self.propose(request, Body::UserDelete).await
     }
 
     async fn user_change_password(
@@ -142,62 +141,62 @@ impl pb::auth_server::Auth for AuthService {
         if !user.password.is_empty() {
             user.hashed_password = self.hash(&mut user.password).await?;
         }
-        self.pass(request, Body::UserChangePassword).await
+        self.propose(request, Body::UserChangePassword).await
     }
 
     async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        self.pass(request, Body::UserGrantRole).await
+        self.propose(request, Body::UserGrantRole).await
     }
 
     async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        self.pass(request, Body::UserRevokeRole).await
+        self.propose(request, Body::UserRevokeRole).await
     }
 
     async fn role_add(
         &self,
         request: Request<pb::AuthRoleAddRequest>,
     ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        self.pass(request, Body::RoleAdd).await
+        self.propose(request, Body::RoleAdd).await
     }
 
     async fn role_get(
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-        self.pass(request, Body::RoleGet).await
+        self.propose(request, Body::RoleGet).await
     }
 
     async fn role_list(
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        self.pass(request, |_| list(AuthListOf::Roles)).await
+        self.propose(request, |_| list(AuthListOf::Roles)).await
     }
 
     async fn role_delete(
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        self.pass(request, Body::RoleDelete).await
+        self.propose(request, Body::RoleDelete).await
     }
 
     async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
-        self.pass(request, Body::RoleGrantPermission).await
+        self.propose(request, Body::RoleGrantPermission).await
     }
 
     async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        self.pass(request, Body::RoleRevokePermission).await
+        self.propose(request, Body::RoleRevokePermission).await
     }
 }

@@ -1,4 +1,4 @@
-//! Refuses requests of the KV service that are wrong by themselves (api/v3rpc/key.go).
+//! Validates KV requests without reading the store (api/v3rpc/key.go).
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(super) fn range(request: &pb::RangeRequest) -> Result<(), Error> {
     key(&request.key)
 }
 
-/// A stream is in the order of keys, and leaves nothing out.
+/// RangeStream supports neither custom sort orders nor revision filters.
 pub(super) fn range_stream(request: &pb::RangeRequest) -> Result<(), Status> {
     range(request)?;
     let by_key = request.sort_target() == SortTarget::Key;
@@ -49,9 +49,9 @@ pub(super) fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Error
     key(&request.key)
 }
 
-/// Refuses too many operations, empty keys, and keys that one branch changes twice.
-pub(super) fn txn(request: &pb::TxnRequest, most_ops: usize) -> Result<(), Error> {
-    shape(request, most_ops)?;
+/// Rejects too many operations, empty keys, and keys that one branch changes twice.
+pub(super) fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
+    shape(request, max_ops)?;
     for branch in [&request.success, &request.failure] {
         changes(branch)?;
     }
@@ -65,10 +65,10 @@ fn key(key: &[u8]) -> Result<(), Error> {
     Ok(())
 }
 
-fn shape(request: &pb::TxnRequest, most_ops: usize) -> Result<(), Error> {
+fn shape(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     let branches = request.success.len().max(request.failure.len());
     let ops = request.compare.len().max(branches);
-    let left = most_ops.checked_sub(ops).ok_or(Error::TooManyOps)?;
+    let left = max_ops.checked_sub(ops).ok_or(Error::TooManyOps)?;
     request
         .compare
         .iter()
@@ -85,7 +85,7 @@ fn shape(request: &pb::TxnRequest, most_ops: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// What a branch changes: keys put, and ranges deleted.
+/// The keys that a branch puts and the ranges that it deletes.
 #[derive(Default)]
 struct Changes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -94,7 +94,7 @@ struct Changes<'a> {
 
 impl<'a> Changes<'a> {
     fn deletes(&self, key: &[u8]) -> bool {
-        // As in etcd, a deletion of all keys from one on overlaps nothing: its end comes first.
+        // As in etcd, an open-ended deletion overlaps nothing, because its end (`\0`) sorts first.
         self.deletes.iter().any(|&(start, end)| match end {
             [] => key == start,
             end => start <= key && key < end,
@@ -109,7 +109,7 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Of the two branches of a nested transaction only one is taken: both may put the same key.
+/// Collects a branch's changes. Both branches of a nested transaction may put the same key, since only one runs.
 fn changes(ops: &[pb::RequestOp]) -> Result<Changes<'_>, Error> {
     let mut all = Changes::default();
     for op in ops {

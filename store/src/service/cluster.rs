@@ -11,7 +11,6 @@ use crate::server::Server;
 pub struct ClusterService(Arc<Server>);
 
 impl ClusterService {
-    /// Serves what a member knows of its cluster.
     pub fn new(server: Arc<Server>) -> Self {
         Self(server)
     }

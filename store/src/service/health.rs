@@ -1,4 +1,4 @@
-//! The standard health service: serving, from the moment that clients are listened to
+//! The standard gRPC health service. Reports SERVING as soon as the client listener is up
 //! (api/v3rpc/health.go).
 
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Health for HealthService {
         let (out, responses) = mpsc::channel(1);
         let server = Arc::clone(&self.0);
         tokio::spawn(async move {
-            // It never changes: the stream stays open until somebody leaves.
+            // The status never changes, so the stream stays open until either side closes it.
             if out.send(Ok(serving())).await.is_ok() {
                 tokio::select! {
                     _ = server.ending() => {}

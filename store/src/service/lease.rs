@@ -58,16 +58,16 @@ impl pb::lease_server::Lease for LeaseService {
         let caller = admit(&self.0, &request, false)?;
         let needs_leader = requires_leader(&request);
         let server = Arc::clone(&self.0);
-        let (answers, stream) = mpsc::channel(1);
+        let (responses, stream) = mpsc::channel(1);
         tokio::spawn(async move {
             let ended = tokio::select! {
-                ended = keep_alive(&server, &caller, request.into_inner(), &answers) => ended,
+                ended = keep_alive(&server, &caller, request.into_inner(), &responses) => ended,
                 () = server.leader_lost(), if needs_leader => Err(Error::NoLeader.into()),
-                () = answers.closed() => Ok(()),
+                () = responses.closed() => Ok(()),
             };
             if let Err(status) = ended {
-                // A client that is gone needs no reason.
-                let _ = answers.send(Err(status)).await;
+                // The client may have disconnected.
+                let _ = responses.send(Err(status)).await;
             }
         });
         Ok(Response::new(ReceiverStream::new(stream)))
@@ -97,31 +97,31 @@ impl pb::lease_server::Lease for LeaseService {
     }
 }
 
-/// Renews one lease after the other, as the client asks.
+/// Serves a keep-alive stream, one renewal at a time.
 async fn keep_alive(
     server: &Server,
     caller: &Caller,
     mut requests: Streaming<pb::LeaseKeepAliveRequest>,
-    answers: &mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
+    responses: &mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
 ) -> Result<(), Status> {
     while let Some(pb::LeaseKeepAliveRequest { id }) = requests.message().await? {
         server.may_renew(caller, id).await?;
-        // As etcd has it, the header is from before the renewal.
+        // As in etcd, the header is taken before the renewal.
         let header = Some(server.header());
         let ttl = match server.lease_renew(id).await {
             Err(Error::LeaseNotFound) => 0,
             renewed => renewed?,
         };
-        let answer = pb::LeaseKeepAliveResponse { header, id, ttl };
-        if answers.send(Ok(answer)).await.is_err() {
+        let response = pb::LeaseKeepAliveResponse { header, id, ttl };
+        if responses.send(Ok(response)).await.is_err() {
             break;
         }
     }
     Ok(())
 }
 
-/// The keys of a lease are shown to those who may read them all, as permissions are before and
-/// after.
+/// Serves LeaseTimeToLive. Listing the keys requires read permission on all of them, checked both before
+/// and after the lookup.
 async fn time_to_live(
     server: &Server,
     caller: &Caller,
@@ -129,7 +129,7 @@ async fn time_to_live(
 ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
     let auth = server.auth();
     let revision = auth.revision();
-    // Planted PR 15815: the right code asks whether the client may read them.
+    // Planted PR 15815: the correct code checks that the client may read the keys.
     let mut who = None;
     if request.keys && auth.is_enabled() && !server.bugs().has(Bug::LeaseKeys) {
         let who = who.insert(server.who(caller).await?.ok_or(Error::UserEmpty)?);
@@ -154,7 +154,7 @@ async fn time_to_live(
                 if auth.is_enabled() && revision != auth.revision() {
                     return Err(Error::AuthOldRevision);
                 }
-                // The leader may know of more keys than were asked about above.
+                // The leader may know of more keys than were checked above.
                 if let Some(who) = &who {
                     let mut keys = standing.keys.iter();
                     keys.try_for_each(|key| auth.may_range(who, key, &[]))?;

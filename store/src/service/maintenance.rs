@@ -17,10 +17,9 @@ use crate::request::Body;
 use crate::server::Server;
 use crate::{ETCD_VERSION, Error};
 
-/// So much of a snapshot is sent at once.
-const PIECE: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
-/// The cluster's version, and the one it could go back to.
+/// The cluster version, and the only valid downgrade target.
 const CLUSTER_VERSION: &str = "3.5.0";
 const DOWNGRADE_TO: (u64, u64) = (3, 4);
 const BAD_DOWNGRADE_VERSION: &str = "etcdserver: wrong downgrade target version format";
@@ -30,14 +29,12 @@ const NO_DOWNGRADE: &str = "etcdserver: no inflight downgrade job";
 pub struct MaintenanceService(Arc<Server>);
 
 impl MaintenanceService {
-    /// Serves what a member says of itself, and what is done to it.
     pub fn new(server: Arc<Server>) -> Self {
         Self(server)
     }
 }
 
-/// Runs what takes long where nobody waits for it to be polled.
-async fn aside<R: Send + 'static>(
+async fn run_blocking<R: Send + 'static>(
     server: &Arc<Server>,
     work: impl FnOnce(&Server) -> R + Send + 'static,
 ) -> Result<R, Status> {
@@ -46,7 +43,7 @@ async fn aside<R: Send + 'static>(
     done.map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Of a version like 3.4.0, or 3.4 as etcd takes it, too.
+/// Parses a version such as 3.4.0, or 3.4, which etcd also accepts.
 fn major_minor(version: &str) -> Option<(u64, u64)> {
     let parts: Option<Vec<u64>> = version.split('.').map(|part| part.parse().ok()).collect();
     match parts?[..] {
@@ -85,7 +82,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let planted = bugs.iter().map(|bug| format!("planted bug #{bug}"));
         let no_leader = (status.leader == 0).then(|| Error::NoLeader.to_string());
         let alarms = server.alarms();
-        // As gogo's protobuf prints them, with the blank at the end.
+        // Formatted as gogo/protobuf does, including the trailing space.
         let alarms = alarms.iter().map(|alarm| {
             let kind = alarm.alarm().as_str_name();
             match alarm.member_id {
@@ -115,7 +112,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let caller = admit(&self.0, &request, false)?;
         self.0.admin(&caller).await.map_err(Error::untranslated)?;
         crate::info!("starting defragment");
-        let done = aside(&self.0, |server| server.backend().defragment()).await?;
+        let done = run_blocking(&self.0, |server| server.backend().defragment()).await?;
         done.map_err(|error| {
             crate::warning!("failed to defragment", "error": error.to_string());
             failed(error)
@@ -130,7 +127,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     ) -> Result<Response<pb::HashResponse>, Status> {
         let caller = admit(&self.0, &request, false)?;
         self.0.admin(&caller).await.map_err(Error::untranslated)?;
-        let hash = aside(&self.0, |server| server.backend().hash()).await?;
+        let hash = run_blocking(&self.0, |server| server.backend().hash()).await?;
         let header = Some(self.0.header());
         Ok(Response::new(pb::HashResponse { header, hash }))
     }
@@ -142,7 +139,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let caller = admit(&self.0, &request, false)?;
         self.0.admin(&caller).await.map_err(Error::untranslated)?;
         let rev = request.get_ref().revision;
-        let hash = aside(&self.0, move |server| server.store().hash_kv(rev)).await??;
+        let hash = run_blocking(&self.0, move |server| server.store().hash_kv(rev)).await??;
         let mut header = self.0.header_without_revision();
         header.revision = hash.rev;
         Ok(Response::new(pb::HashKvResponse {
@@ -164,7 +161,7 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
         let (out, responses) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
             if let Err(status) = send_snapshot(&server, &out) {
-                // Nobody hears it who has gone.
+                // The client may have disconnected.
                 let _ = out.blocking_send(Err(status));
             }
         });
@@ -200,9 +197,9 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
                 }))
             }
             Ok(DowngradeAction::Enable) => Err(Status::unimplemented(
-                "gauntlet's embedded store has one version only",
+                "gauntlet's embedded store does not support downgrades",
             )),
-            // None can be under way.
+            // No downgrade can be in progress.
             Ok(DowngradeAction::Cancel) => {
                 self.0.barrier().await?;
                 Err(Status::failed_precondition(NO_DOWNGRADE))
@@ -212,18 +209,18 @@ impl pb::maintenance_server::Maintenance for MaintenanceService {
     }
 }
 
-type Pieces = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
+type ChunkSender = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
 
-/// Sends a copy of the database in pieces, and its SHA-256 at last.
+/// Streams a copy of the database in chunks, followed by its SHA-256.
 #[allow(clippy::result_large_err)]
-fn send_snapshot(server: &Server, out: &Pieces) -> Result<(), Status> {
+fn send_snapshot(server: &Server, out: &ChunkSender) -> Result<(), Status> {
     let mut file = copy(server).map_err(failed)?;
     let total = file.metadata().map_err(failed)?.len();
     crate::info!("sending database snapshot to client", "total-bytes": total);
     let mut hash = Sha256::new();
     let mut left = total;
     while left > 0 {
-        let mut blob = vec![0; PIECE.min(usize::try_from(left).unwrap_or(PIECE))];
+        let mut blob = vec![0; CHUNK_BYTES.min(usize::try_from(left).unwrap_or(CHUNK_BYTES))];
         file.read_exact(&mut blob).map_err(failed)?;
         left -= blob.len() as u64;
         hash.update(&blob);
@@ -237,17 +234,17 @@ fn send_snapshot(server: &Server, out: &Pieces) -> Result<(), Status> {
     Ok(())
 }
 
-/// Gives whether anybody is there.
-fn send(out: &Pieces, remaining_bytes: u64, blob: Vec<u8>) -> bool {
-    let piece = pb::SnapshotResponse {
+/// Sends one chunk. Returns false if the client has disconnected.
+fn send(out: &ChunkSender, remaining_bytes: u64, blob: Vec<u8>) -> bool {
+    let chunk = pb::SnapshotResponse {
         remaining_bytes,
         blob,
         ..Default::default()
     };
-    out.blocking_send(Ok(piece)).is_ok()
+    out.blocking_send(Ok(chunk)).is_ok()
 }
 
-/// A copy without a name, so that nothing stays whatever happens.
+/// Copies the database to a file that is unlinked at once, so that no temporary file is left behind.
 fn copy(server: &Server) -> anyhow::Result<File> {
     let name = format!("client-{:016x}.snap.tmp", server.next_id());
     let path: PathBuf = server

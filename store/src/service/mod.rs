@@ -28,17 +28,15 @@ use crate::bugs::Bug;
 use crate::config::{Tls, Url};
 use crate::server::{Caller, Server};
 
-/// A message may be larger than a request by this much (server/etcdmain/config.go).
+/// A gRPC message may exceed the maximum request size by this much (server/etcdmain/config.go).
 const OVERHEAD: usize = 512 << 10;
-/// How long requests that are under way get when the member ends.
-const LAST_REQUESTS: Duration = Duration::from_secs(1);
+/// How long in-flight requests may continue after a shutdown begins.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
-/// Where clients are listened to.
 pub struct Listeners(Vec<(TcpIncoming, Url, SocketAddr)>);
 
 impl Listeners {
-    /// Binds the client URLs, so that a port which is taken is found before anything else is done.
-    /// Fails when one cannot be bound.
+    /// Binds the client URLs. Called first, so that a port conflict is detected early.
     pub fn bind(urls: &[Url]) -> anyhow::Result<Self> {
         let addresses = crate::server::listen(urls)?;
         let bound = urls.iter().zip(addresses).map(|(url, address)| {
@@ -50,8 +48,7 @@ impl Listeners {
         bound.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Serves clients until the server is to end.
-    /// Fails when the certificates are none, or listening fails.
+    /// Serves clients until shutdown. Fails if the certificates are invalid or a listener fails.
     pub async fn serve(self, server: &Arc<Server>) -> anyhow::Result<()> {
         let mut tasks = JoinSet::new();
         for (incoming, url, address) in self.0 {
@@ -78,7 +75,7 @@ impl Listeners {
         };
         let late = async {
             server.ending().await;
-            tokio::time::sleep(LAST_REQUESTS).await;
+            tokio::time::sleep(SHUTDOWN_GRACE).await;
         };
         tokio::select! {
             result = all => result,
@@ -97,12 +94,12 @@ fn router(server: &Arc<Server>, tls: Option<&Tls>) -> anyhow::Result<Router> {
         }
         builder = builder.tls_config(config)?;
     }
-    let most = server.config().max_request_bytes + OVERHEAD;
+    let max_bytes = server.config().max_request_bytes + OVERHEAD;
     let own = || Arc::clone(server);
     macro_rules! sized {
         ($service:expr) => {
             $service
-                .max_decoding_message_size(most)
+                .max_decoding_message_size(max_bytes)
                 .max_encoding_message_size(usize::MAX)
         };
     }
@@ -127,16 +124,16 @@ fn router(server: &Arc<Server>, tls: Option<&Tls>) -> anyhow::Result<Router> {
         .add_service(HealthServer::new(health::HealthService::new(own()))))
 }
 
-/// What every request is asked first, as by etcd's interceptors (api/v3rpc/interceptor.go): whether
-/// a learner may answer it, and whether there is the leader that it requires.
+/// Runs the checks of etcd's interceptors (api/v3rpc/interceptor.go): that a learner may serve the request,
+/// and that there is a leader if the request requires one.
 /// Fails with [`Error::NotSupportedForLearner`], [`Error::NoLeader`].
 #[allow(clippy::result_large_err)]
 pub(crate) fn admit<T>(
     server: &Server,
     request: &Request<T>,
-    learner_may: bool,
+    learner_allowed: bool,
 ) -> Result<Caller, Status> {
-    if !learner_may && server.is_learner() {
+    if !learner_allowed && server.is_learner() {
         return Err(Error::NotSupportedForLearner.into());
     }
     if requires_leader(request) && server.status().leader == 0 {
@@ -152,7 +149,7 @@ fn caller(metadata: &MetadataMap) -> Caller {
     }
 }
 
-/// Whether a stream is to end, by [`Error::NoLeader`], when [`Server::leader_lost`] comes back.
+/// Whether the request requires a leader. Such a stream fails with [`Error::NoLeader`] after [`Server::leader_lost`].
 pub(crate) fn requires_leader<T>(request: &Request<T>) -> bool {
     request
         .metadata()
@@ -170,7 +167,7 @@ impl watch::Host for Server {
 
     async fn may_watch(&self, metadata: &MetadataMap, key: &[u8], end: &[u8]) -> Result<(), Error> {
         let who = self.who(&caller(metadata)).await?.unwrap_or_default();
-        // Planted GHSA-xg4h-6gfc-h4m8: the right code asks for all keys from this one on.
+        // Planted GHSA-xg4h-6gfc-h4m8: the correct code checks permission for the whole open-ended range.
         let end = match end {
             [0] if self.bugs().has(Bug::WatchToTheEnd) => &[],
             end => end,

@@ -1,5 +1,5 @@
-//! The Watch service, as in etcd's server/etcdserver/api/v3rpc/watch.go: requests go to the hub,
-//! and whatever the hub delivers goes to the client, in that order.
+//! The Watch service, as in etcd's server/etcdserver/api/v3rpc/watch.go. Forwards requests to the [`Hub`],
+//! and the hub's deliveries to the client, in order.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -23,33 +23,29 @@ use crate::bugs::Bug;
 use crate::mvcc::{RangeOptions, Store};
 use crate::watch::{Closed, Delivery, Hub, Stream, WatchSpec};
 
-/// Progress is not reported more often.
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// A response may be larger than a request by this much before it is sent in fragments.
+/// A response is fragmented once it exceeds the maximum request size by this much.
 const OVERHEAD: usize = 512 << 10;
-/// The id of a watch that does not exist, and of all watches of a stream.
+/// The watch ID in responses about a rejected watch, or about all watches of a stream.
 const NO_ID: i64 = -1;
 
-/// What watching needs from its member.
+/// The member functionality that the Watch service depends on.
 pub trait Host: Send + Sync + 'static {
-    /// A header with this revision.
     fn header(&self, rev: i64) -> ResponseHeader;
-    /// Whether the client that sent this metadata may read a range (conventions of [`WatchSpec`]).
-    /// The error: what etcd's `IsRangePermitted` refuses with.
+    /// Checks that the client that sent this metadata may read a range, given as in [`WatchSpec`].
+    /// Fails with the errors of etcd's `IsRangePermitted`.
     fn may_watch(
         &self,
         metadata: &MetadataMap,
         key: &[u8],
         end: &[u8],
     ) -> impl Future<Output = Result<(), Error>> + Send;
-    /// Whether streams are served at all.
+    /// Checks that this member serves streams.
     /// Fails with [`Error::NotSupportedForLearner`].
     fn serves_streams(&self) -> Result<(), Error>;
-    /// Whether the member knows a leader.
     fn has_leader(&self) -> bool;
-    /// Returns when the member had no leader for three election timeouts.
+    /// Waits until the member has had no leader for three election timeouts.
     fn leader_lost(&self) -> impl Future<Output = ()> + Send;
-    /// `--max-request-bytes`.
     fn max_request_bytes(&self) -> usize;
 }
 
@@ -59,7 +55,6 @@ pub struct WatchService<H> {
 }
 
 impl<H: Host> WatchService<H> {
-    /// Serves the watches of a hub.
     pub fn new(hub: Arc<Hub>, host: Arc<H>) -> Self {
         Self { hub, host }
     }
@@ -75,7 +70,7 @@ impl<H: Host> Watch for WatchService<H> {
     ) -> Result<Response<Self::WatchStream>, Status> {
         self.host.serves_streams()?;
         let (metadata, _, requests) = request.into_parts();
-        let needs_leader = metadata.get("hasleader").is_some_and(|it| it == "true");
+        let needs_leader = metadata.get("hasleader").is_some_and(|item| item == "true");
         if needs_leader && !self.host.has_leader() {
             return Err(Error::NoLeader.into());
         }
@@ -95,7 +90,7 @@ impl<H: Host> Watch for WatchService<H> {
             };
             drop(session);
             if let Some(status) = end {
-                // A client that is gone needs no reason.
+                // The client may have disconnected.
                 let _ = out.send(Err(status)).await;
             }
         });
@@ -103,7 +98,6 @@ impl<H: Host> Watch for WatchService<H> {
     }
 }
 
-/// One stream of a client.
 struct Session<H> {
     hub: Arc<Hub>,
     host: Arc<H>,
@@ -111,8 +105,8 @@ struct Session<H> {
     out: mpsc::Sender<Result<WatchResponse, Status>>,
 }
 
-/// What a client wants of a watch.
-struct Wishes {
+/// The per-watch state needed to build responses.
+struct WatchOptions {
     prev_kv: bool,
     fragment: bool,
     progress_notify: bool,
@@ -121,8 +115,8 @@ struct Wishes {
 }
 
 impl<H: Host> Session<H> {
-    /// Does what the client asks. Gives the reason when the stream has to end; not when the client
-    /// has only nothing more to ask.
+    /// Handles the client's requests. Returns when the stream must end, with the error if there is one.
+    /// The stream stays open if the client only closes its sending side.
     async fn receive(
         &self,
         mut requests: Streaming<WatchRequest>,
@@ -156,7 +150,7 @@ impl<H: Host> Session<H> {
         create: WatchCreateRequest,
         metadata: &MetadataMap,
     ) -> Result<(), Closed> {
-        let filtered = |filter| create.filters().any(|it| it == filter);
+        let filtered = |filter| create.filters().any(|item| item == filter);
         let mut spec = WatchSpec {
             start_rev: create.start_revision,
             prev_kv: create.prev_kv,
@@ -173,14 +167,13 @@ impl<H: Host> Session<H> {
         let allowed = self.host.may_watch(metadata, &spec.key, &spec.end);
         match allowed.await {
             Ok(()) => self.stream.watch(create.watch_id, spec).await,
-            Err(error) => self.stream.refuse(refusal(error)).await,
+            Err(error) => self.stream.refuse(cancel_reason(error)).await,
         }
     }
 
     async fn progress(&self) -> Result<(), Closed> {
-        // Planted #15220: the answer is the current revision, and goes past whatever still waits
-        // to be sent. The right code lets the hub answer behind the events, once all watches of
-        // the stream are synced.
+        // Planted #15220: responds with the current revision at once, overtaking queued events. The
+        // correct code queues the response behind the events, once all watches of the stream are synced.
         if self.hub.bugs().has(Bug::ProgressAhead) {
             let response = self.response(NO_ID, self.hub.store().rev());
             return self.out.send(Ok(response)).await.map_err(|_| Closed);
@@ -189,18 +182,17 @@ impl<H: Host> Session<H> {
         blocking(move || stream.progress_all()).await
     }
 
-    /// Sends what is delivered until the client is gone.
     async fn send(&self, mut deliveries: mpsc::Receiver<Delivery>) -> Option<Status> {
         let mut watches = HashMap::new();
         let period = self.hub.progress_interval().max(MIN_PROGRESS_INTERVAL);
-        // Streams that begin together shall not report together: up to a tenth more.
+        // Add up to 10% of jitter, so that streams opened together do not report together.
         let jitter = RandomState::new().hash_one(0) % 1000;
         let period = period + period.mul_f64(jitter as f64 / 10_000.0);
         let mut ticks = interval_at(Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             let sent = tokio::select! {
-                delivery = deliveries.recv() => self.pass_on(delivery?, &mut watches).await,
+                delivery = deliveries.recv() => self.forward(delivery?, &mut watches).await,
                 _ = ticks.tick() => self.report(&mut watches).await,
                 () = self.out.closed() => Err(Closed),
             };
@@ -208,20 +200,20 @@ impl<H: Host> Session<H> {
         }
     }
 
-    /// Asks for the progress of the watches that got nothing for a tick.
-    async fn report(&self, watches: &mut HashMap<i64, Wishes>) -> Result<(), Closed> {
-        let wanting = watches.iter_mut().filter(|(_, it)| it.progress_notify);
+    /// Requests a progress notification for each watch that received nothing since the last tick.
+    async fn report(&self, watches: &mut HashMap<i64, WatchOptions>) -> Result<(), Closed> {
+        let wanting = watches.iter_mut().filter(|(_, item)| item.progress_notify);
         let quiet: Vec<i64> = wanting
-            .filter_map(|(id, it)| std::mem::replace(&mut it.quiet, true).then_some(*id))
+            .filter_map(|(id, item)| std::mem::replace(&mut item.quiet, true).then_some(*id))
             .collect();
         let stream = self.stream.clone();
         blocking(move || quiet.into_iter().for_each(|id| stream.progress(id))).await
     }
 
-    async fn pass_on(
+    async fn forward(
         &self,
         delivery: Delivery,
-        watches: &mut HashMap<i64, Wishes>,
+        watches: &mut HashMap<i64, WatchOptions>,
     ) -> Result<(), Closed> {
         let responses = match delivery {
             Delivery::Created {
@@ -231,13 +223,13 @@ impl<H: Host> Session<H> {
                 progress_notify,
                 fragment,
             } => {
-                let wishes = Wishes {
+                let options = WatchOptions {
                     prev_kv,
                     fragment,
                     progress_notify,
                     quiet: true,
                 };
-                watches.insert(watch_id, wishes);
+                watches.insert(watch_id, options);
                 let mut response = self.response(watch_id, rev);
                 response.created = true;
                 vec![response]
@@ -263,7 +255,7 @@ impl<H: Host> Session<H> {
             } => {
                 // etcd leaves the revision out here.
                 let mut response = self.response(watch_id, 0);
-                // As in etcd, where revision 0 was compacted a watch from before ends silently.
+                // As in etcd, if the compaction revision is 0, the watch ends without `canceled` being set.
                 response.canceled = compact_rev != 0;
                 response.compact_revision = compact_rev;
                 self.prepare(response, None).await?
@@ -275,8 +267,8 @@ impl<H: Host> Session<H> {
             } => {
                 let mut response = self.response(watch_id, rev);
                 response.events = events;
-                let wishes = watches.get_mut(&watch_id);
-                self.prepare(response, wishes).await?
+                let options = watches.get_mut(&watch_id);
+                self.prepare(response, options).await?
             }
         };
         for response in responses {
@@ -285,15 +277,15 @@ impl<H: Host> Session<H> {
         Ok(())
     }
 
-    /// Adds what a watch wants, where waiting holds nobody else.
+    /// Adds `prev_kv` and fragments the response if the watch asked for it. Runs on a blocking thread.
     async fn prepare(
         &self,
         mut response: WatchResponse,
-        wishes: Option<&mut Wishes>,
+        options: Option<&mut WatchOptions>,
     ) -> Result<Vec<WatchResponse>, Closed> {
-        let (prev_kv, fragment) = wishes.map_or((false, false), |wishes| {
-            wishes.quiet = false;
-            (wishes.prev_kv, wishes.fragment)
+        let (prev_kv, fragment) = options.map_or((false, false), |options| {
+            options.quiet = false;
+            (options.prev_kv, options.fragment)
         });
         let (hub, max) = (self.hub.clone(), self.host.max_request_bytes() + OVERHEAD);
         blocking(move || {
@@ -321,7 +313,7 @@ impl<H: Host> Session<H> {
     }
 }
 
-/// Runs what may wait, for the store or in a failpoint, on a thread of its own.
+/// Runs work that may block, on the store or in a failpoint, on a blocking thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Closed> {
@@ -333,8 +325,8 @@ async fn blocking<T: Send + 'static>(
     }
 }
 
-/// The text of a refusal: etcd sends the gRPC error as Go prints it.
-fn refusal(error: Error) -> String {
+/// Formats the cancel reason of a rejected watch. etcd sends the gRPC error as Go prints it.
+fn cancel_reason(error: Error) -> String {
     let error = match error {
         Error::InvalidAuthToken | Error::AuthOldRevision | Error::UserEmpty => error,
         _ => Error::PermissionDenied,
@@ -342,7 +334,7 @@ fn refusal(error: Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
-/// The pair that an event replaced; none when it created the key, or when that is compacted.
+/// The pair that an event replaced; `None` if the event created the key or the old pair is compacted.
 fn previous(store: &Store, event: &Event) -> Option<KeyValue> {
     let kv = event.kv.as_ref()?;
     if event.r#type() == EventType::Put && kv.create_revision == kv.mod_revision {
@@ -356,7 +348,7 @@ fn previous(store: &Store, event: &Event) -> Option<KeyValue> {
     before.ok()?.kvs.pop()
 }
 
-/// Splits a response of `max` bytes or more between events; all parts but the last are marked.
+/// Splits a response of `max` bytes or more at event boundaries. All parts but the last have `fragment` set.
 fn fragments(mut response: WatchResponse, max: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < max || response.events.len() < 2 {
         return vec![response];

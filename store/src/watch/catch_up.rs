@@ -1,26 +1,24 @@
-//! Two background threads: one reads history for unsynced watchers, one offers full
-//! streams again what they had no room for.
+//! Two background threads: one reads history for unsynced watchers, and the other retries deliveries
+//! to victims (watchers whose stream was full).
 
 use std::io;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use super::group::{Group, State, Window};
+use super::group::{State, WatcherGroup, Window};
 use crate::mvcc::Store;
 
-/// The pause between two readings of history when nobody got further.
 const SYNC_PAUSE: Duration = Duration::from_millis(100);
-/// The pause between two offers to full streams.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// A window has at most so many revisions (etcd's `watchBatchMaxRevs`) …
+/// The maximum number of revisions in a window (etcd's `watchBatchMaxRevs`).
 const WINDOW_REVISIONS: i64 = 1000;
-/// … and ends when it has so many bytes.
+/// A window also ends once it has this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
-/// It is read in steps of so many revisions.
+/// The number of revisions read from the store at a time.
 const STEP: i64 = 50;
 
-pub(super) fn start(store: &Arc<Store>, group: &Arc<Group>) -> Vec<JoinHandle<()>> {
+pub(super) fn start(store: &Arc<Store>, group: &Arc<WatcherGroup>) -> Vec<JoinHandle<()>> {
     let (for_sync, for_retry, store) = (group.clone(), group.clone(), store.clone());
     let sync = Builder::new()
         .name("watch-sync".into())
@@ -33,19 +31,16 @@ pub(super) fn start(store: &Arc<Store>, group: &Arc<Group>) -> Vec<JoinHandle<()
         .unwrap_or_else(|error| crate::fatal!("cannot start a thread", "error": error.to_string()))
 }
 
-/// Blocks until there is work. False once the group is stopped.
-fn wait_for(group: &Group, has_work: fn(&State) -> bool) -> bool {
+/// Blocks until there is work. Returns false once the group is stopped.
+fn wait_for(group: &WatcherGroup, has_work: fn(&State) -> bool) -> bool {
     let mut state = group.lock();
     while !state.stopped && !has_work(&state) {
-        state = group
-            .bell
-            .wait(state)
-            .expect("nobody panicked with watchers");
+        state = group.wakeup.wait(state).expect("lock poisoned");
     }
     !state.stopped
 }
 
-fn sync(store: &Store, group: &Group) {
+fn sync(store: &Store, group: &WatcherGroup) {
     while wait_for(group, State::has_unsynced) {
         fail::fail_point!("beforeSyncWatchers");
         if !pass(store, group) {
@@ -54,8 +49,8 @@ fn sync(store: &Store, group: &Group) {
     }
 }
 
-/// Reads one window for the watcher furthest behind. Whether anybody got further.
-fn pass(store: &Store, group: &Group) -> bool {
+/// Reads one window for the watcher that is furthest behind. Returns whether any watcher made progress.
+fn pass(store: &Store, group: &WatcherGroup) -> bool {
     let compact_rev = store.compact_rev();
     let from = {
         let mut state = group.lock();
@@ -89,11 +84,11 @@ fn read(store: &Store, from: i64) -> Window {
     }
 }
 
-fn retry(group: &Group) {
+fn retry(group: &WatcherGroup) {
     while wait_for(group, State::has_victims) {
         fail::fail_point!("beforeMoveVictims");
         let mut state = group.lock();
-        let moved = state.offer_again();
+        let moved = state.retry_victims();
         drop(state);
         if moved {
             group.wake();
@@ -103,11 +98,11 @@ fn retry(group: &Group) {
     }
 }
 
-/// Waits, but not for a group that is stopped.
-fn pause(group: &Group, time: Duration) {
+/// Sleeps for `time`, or until the group is stopped.
+fn pause(group: &WatcherGroup, time: Duration) {
     let state = group.lock();
     let waited = group
-        .bell
+        .wakeup
         .wait_timeout_while(state, time, |state| !state.stopped);
-    drop(waited.expect("nobody panicked with watchers"));
+    drop(waited.expect("lock poisoned"));
 }

@@ -1,5 +1,5 @@
-//! All watchers, by stream and id, and what is done to them under one lock. The store is never
-//! asked anything under it: a writer that holds the store's locks waits for this one.
+//! All watchers, by stream and ID, under one lock. The store must never be called while this lock is held,
+//! because writers take it while holding the store's locks.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,22 +8,22 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use api::pb::mvccpb::Event;
 use tokio::sync::mpsc;
 
-use super::watcher::{Place, Watcher};
+use super::watcher::{SyncState, Watcher};
 use super::{Delivery, WatchSpec};
 use crate::bugs::{Bug, Bugs};
 use crate::mvcc::Observer;
 
-/// So many revisions the planted bug needs.
+/// The number of revisions after which the planted bug watch-silent takes effect.
 const SILENT_AFTER: i64 = 50;
 
-/// Why a watch is not created (server/mvcc/watcher.go).
+/// The reason why a watch cannot be created (server/mvcc/watcher.go).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum CreateError {
     EmptyRange,
     DuplicateId,
 }
 
-impl Refusal {
+impl CreateError {
     pub(super) fn reason(self) -> &'static str {
         match self {
             Self::EmptyRange => "mvcc: watcher range is empty",
@@ -32,26 +32,26 @@ impl Refusal {
     }
 }
 
-/// A stretch of history: every change with `from <= revision < end`.
+/// A section of history: every change with `from <= revision < end`.
 #[derive(Debug)]
 pub(super) struct Window {
     pub(super) from: i64,
     pub(super) end: i64,
-    /// The store's revision when it was read; `end` is at most one more.
+    /// The store's revision when the window was read. `end` is at most `rev + 1`.
     pub(super) rev: i64,
-    /// What was compacted when it had been read: changes below may be missing from it.
+    /// The compaction revision after the window was read. Changes below it may be missing.
     pub(super) compact_rev: i64,
     pub(super) events: Vec<Event>,
 }
 
-/// The watchers, and the bell that the threads wait for.
-pub(super) struct Group {
+/// The watchers, and the condition variable that wakes the background threads.
+pub(super) struct WatcherGroup {
     state: Mutex<State>,
-    pub(super) bell: Condvar,
+    pub(super) wakeup: Condvar,
 }
 
 pub(super) struct State {
-    /// The revision that the group was notified of last.
+    /// The last revision that the group was notified of.
     notified: i64,
     watchers: BTreeMap<(u64, i64), Watcher>,
     /// The id that each stream tries first for its next watch.
@@ -60,7 +60,7 @@ pub(super) struct State {
     bugs: Bugs,
 }
 
-impl Group {
+impl WatcherGroup {
     pub(super) fn new(rev: i64, bugs: Bugs) -> Self {
         let state = State {
             notified: rev,
@@ -71,16 +71,16 @@ impl Group {
         };
         Self {
             state: Mutex::new(state),
-            bell: Condvar::new(),
+            wakeup: Condvar::new(),
         }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panicked with watchers")
+        self.state.lock().expect("lock poisoned")
     }
 
     pub(super) fn wake(&self) {
-        self.bell.notify_all();
+        self.wakeup.notify_all();
     }
 
     pub(super) fn stop(&self) {
@@ -89,18 +89,18 @@ impl Group {
     }
 }
 
-impl Observer for Group {
+impl Observer for WatcherGroup {
     fn changed(&self, rev: i64, events: &[Event]) {
         let mut state = self.lock();
         state.notified = rev;
         let mut victims = false;
         let silent = state.bugs.has(Bug::WatchSilent);
         for watcher in state.watchers.values_mut() {
-            // Planted watch-silent: the right code notifies every watch that is synced.
+            // Planted watch-silent: the correct code notifies every synced watcher.
             if silent && rev > watcher.min_rev + SILENT_AFTER {
                 continue;
             }
-            if watcher.place == Place::Synced {
+            if watcher.sync_state == SyncState::Synced {
                 let picked = watcher.pick(events);
                 if watcher.offer(rev, picked) {
                     watcher.min_rev = rev + 1;
@@ -117,13 +117,13 @@ impl Observer for Group {
         let mut state = self.lock();
         let State { notified, bugs, .. } = *state;
         for watcher in state.watchers.values_mut() {
-            if watcher.place == Place::Synced {
-                // Planted #15271: a watcher that was synced begins where it once became so. The right
-                // code goes on after what the watcher got.
+            if watcher.sync_state == SyncState::Synced {
+                // Planted #15271: a synced watcher restarts from the revision at which it became synced.
+                // The correct code resumes after the last delivered revision.
                 if !bugs.has(Bug::WatchRepeats) {
                     watcher.min_rev = watcher.min_rev.max(notified + 1);
                 }
-                watcher.place = Place::Unsynced;
+                watcher.sync_state = SyncState::Unsynced;
             }
         }
         state.notified = rev;
@@ -132,7 +132,7 @@ impl Observer for Group {
 }
 
 impl State {
-    /// Adds a watch; `rev` is the store's current revision. Gives its id.
+    /// Adds a watch and returns its ID. `rev` is the store's current revision.
     pub(super) fn add(
         &mut self,
         stream: u64,
@@ -140,9 +140,9 @@ impl State {
         spec: &WatchSpec,
         rev: i64,
         to: &mpsc::Sender<Delivery>,
-    ) -> Result<i64, Refusal> {
+    ) -> Result<i64, CreateError> {
         if !spec.end.is_empty() && spec.end != [0] && spec.key >= spec.end {
-            return Err(Refusal::EmptyRange);
+            return Err(CreateError::EmptyRange);
         }
         let id = if id == 0 {
             let next = self.next_ids.entry(stream).or_default();
@@ -152,7 +152,7 @@ impl State {
             *next += 1;
             *next - 1
         } else if self.watchers.contains_key(&(stream, id)) {
-            return Err(Refusal::DuplicateId);
+            return Err(CreateError::DuplicateId);
         } else {
             id
         };
@@ -161,12 +161,12 @@ impl State {
             start => start,
         };
         let mut watcher = Watcher::new(id, spec, min_rev, to.clone());
-        watcher.settle(self.notified);
+        watcher.update_sync_state(self.notified);
         self.watchers.insert((stream, id), watcher);
         Ok(id)
     }
 
-    /// Whether there was such a watch.
+    /// Removes a watch. Returns whether it existed.
     pub(super) fn remove(&mut self, stream: u64, id: i64) -> bool {
         self.watchers.remove(&(stream, id)).is_some()
     }
@@ -176,47 +176,54 @@ impl State {
         self.watchers.retain(|(of, _), _| *of != stream);
     }
 
-    /// Delivers the revision if all these watches of a stream have been offered everything up to it.
-    pub(super) fn progress_if_synced(&self, stream: u64, ids: RangeInclusive<i64>, answer_as: i64) {
+    /// Sends a progress notification if all these watches of a stream are synced.
+    pub(super) fn progress_if_synced(
+        &self,
+        stream: u64,
+        ids: RangeInclusive<i64>,
+        response_id: i64,
+    ) {
         let notified = self.notified;
         let keys = (stream, *ids.start())..=(stream, *ids.end());
         let mut watchers = self.watchers.range(keys).map(|(_, watcher)| watcher);
-        // One that caught up may have read what the group is still to be notified of.
+        // A watcher that caught up from history may be ahead of the last notified revision.
         let synced = |watcher: &Watcher| {
-            watcher.place == Place::Synced
+            watcher.sync_state == SyncState::Synced
                 && watcher.start_rev <= notified
                 && watcher.min_rev <= notified + 1
         };
         let Some(first) = watchers.next() else { return };
         if synced(first) && watchers.all(synced) {
             let progress = Delivery::Progress {
-                watch_id: answer_as,
+                watch_id: response_id,
                 rev: notified,
             };
-            // In a full stream there are events, which say as much: as in etcd, it is left out.
+            // As in etcd, drop the notification if the stream is full: its queued events also show progress.
             let _ = first.send(progress);
         }
     }
 
     pub(super) fn has_unsynced(&self) -> bool {
-        self.any(|place| *place == Place::Unsynced)
+        self.any(|sync_state| *sync_state == SyncState::Unsynced)
     }
 
     pub(super) fn has_victims(&self) -> bool {
-        self.any(|place| matches!(place, Place::Victim(_)))
+        self.any(|sync_state| matches!(sync_state, SyncState::Victim(_)))
     }
 
-    fn any(&self, is: impl Fn(&Place) -> bool) -> bool {
-        self.watchers.values().any(|watcher| is(&watcher.place))
+    fn any(&self, is: impl Fn(&SyncState) -> bool) -> bool {
+        self.watchers
+            .values()
+            .any(|watcher| is(&watcher.sync_state))
     }
 
     fn unsynced(&mut self) -> impl Iterator<Item = &mut Watcher> {
         self.watchers
             .values_mut()
-            .filter(|watcher| watcher.place == Place::Unsynced)
+            .filter(|watcher| watcher.sync_state == SyncState::Unsynced)
     }
 
-    /// Cancels watchers that need what is compacted.
+    /// Cancels the watchers whose next revision is compacted.
     pub(super) fn cancel_compacted(&mut self, compact_rev: i64) {
         let State { notified, bugs, .. } = *self;
         for watcher in self.unsynced() {
@@ -228,19 +235,19 @@ impl State {
                 compact_rev,
             };
             match watcher.send(canceled) {
-                Ok(()) => watcher.place = Place::Compacted,
-                // Planted #17529: the watcher goes on from now, as if it had missed nothing. The
-                // right code leaves it as it is, and cancels it when the stream has room.
+                Ok(()) => watcher.sync_state = SyncState::Compacted,
+                // Planted #17529: the watcher skips to the current revision. The correct code leaves it
+                // unsynced, and cancels it once the stream has room.
                 Err(_) if bugs.has(Bug::WatchSkips) => {
                     watcher.min_rev = notified + 1;
-                    watcher.place = Place::Synced;
+                    watcher.sync_state = SyncState::Synced;
                 }
                 Err(_) => {}
             }
         }
     }
 
-    /// The first revision that history has to be read from, for watchers that are not compacted.
+    /// The lowest revision that an unsynced watcher needs, ignoring compacted watchers.
     pub(super) fn read_from(&mut self, compact_rev: i64) -> Option<i64> {
         self.unsynced()
             .map(|watcher| watcher.min_rev)
@@ -248,50 +255,50 @@ impl State {
             .min()
     }
 
-    /// Offers a stretch of history to those that need it. Whether anybody got further.
+    /// Offers a window of history to the unsynced watchers. Returns whether any made progress.
     pub(super) fn offer_window(&mut self, window: &Window) -> bool {
         let State { notified, bugs, .. } = *self;
-        let mut further = false;
+        let mut progressed = false;
         for watcher in self.unsynced() {
             if watcher.min_rev > window.rev {
-                // Planted #20221: it starts now, whatever it asked for. The right code keeps a
-                // start that is still to come.
+                // Planted #20221: the watcher starts at the current revision. The correct code keeps
+                // its future start revision.
                 if bugs.has(Bug::WatchEarly) {
                     watcher.min_rev = window.rev + 1;
                 }
-                watcher.settle(notified);
-                further = true;
+                watcher.update_sync_state(notified);
+                progressed = true;
             } else if watcher.min_rev >= window.from.max(window.compact_rev)
                 && watcher.min_rev < window.end
             {
                 let picked = watcher.pick(&window.events);
                 watcher.min_rev = window.end;
                 if !watcher.offer(window.rev, picked) {
-                    watcher.settle(notified);
+                    watcher.update_sync_state(notified);
                 }
-                further = true;
+                progressed = true;
             }
         }
-        further
+        progressed
     }
 
-    /// Offers victims again what they have not got. Whether anybody took it.
-    pub(super) fn offer_again(&mut self) -> bool {
+    /// Retries the victims' pending deliveries. Returns whether any succeeded.
+    pub(super) fn retry_victims(&mut self) -> bool {
         let notified = self.notified;
-        let mut further = false;
+        let mut progressed = false;
         for watcher in self.watchers.values_mut() {
-            match std::mem::replace(&mut watcher.place, Place::Unsynced) {
-                Place::Victim(delivery) => match watcher.send(delivery) {
+            match std::mem::replace(&mut watcher.sync_state, SyncState::Unsynced) {
+                SyncState::Victim(delivery) => match watcher.send(delivery) {
                     Ok(()) => {
-                        watcher.settle(notified);
-                        further = true;
+                        watcher.update_sync_state(notified);
+                        progressed = true;
                     }
-                    Err(delivery) => watcher.place = Place::Victim(delivery),
+                    Err(delivery) => watcher.sync_state = SyncState::Victim(delivery),
                 },
-                place => watcher.place = place,
+                sync_state => watcher.sync_state = sync_state,
             }
         }
-        further
+        progressed
     }
 }
 
@@ -301,7 +308,7 @@ mod tests {
 
     #[test]
     fn progress_does_not_fall_behind_events_that_were_read_ahead() {
-        let group = Group::new(1, Bugs::default());
+        let group = WatcherGroup::new(1, Bugs::default());
         let (to, mut from) = mpsc::channel(8);
         let spec = WatchSpec {
             start_rev: 1,

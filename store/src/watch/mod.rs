@@ -1,13 +1,13 @@
 //! Watchers: synced ones are notified by the writer, unsynced ones catch up from the backend, as
 //! in etcd's server/mvcc/watchable_store.go.
 //!
-//! A watcher is in one of four places. *Synced*: it was offered everything up to the revision that
-//! the hub was notified of last. *Unsynced*: one thread reads the history for it, a window at a time.
-//! *Victim*: its stream was full, and another thread offers it its last batch again. *Compacted*:
-//! it was cancelled, and keeps its id until the client cancels it, too.
+//! A watcher is in one of four states. *Synced*: it has all events up to the last notified revision.
+//! *Unsynced*: a background thread reads history for it, one window at a time. *Victim*: its stream was
+//! full, and another thread retries its last batch. *Compacted*: it was cancelled by a compaction, and
+//! keeps its ID until the client also cancels it.
 //!
-//! All that a stream gets goes through one bounded channel, in order: nothing can overtake events,
-//! and a slow reader costs no more than a full channel and a batch for each of its watches.
+//! Each stream has one bounded, ordered channel, so nothing can overtake events. A slow reader uses at most
+//! a full channel plus one batch per watch.
 
 mod catch_up;
 mod group;
@@ -24,35 +24,33 @@ use tokio::sync::mpsc;
 
 use crate::bugs::Bugs;
 use crate::mvcc::Store;
-use group::Group;
+use group::WatcherGroup;
 
-/// So many deliveries wait in a stream at most (etcd's `chanBufLen`).
+/// The capacity of a stream's channel (etcd's `chanBufLen`).
 pub const STREAM_BUFFER: usize = 128;
 
 #[derive(Clone, Debug, Default)]
 pub struct WatchSpec {
-    /// The first key, or the only one; empty is the smallest.
+    /// The first or only key. An empty key means the smallest key.
     pub key: Vec<u8>,
-    /// Where the range ends: empty for one key, `[0]` for all from `key` on.
+    /// The end of the range: empty for a single key, `[0]` for all keys from `key` on.
     pub end: Vec<u8>,
-    /// The first revision to deliver; 0: the one after the current.
+    /// The first revision to deliver; 0 means the next revision.
     pub start_rev: i64,
-    /// Whether events shall carry the pair they replaced.
+    /// Whether events include the previous key-value pair.
     pub prev_kv: bool,
-    /// Whether the watch shall be notified of revisions now and then when nothing happens.
+    /// Whether to send periodic progress notifications while there are no events.
     pub progress_notify: bool,
     /// Whether a large delivery may be sent in parts.
     pub fragment: bool,
-    /// Leave out puts.
     pub no_put: bool,
-    /// Leave out deletions.
     pub no_delete: bool,
 }
 
-/// What a watch stream gets, in order.
+/// A message to a watch stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Delivery {
-    /// A watch is there; the store was at `rev`.
+    /// A watch was created while the store was at `rev`.
     Created {
         watch_id: i64,
         rev: i64,
@@ -60,20 +58,31 @@ pub enum Delivery {
         progress_notify: bool,
         fragment: bool,
     },
-    /// A watch was not created.
-    Refused { rev: i64, reason: String },
-    /// Changes: all of a revision that the watch is for, oldest first. `prev_kv` is empty.
+    Refused {
+        rev: i64,
+        reason: String,
+    },
+    /// The watch's events, oldest first and without `prev_kv`. A revision is never split across deliveries.
     Events {
         watch_id: i64,
         rev: i64,
         events: Vec<Event>,
     },
-    /// Everything up to `rev` has been delivered: to this watch, or with id -1 to all of the stream.
-    Progress { watch_id: i64, rev: i64 },
-    /// The watch is cancelled: what it would need next is compacted.
-    Compacted { watch_id: i64, compact_rev: i64 },
-    /// The watch is cancelled, as asked.
-    Canceled { watch_id: i64, rev: i64 },
+    /// All events up to `rev` have been delivered to this watch or, if the ID is -1, to the whole stream.
+    Progress {
+        watch_id: i64,
+        rev: i64,
+    },
+    /// The watch was cancelled because its next revision is compacted.
+    Compacted {
+        watch_id: i64,
+        compact_rev: i64,
+    },
+    /// The watch was cancelled by the client.
+    Canceled {
+        watch_id: i64,
+        rev: i64,
+    },
 }
 
 /// The receiver of a stream's deliveries is gone.
@@ -83,7 +92,7 @@ pub struct Closed;
 /// All watchers of a member.
 pub struct Hub {
     store: Arc<Store>,
-    group: Arc<Group>,
+    group: Arc<WatcherGroup>,
     streams: AtomicU64,
     progress_interval: Duration,
     bugs: Bugs,
@@ -93,7 +102,7 @@ pub struct Hub {
 impl Hub {
     /// Watches the store, and starts the threads that let watchers catch up.
     pub fn new(store: Arc<Store>, progress_interval: Duration, bugs: Bugs) -> Arc<Self> {
-        let group = Arc::new(Group::new(store.rev(), bugs));
+        let group = Arc::new(WatcherGroup::new(store.rev(), bugs));
         store.observe(group.clone());
         let threads = catch_up::start(&store, &group);
         Arc::new(Self {
@@ -117,17 +126,15 @@ impl Hub {
         (stream, from)
     }
 
-    /// How often a quiet watch that asked for it is notified of the revision.
+    /// The interval between progress notifications for idle watches that requested them.
     pub fn progress_interval(&self) -> Duration {
         self.progress_interval
     }
 
-    /// The store that is watched.
     pub fn store(&self) -> &Arc<Store> {
         &self.store
     }
 
-    /// The bugs that are switched on.
     pub fn bugs(&self) -> Bugs {
         self.bugs
     }
@@ -152,14 +159,14 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Adds a watch with this id, or with one of the stream's choice (0). The answer,
+    /// Adds a watch with this ID, or with a generated ID if `id` is 0. The response,
     /// [`Delivery::Created`] or [`Delivery::Refused`], is delivered before the watch's first event.
     /// Waits while the stream is full.
     pub async fn watch(&self, id: i64, spec: WatchSpec) -> Result<(), Closed> {
         let permit = self.to.reserve().await.map_err(|_| Closed)?;
         let rev = self.hub.store.rev();
         let mut state = self.hub.group.lock();
-        let answer = match state.add(self.number, id, &spec, rev, &self.to) {
+        let response = match state.add(self.number, id, &spec, rev, &self.to) {
             Ok(watch_id) => Delivery::Created {
                 watch_id,
                 rev,
@@ -167,25 +174,25 @@ impl Stream {
                 progress_notify: spec.progress_notify,
                 fragment: spec.fragment,
             },
-            Err(refusal) => Delivery::Refused {
+            Err(error) => Delivery::Refused {
                 rev,
-                reason: refusal.reason().to_owned(),
+                reason: error.reason().to_owned(),
             },
         };
-        permit.send(answer);
+        permit.send(response);
         drop(state);
         self.hub.group.wake();
         Ok(())
     }
 
-    /// Answers a watch with a refusal that was found elsewhere.
+    /// Delivers the rejection of a watch that failed an earlier check, such as the permission check.
     pub async fn refuse(&self, reason: String) -> Result<(), Closed> {
         let rev = self.hub.store.rev();
         let refused = Delivery::Refused { rev, reason };
         self.to.send(refused).await.map_err(|_| Closed)
     }
 
-    /// Ends a watch, and delivers [`Delivery::Canceled`] after all that it got. An unknown id is
+    /// Cancels a watch, and delivers [`Delivery::Canceled`] after its queued events. An unknown ID is
     /// ignored, as in etcd.
     pub async fn cancel(&self, watch_id: i64) -> Result<(), Closed> {
         if !self.hub.group.lock().remove(self.number, watch_id) {
@@ -196,24 +203,24 @@ impl Stream {
         self.to.send(canceled).await.map_err(|_| Closed)
     }
 
-    /// Delivers [`Delivery::Progress`] for the whole stream if all its watches are synced, and
-    /// nothing otherwise (etcd's `RequestProgressAll`). Nor is there an answer, as in releases
-    /// after 3.5.16, while a watch starts at a revision to come.
+    /// Delivers [`Delivery::Progress`] for the whole stream if all its watches are synced (etcd's
+    /// `RequestProgressAll`). As in releases after 3.5.16, nothing is sent while a watch starts at a
+    /// future revision.
     pub fn progress_all(&self) {
         self.progress_of(i64::MIN..=i64::MAX, -1);
     }
 
-    /// The same for one watch.
+    /// Like [`Self::progress_all`], for a single watch.
     pub fn progress(&self, watch_id: i64) {
         self.progress_of(watch_id..=watch_id, watch_id);
     }
 
-    fn progress_of(&self, ids: RangeInclusive<i64>, answer_as: i64) {
+    fn progress_of(&self, ids: RangeInclusive<i64>, response_id: i64) {
         fail::fail_point!("beforeProgressIfSync");
         self.hub
             .group
             .lock()
-            .progress_if_synced(self.number, ids, answer_as);
+            .progress_if_synced(self.number, ids, response_id);
     }
 }
 

@@ -7,27 +7,25 @@ use tokio::sync::mpsc;
 use super::{Delivery, WatchSpec};
 use crate::mvcc::Keys;
 
-/// Where a watch is kept.
 #[derive(Debug, PartialEq)]
-pub(super) enum Place {
-    /// It was offered all that the group was notified of.
+pub(super) enum SyncState {
+    /// The watcher has all events up to the last notified revision.
     Synced,
-    /// History has to be read for it.
+    /// The watcher must catch up from history.
     Unsynced,
-    /// Its stream had no room for this.
+    /// The stream was full, so this delivery is still pending.
     Victim(Delivery),
-    /// It was cancelled because it fell behind a compaction.
+    /// The watcher was cancelled because it fell behind a compaction.
     Compacted,
 }
 
-/// A watch of a stream.
 #[derive(Debug)]
 pub(super) struct Watcher {
     pub(super) id: i64,
     pub(super) start_rev: i64,
-    /// The first revision that it has not been offered; kept exact while it is not synced.
+    /// The first revision not yet offered to the watcher. Only kept exact while it is not synced.
     pub(super) min_rev: i64,
-    pub(super) place: Place,
+    pub(super) sync_state: SyncState,
     key: Vec<u8>,
     end: Vec<u8>,
     no_put: bool,
@@ -41,7 +39,7 @@ impl Watcher {
             id,
             start_rev: spec.start_rev,
             min_rev,
-            place: Place::Unsynced,
+            sync_state: SyncState::Unsynced,
             key: spec.key.clone(),
             end: spec.end.clone(),
             no_put: spec.no_put,
@@ -50,7 +48,7 @@ impl Watcher {
         }
     }
 
-    /// Those of these events that it is for and has not been offered.
+    /// Selects the events that match this watch and have not been offered yet.
     pub(super) fn pick(&self, events: &[Event]) -> Vec<Event> {
         let wanted = |event: &&Event| {
             let passes_filter = match event.r#type() {
@@ -72,8 +70,8 @@ impl Watcher {
         keys.contains(key)
     }
 
-    /// Offers it a delivery; gives it back when the stream is full. Whether anybody still receives
-    /// is not asked: a stream whose receiver is gone is about to be dropped.
+    /// Tries to send a delivery, and returns it if the stream is full. A closed stream counts as success,
+    /// since it is about to be dropped.
     pub(super) fn send(&self, delivery: Delivery) -> Result<(), Delivery> {
         match self.to.try_send(delivery) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
@@ -81,8 +79,8 @@ impl Watcher {
         }
     }
 
-    /// Offers it events, if there are any; they stay with it when the stream is full. Whether it
-    /// became a victim.
+    /// Sends the events, if any. If the stream is full, the watcher keeps them, becomes a victim, and
+    /// returns true.
     pub(super) fn offer(&mut self, rev: i64, events: Vec<Event>) -> bool {
         if events.is_empty() {
             return false;
@@ -96,18 +94,18 @@ impl Watcher {
         match self.send(delivery) {
             Ok(()) => false,
             Err(delivery) => {
-                self.place = Place::Victim(delivery);
+                self.sync_state = SyncState::Victim(delivery);
                 true
             }
         }
     }
 
-    /// Puts it where it belongs when the group has been notified of revisions up to `notified`.
-    pub(super) fn settle(&mut self, notified: i64) {
-        self.place = if self.min_rev > notified {
-            Place::Synced
+    /// Marks the watcher as synced or unsynced, given the last notified revision.
+    pub(super) fn update_sync_state(&mut self, notified: i64) {
+        self.sync_state = if self.min_rev > notified {
+            SyncState::Synced
         } else {
-            Place::Unsynced
+            SyncState::Unsynced
         };
     }
 }

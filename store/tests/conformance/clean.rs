@@ -1,4 +1,4 @@
-//! Takes back what a sequence did, so that the next finds the members as new, but for revisions.
+//! Undoes a sequence's effects, so that the next one starts from the initial state, apart from revisions.
 
 use api::pb::etcdserverpb as pb;
 use tonic::Status;
@@ -10,7 +10,7 @@ use crate::step::Step;
 /// The passwords that sequences set.
 pub(crate) const PASSWORDS: &[&str] = &["p", "q", ""];
 
-/// Whether the pair is as new; if not, it has to be replaced.
+/// Resets both members. Returns false if that fails and the pair must be replaced.
 pub(crate) async fn clean(pair: &mut Pair, steps: &[Step]) -> bool {
     let more = steps.iter().any(|step| {
         ["Auth/", "Cluster/", "Maintenance/"]
@@ -24,7 +24,7 @@ pub(crate) async fn clean(pair: &mut Pair, steps: &[Step]) -> bool {
     matches!((reference, subject), (Ok(a), Ok(b)) if a == b && a.is_some())
 }
 
-/// The member's revision, if everything is gone.
+/// Resets a member, and returns its revision if that succeeded.
 async fn as_new(side: &mut Side, more: bool) -> Result<Option<i64>, Status> {
     side.streams.clear();
     if more {
@@ -102,7 +102,7 @@ async fn forget_auth(side: &Side) -> Result<(), Status> {
     Ok(())
 }
 
-/// A pair that has other members, or that calls itself otherwise, is replaced.
+/// Fails if the member list or the member's attributes changed, so that the pair is replaced.
 async fn forget_members(side: &Side) -> Result<(), Status> {
     let list = pb::MemberListRequest::default();
     let list: pb::MemberListResponse = side.ask("Cluster/MemberList", &list, None).await?;

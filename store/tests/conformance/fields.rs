@@ -1,6 +1,6 @@
-//! What is known of fields: which are not compared, and which are translated first.
+//! Lists the fields that are ignored, and those that are translated before comparison.
 //!
-//! `store/CONFORMANCE.md` shows the same list; a test holds the two together.
+//! `store/CONFORMANCE.md` has the same list, and a test keeps the two in sync.
 
 /// Fields that are not compared: message, field, and why.
 pub(crate) const IGNORED: &[(&str, &str, &str)] = &[
@@ -12,33 +12,33 @@ pub(crate) const IGNORED: &[(&str, &str, &str)] = &[
     (
         "ResponseHeader",
         "raft_term",
-        "elections are not counted alike",
+        "the number of elections differs",
     ),
     (
         "StatusResponse",
         "raft_term",
-        "elections are not counted alike",
+        "the number of elections differs",
     ),
     (
         "StatusResponse",
         "raft_index",
-        "entries of the log are not counted alike",
+        "the number of raft entries differs",
     ),
     (
         "StatusResponse",
         "raft_applied_index",
-        "entries of the log are not counted alike",
+        "the number of raft entries differs",
     ),
-    ("StatusResponse", "db_size", "the files have other formats"),
+    ("StatusResponse", "db_size", "the file formats differ"),
     (
         "StatusResponse",
         "db_size_in_use",
-        "the files have other formats",
+        "the file formats differ",
     ),
     (
         "HashResponse",
         "hash",
-        "a hash of the whole file, which has another format",
+        "a hash of the whole file, whose format differs",
     ),
     ("AuthenticateResponse", "token", "random"),
 ];
@@ -47,7 +47,7 @@ pub(crate) const IGNORED: &[(&str, &str, &str)] = &[
 pub(crate) const SIGN_ONLY: &[(&str, &str, &str)] = &[(
     "LeaseTimeToLiveResponse",
     "ttl",
-    "the time that remains; -1 is a lease that is not there",
+    "the remaining time; -1 means that the lease does not exist",
 )];
 
 /// Lists whose order is not compared: message, field, and why.
@@ -64,19 +64,19 @@ pub(crate) const UNORDERED: &[(&str, &str, &str)] = &[
 const MAP: &str = "in the order of a Go map, which is random";
 const MEMBERS: &str = "in the order of their ids, which depend on URLs and time";
 
-/// What is not compared beside whole fields.
+/// Other aspects that are not compared.
 pub(crate) const OTHERWISE: &[(&str, &str)] = &[
     (
         "watch batching",
-        "which events share a message is not compared, nor the header of a message with events, nor `fragment`; the events of one watch in their order are",
+        "each watch's events are compared in order; their grouping into messages, those messages' headers and `fragment` are not",
     ),
     (
         "progress",
-        "asked for until it comes; where a watch starts at a revision to come it need not: etcd 3.5.16 tells it, the store, as releases after it, does not",
+        "requested until it arrives, unless a watch starts at a future revision: etcd 3.5.16 then sends it, but the store and later releases do not",
     ),
     (
         "snapshot",
-        "that it ends well, and with the SHA-256 of the rest; not the bytes, which are the file's",
+        "it must complete and end with the SHA-256 of its content; the bytes depend on the file format",
     ),
 ];
 

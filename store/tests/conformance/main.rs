@@ -1,4 +1,4 @@
-//! Random sequences of requests, sent to the embedded store and to a real etcd; every answer is
+//! Random sequences of requests, sent to the embedded store and to a real etcd; every response is
 //! compared field by field. See `store/CONFORMANCE.md`.
 //!
 //! `ETCD=/path/to/etcd cargo test -p gauntlet-store --test conformance -- --ignored`
@@ -32,7 +32,7 @@ use tally::Tally;
 
 /// Sequences that one pair of members gets.
 const BATCH: u64 = 50;
-/// Differences that are made small; more are only counted.
+/// The number of differences that are minimised; any more are only counted.
 const SHRUNK: usize = 12;
 
 /// A number from the environment.
@@ -45,7 +45,7 @@ fn number(name: &str, default: u64) -> u64 {
 
 #[derive(Default)]
 struct Found {
-    /// Each kind of difference: how many sequences, and one of them.
+    /// For each kind of difference, the number of sequences and an example.
     differences: BTreeMap<String, (u64, String)>,
     differing: u64,
     done: u64,
@@ -125,7 +125,7 @@ async fn batches(work: Arc<Work>) {
     }
 }
 
-/// Counts a difference; makes it small if it is the first of its kind.
+/// Counts a difference, and minimises it if it is the first of its kind.
 async fn differs(work: &Work, pair: &mut Pair, sequence: &Sequence, difference: Difference) {
     let signature = difference.signature();
     {
@@ -140,13 +140,13 @@ async fn differs(work: &Work, pair: &mut Pair, sequence: &Sequence, difference: 
             }
             return;
         }
-        known.1 = format!("{signature}\n  (seed {}, being made small)", sequence.seed);
+        known.1 = format!("{signature}\n  (seed {}, being minimised)", sequence.seed);
     }
     let shrunk = Shrinker::new(pair, signature.clone())
         .shrink(&sequence.steps)
         .await;
     let (note, steps, difference) = match shrunk {
-        Some((steps, difference)) => ("made small", steps, difference),
+        Some((steps, difference)) => ("minimised", steps, difference),
         None => (
             "which did not differ when run again, alone",
             sequence.steps[..=difference.step].to_vec(),
@@ -179,7 +179,7 @@ fn report(
         ("etcd", &difference.reference, &difference.subject),
         ("store", &difference.subject, &difference.reference),
     ] {
-        let _ = writeln!(text, "  {name} answers:");
+        let _ = writeln!(text, "  {name} responds:");
         for line in lines {
             let mark = if common(line, other) { ' ' } else { '*' };
             let _ = writeln!(text, "     {mark} {line}");

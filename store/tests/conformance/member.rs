@@ -9,7 +9,7 @@ use api::pb::etcdserverpb::{cluster_client::ClusterClient, kv_client::KvClient};
 use failpoints::ports::{self, PortLease};
 use tonic::transport::{Channel, Endpoint};
 
-/// Lines of a log that are shown, from a panic on or else its last.
+/// The number of log lines to show: from the panic if there is one, otherwise the last.
 const TAIL: usize = 12;
 
 /// The program to start, with the arguments that come before etcd's flags.
@@ -28,7 +28,7 @@ impl Program {
     pub(crate) fn subject() -> Self {
         Self(match std::env::var("CONFORMANCE_SUBJECT") {
             Ok(line) => line.split_whitespace().map(String::from).collect(),
-            // As 3.5.16 is.
+            // Enable the bugs that 3.5.16 has.
             Err(_) => [env!("CARGO_BIN_EXE_store-member")]
                 .into_iter()
                 .chain(
@@ -54,7 +54,7 @@ impl Program {
     }
 }
 
-/// A member that runs; it is killed when dropped.
+/// A running member, which is killed on drop.
 pub(crate) struct Member {
     child: Child,
     dir: tempfile::TempDir,
@@ -66,7 +66,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts one, and waits until it answers.
+    /// Starts a member and waits until it responds.
     ///
     /// # Panics
     /// If it does not within 20 s.
@@ -113,14 +113,14 @@ impl Member {
         panic!("{program:?} does not serve:\n{}", tail(&dir));
     }
 
-    /// The end of its log, if it is no longer running.
+    /// The tail of the member's log, if it has exited.
     pub(crate) fn death(&mut self) -> Option<String> {
         let status = self.child.try_wait().unwrap()?;
         Some(format!("{status}\n{}", tail(&self.dir)))
     }
 }
 
-/// The member's id, if it answers a linearizable read.
+/// The member's ID, if it serves a linearizable read.
 async fn serves(endpoint: &Endpoint) -> Option<(u64, Channel)> {
     let ask = async {
         let channel = endpoint.connect().await.ok()?;

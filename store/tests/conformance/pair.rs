@@ -9,19 +9,19 @@ use crate::side::Side;
 use crate::step::Step;
 use crate::tally::Tally;
 
-/// When streams that will not speak of their progress are taken to have delivered everything:
-/// etcd looks after watchers that are behind every 100 ms.
+/// The time after which a stream without progress notifications is assumed to be caught up.
+/// etcd syncs lagging watchers every 100 ms.
 const QUIET: Duration = Duration::from_millis(250);
 const SETTLED: Duration = Duration::from_secs(4);
 
-/// Where the two first differed.
+/// The first difference between the two members.
 #[derive(Clone)]
 pub(crate) struct Difference {
     pub(crate) step: usize,
     pub(crate) name: &'static str,
     pub(crate) reference: Vec<String>,
     pub(crate) subject: Vec<String>,
-    /// How they ended, where they did.
+    /// The log tails of members that exited.
     pub(crate) deaths: Vec<String>,
 }
 
@@ -37,8 +37,7 @@ impl Difference {
             })
     }
 
-    /// What differences of one cause have in common: the step's name, and which field or error is
-    /// first to differ.
+    /// Identifies the kind of difference: the step's name, and the first field or error that differs.
     pub(crate) fn signature(&self) -> String {
         if let Some(death) = self.deaths.first() {
             let reason = death
@@ -57,7 +56,7 @@ impl Difference {
     }
 }
 
-/// A line without indices and values; errors whole.
+/// Strips indices and values from a line, but keeps errors whole.
 fn general(line: &str) -> String {
     if line.starts_with("error") {
         return line.into();
@@ -85,7 +84,7 @@ impl Pair {
         }
     }
 
-    /// Two new members, if the old ones are not as at first (or one is gone).
+    /// Replaces both members, after a failed reset or a crash.
     pub(crate) async fn restart(&mut self) {
         *self = Self::start(&self.programs).await;
     }
@@ -102,7 +101,7 @@ impl Pair {
             };
             tally.count(step.name(), &reference);
             if reference != subject {
-                // One that panics is not gone at once.
+                // A panicking member takes a moment to exit.
                 sleep(Duration::from_millis(30)).await;
                 let deaths = [
                     ("etcd", &mut self.reference),

@@ -7,7 +7,7 @@ use crate::pair::{Difference, Pair};
 use crate::step::Step;
 use crate::tally::Tally;
 
-/// After this long it is small enough.
+/// The time limit for minimising.
 const LONG_ENOUGH: Duration = Duration::from_secs(30);
 
 pub(crate) struct Shrinker<'a> {

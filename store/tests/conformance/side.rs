@@ -1,4 +1,4 @@
-//! One of the two members, and what a sequence has open on it.
+//! One of the two members, with the sequence's open streams.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
@@ -15,11 +15,11 @@ use crate::translate::View;
 use crate::watches::WatchStream;
 use crate::wire;
 
-/// A change of members right after another is dropped by Raft, and never answered.
+/// Raft drops a membership change that directly follows another, and the request never returns.
 const AFTER_MEMBERSHIP: Duration = Duration::from_millis(300);
-/// Until a second has this long to go a member may be added: ids hash its number.
+/// Members are not added later than this within a second, because their IDs hash the current second.
 const LATE_IN_SECOND: Duration = Duration::from_millis(800);
-/// Hashes taken while a compaction is unfinished count what it has yet to remove.
+/// A hash taken during a compaction includes revisions that are yet to be removed.
 const AFTER_COMPACTION: Duration = Duration::from_millis(40);
 const EXPIRY: Duration = Duration::from_secs(20);
 
@@ -76,7 +76,7 @@ impl Side {
         self.view.base = self.revision().await;
     }
 
-    /// Asks, outside any sequence; the names of a sequence mean nothing here.
+    /// Sends a request outside any sequence, without translating it.
     pub(crate) async fn ask<A: prost::Message + Default>(
         &self,
         method: &str,
@@ -109,7 +109,7 @@ impl Side {
         )
     }
 
-    /// Writes a key that only those who compare know of; its revision, or 0 where it is refused.
+    /// Writes a key that no sequence uses. Returns its revision, or 0 if the write is rejected.
     pub(crate) async fn sentinel(&self) -> i64 {
         let put = pb::PutRequest {
             key: [&self.view.prefix, b"~sentinel".as_slice()].concat(),
@@ -122,7 +122,7 @@ impl Side {
         })
     }
 
-    /// Does a step that needs no other side.
+    /// Runs a step that does not involve the other member.
     pub(crate) async fn run(&mut self, step: &Step) -> Vec<String> {
         match step {
             Step::Call {

@@ -9,7 +9,7 @@ use crate::{translate, wire};
 /// One step; every step has an outcome that is compared.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Step {
-    /// One request, one answer.
+    /// A unary call.
     Call {
         /// Like `KV/Put`.
         method: &'static str,
@@ -24,7 +24,7 @@ pub(crate) enum Step {
         request: DynamicMessage,
         user: Option<String>,
     },
-    /// Waits until a new write was passed by every stream, then compares all their events.
+    /// Waits until every stream has passed a new write, then compares all their events.
     Settle,
     /// Waits until a lease is gone.
     AwaitExpiry { id: i64 },
@@ -42,7 +42,7 @@ impl Step {
         }
     }
 
-    /// The same step, done by a user: with the token of its last log-in.
+    /// The same step, sent with the token of this user's last login.
     pub(crate) fn by(mut self, name: Option<&str>) -> Self {
         match &mut self {
             Self::Call { user, .. }
@@ -54,7 +54,7 @@ impl Step {
         self
     }
 
-    /// What is counted and what a failure is called by.
+    /// The name used in statistics and failure reports.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Call { method, .. } => method,

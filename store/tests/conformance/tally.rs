@@ -1,4 +1,4 @@
-//! What was asked, and how often it was refused.
+//! Counts requests and rejections.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Between a sequence, which knows no ports, prefixes or revisions, and one member.
+//! Translates between a sequence, which has no ports, prefixes or absolute revisions, and one member.
 
 use prost_reflect::{DynamicMessage, FieldDescriptor, ReflectMessage, Value};
 
@@ -6,11 +6,11 @@ use crate::fields::{self, Kind};
 
 /// In a sequence, a revision near this is counted from the revision at the sequence's start.
 const RELATIVE: i64 = 1 << 40;
-/// In a sequence, the member that is asked.
+/// The placeholder for the receiving member's ID.
 pub(crate) const OWN: u64 = 1 << 60;
-/// In a sequence, the member that was added last.
+/// The placeholder for the ID of the last added member.
 pub(crate) const ADDED: u64 = OWN + 1;
-/// In a sequence, the URL for peers of the member that is asked.
+/// The placeholder for the receiving member's peer URL.
 pub(crate) const PEER_URL: &str = "own-peer-url";
 
 /// `offset` revisions after the sequence's start.
@@ -22,7 +22,7 @@ fn offset(revision: i64) -> Option<i64> {
     (revision.abs_diff(RELATIVE) < 1 << 30).then(|| revision - RELATIVE)
 }
 
-/// What a sequence's words mean for one of the two members.
+/// The values of a sequence's placeholders for one member.
 pub(crate) struct View {
     /// The revision at the sequence's start.
     pub(crate) base: i64,
@@ -31,14 +31,14 @@ pub(crate) struct View {
     pub(crate) own: u64,
     pub(crate) peer_url: String,
     pub(crate) client_url: String,
-    /// Members seen beside it, in order.
+    /// The other members seen, in order.
     pub(crate) added: Vec<u64>,
     /// Leases that got their id from the member, in order.
     pub(crate) generated: Vec<i64>,
 }
 
 impl View {
-    /// The request as this member is to get it.
+    /// Translates a request for this member.
     pub(crate) fn request(&self, message: &DynamicMessage) -> DynamicMessage {
         let mut out = message.clone();
         let name = message.descriptor();
@@ -53,7 +53,7 @@ impl View {
         match (kind, value) {
             (_, Value::Message(message)) => Value::Message(self.request(message)),
             (_, Value::List(list)) => {
-                Value::List(list.iter().map(|one| self.outwards(kind, one)).collect())
+                Value::List(list.iter().map(|item| self.outwards(kind, item)).collect())
             }
             (Some(Kind::Revision), Value::I64(revision)) => Value::I64(
                 offset(*revision).map_or(*revision, |offset| (self.base + offset).max(-1)),
@@ -72,7 +72,7 @@ impl View {
         }
     }
 
-    /// The answer as lines, one a field, without what is not compared.
+    /// Formats a response as one line per compared field.
     pub(crate) fn lines(&mut self, message: &DynamicMessage) -> Vec<String> {
         let mut lines = Vec::new();
         self.walk(message, "", &mut lines);
@@ -91,14 +91,14 @@ impl View {
             let path = format!("{path}{}", field.name());
             match &*message.get_field(&field) {
                 Value::List(list) => {
-                    // The store says in its status which of the release's bugs it was given.
-                    let planted = |one: &&Value| matches!(one, Value::String(text) if text.starts_with("planted bug #"));
+                    // The store lists its planted bugs in its status.
+                    let planted = |item: &&Value| matches!(item, Value::String(text) if text.starts_with("planted bug #"));
                     let mut blocks: Vec<_> = list
                         .iter()
-                        .filter(|one| !planted(one))
-                        .map(|one| {
+                        .filter(|item| !planted(item))
+                        .map(|item| {
                             let mut block = Vec::new();
-                            self.value(name.name(), &field, one, "", &mut block);
+                            self.value(name.name(), &field, item, "", &mut block);
                             block
                         })
                         .collect();
@@ -195,7 +195,10 @@ fn show_value(kind: Option<Kind>, field: &FieldDescriptor, value: &Value) -> Str
     match (kind, value) {
         (_, Value::Message(message)) => format!("{{{}}}", show(message)),
         (_, Value::List(list)) => {
-            let shown = list.iter().take(6).map(|one| show_value(kind, field, one));
+            let shown = list
+                .iter()
+                .take(6)
+                .map(|item| show_value(kind, field, item));
             let shown = shown.collect::<Vec<_>>().join(", ");
             match list.len() {
                 0..=6 => format!("[{shown}]"),

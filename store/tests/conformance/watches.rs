@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use crate::translate::View;
 use crate::wire;
 
-/// Where refused creations are listed, and where the stream's end.
+/// Pseudo watch IDs under which rejected creations and the end of the stream are listed.
 const REFUSALS: i64 = i64::MIN;
 const ERRORS: i64 = i64::MAX;
 /// How long a creation or a cancellation may take.
@@ -25,14 +25,14 @@ pub(crate) struct WatchStream {
     answers: mpsc::Receiver<Result<pb::WatchResponse, Status>>,
     live: BTreeSet<i64>,
     delivered: BTreeMap<i64, Vec<String>>,
-    /// A watch on it starts at a revision that was still to come.
+    /// Whether a watch on this stream starts at a future revision.
     pub(crate) early: bool,
-    /// Of the last word on progress since [`WatchStream::forget_progress`].
+    /// The revision of the last progress notification since [`WatchStream::forget_progress`].
     pub(crate) progress: Option<i64>,
 }
 
 impl WatchStream {
-    /// The server sends no headers before its first answer, so opening it is not waited for.
+    /// Opens a stream without waiting, since the server sends no headers before its first response.
     pub(crate) fn open(channel: &Channel, token: Option<&str>) -> Self {
         let (requests, queue) = mpsc::channel(64);
         let (forward, answers) = mpsc::channel(64);
@@ -63,7 +63,7 @@ impl WatchStream {
         }
     }
 
-    /// Sends a request; what answers it at once is the outcome.
+    /// Sends a request. Its immediate response is the outcome.
     pub(crate) async fn request(
         &mut self,
         request: &DynamicMessage,
@@ -109,11 +109,11 @@ impl WatchStream {
     }
 
     async fn send(&self, request: pb::WatchRequest) {
-        // A stream that ended has said so in its list.
+        // The end of a stream is already recorded in its list.
         let _ = timeout(PATIENCE, self.requests.send(request)).await;
     }
 
-    /// Asks how far it is.
+    /// Requests a progress notification.
     pub(crate) async fn ask_progress(&self) {
         let union = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         self.send(pb::WatchRequest {
@@ -169,7 +169,7 @@ impl WatchStream {
         if answer.canceled && answer.compact_revision == 0 {
             self.live.remove(&answer.watch_id);
         }
-        // A watch may have the id that a refusal has.
+        // A watch may have the same ID as a rejection.
         let refused = answer.created && answer.canceled;
         let id = if refused { REFUSALS } else { answer.watch_id };
         let list = self.delivered.entry(id).or_default();

@@ -11,7 +11,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming, client::Grpc};
 
-/// How long an answer may take.
+/// The response timeout.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 static POOL: LazyLock<DescriptorPool> =
@@ -32,7 +32,7 @@ pub(crate) fn message(name: &str) -> MessageDescriptor {
     POOL.get_message_by_name(name).unwrap()
 }
 
-/// A generated message as one that can be walked.
+/// Converts a generated message to a dynamic one.
 pub(crate) fn dynamic(
     descriptor: MessageDescriptor,
     message: &impl prost::Message,
@@ -40,7 +40,7 @@ pub(crate) fn dynamic(
     DynamicMessage::decode(descriptor, message.encode_to_vec().as_slice()).unwrap()
 }
 
-/// A generated message from one that was walked.
+/// Converts a dynamic message to a generated one.
 pub(crate) fn typed<M: prost::Message + Default>(message: &DynamicMessage) -> M {
     M::decode(prost::Message::encode_to_vec(message).as_slice()).unwrap()
 }
@@ -72,7 +72,7 @@ fn late() -> Status {
     Status::deadline_exceeded(format!("client: no answer in {PATIENCE:?}"))
 }
 
-/// One request, one answer.
+/// Makes a unary call.
 pub(crate) async fn call(
     channel: &Channel,
     name: &str,
@@ -93,7 +93,7 @@ pub(crate) async fn call(
         .map_err(|error| Status::internal(format!("client: {error}")))
 }
 
-/// One request, and a stream of answers read to its end.
+/// Makes a server-streaming call and collects all responses.
 pub(crate) async fn collect(
     channel: &Channel,
     name: &str,

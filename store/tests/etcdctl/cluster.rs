@@ -1,10 +1,10 @@
-//! What needs more than one member: they come, are promoted, lead and go.
+//! Commands that need several members: add, promote, move-leader and remove.
 
 use std::process::Output;
 use std::time::{Duration, Instant};
 
 use crate::ctl::command;
-use crate::member_support::Cluster;
+use crate::processes::Cluster;
 
 fn ctl(endpoints: &[String], line: &str) -> Output {
     let output = command(&endpoints.join(","))
@@ -13,7 +13,7 @@ fn ctl(endpoints: &[String], line: &str) -> Output {
     output.unwrap()
 }
 
-/// What it prints; it has to succeed.
+/// Runs a command that must succeed, and returns its output.
 #[track_caller]
 fn done(endpoints: &[String], line: &str) -> String {
     let output = ctl(endpoints, line);
@@ -23,7 +23,7 @@ fn done(endpoints: &[String], line: &str) -> String {
     text
 }
 
-/// The same, tried again as long as the cluster is not ready for it.
+/// Retries a command until the cluster is ready for it.
 fn done_in_time(endpoints: &[String], line: &str) -> String {
     let since = Instant::now();
     loop {
@@ -55,7 +55,7 @@ fn id_of(list: &str, word: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn leadership_moves() {
     let cluster = Cluster::start(3, &[]).await;
     let all = urls(&cluster);
@@ -80,7 +80,7 @@ async fn leadership_moves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn members_come_and_go() {
     let mut cluster = Cluster::start(1, &[]).await;
     let all = urls(&cluster);
@@ -114,7 +114,7 @@ async fn members_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn snapshots_are_saved() {
     let cluster = Cluster::start(1, &[]).await;
     let all = urls(&cluster);
@@ -126,7 +126,7 @@ async fn snapshots_are_saved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs etcdctl: ETCD=…"]
+#[ignore = "needs etcdctl next to ETCD=/path/to/etcd"]
 async fn a_full_store_raises_an_alarm() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=2000000"]).await;
     let all = urls(&cluster);

@@ -1,4 +1,4 @@
-//! Runs `etcdctl`, and keeps what it prints in a form that two members can be compared by.
+//! Runs `etcdctl`, and normalises its output so that two members can be compared.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
@@ -11,10 +11,10 @@ use serde_json::Value;
 
 use crate::member::{Member, Program};
 
-/// A watch that prints less than it is expected to is given up after this long.
+/// How long to wait for a watch's expected output.
 const WATCH: Duration = Duration::from_secs(5);
 
-/// Beside the etcd that `ETCD` names.
+/// The `etcdctl` in the same directory as `ETCD`.
 pub(crate) fn command(endpoints: &str) -> Command {
     let etcd = PathBuf::from(std::env::var("ETCD").expect("ETCD names etcd, beside etcdctl"));
     let mut command = Command::new(etcd.with_file_name("etcdctl"));
@@ -31,11 +31,11 @@ pub(crate) fn command(endpoints: &str) -> Command {
 #[derive(Clone)]
 pub(crate) struct Ctl {
     endpoint: String,
-    /// What only this member prints, and what stands for it.
+    /// Member-specific strings and their placeholders.
     words: Vec<(String, String)>,
 }
 
-/// Does the same with etcd and with the store; they have to print the same.
+/// Runs the session against etcd and the store, and asserts that the output is the same.
 pub(crate) async fn compare(session: impl Fn(Ctl) -> Transcript + Clone + Send + 'static) {
     let mut transcripts = Vec::new();
     for program in [Program::reference(), Program::subject()] {
@@ -185,7 +185,7 @@ fn strip(value: &mut Value) {
             ] {
                 map.remove(name);
             }
-            // The store says in its status which of the release's bugs it was given.
+            // The store lists its planted bugs in its status.
             let planted =
                 |one: &Value| one.as_str().is_some_and(|e| e.starts_with("planted bug #"));
             if map
@@ -248,7 +248,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Its first lines, and what comes with the last of them; then it is ended.
+    /// Reads the first `count` lines and any that directly follow, then kills the command.
     pub(crate) fn lines(&mut self, count: usize) -> Vec<String> {
         let until = Instant::now() + WATCH;
         let mut seen = Vec::new();

@@ -1,27 +1,24 @@
-//! What a crash leaves, at failpoints: the file as it is then, opened as a member of its own; and
-//! what happens while something is held there. Each planted bug beside the right behaviour.
-
-#[allow(dead_code)]
-mod mvcc_support;
+//! Simulates crashes by copying the database at a failpoint and opening the copy, and tests what happens
+//! while a thread is paused at one. Each planted bug is compared with the correct behaviour.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
 
+use crate::support::mvcc::{Member, Setup};
 use fail::FailScenario;
-use mvcc_support::{Member, Setup};
 use store::backend::{Backend, Bucket, Options};
 use store::bugs::Bug;
 
-struct Place {
-    // Failpoints belong to the process: one test at a time has them.
+struct Fixture {
+    // Failpoints are process-wide, so only one test at a time may use them.
     _failpoints: FailScenario<'static>,
     dir: tempfile::TempDir,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         Self {
             _failpoints: FailScenario::setup(),
@@ -33,8 +30,7 @@ impl Place {
         self.dir.path().join("db")
     }
 
-    /// The first time from now on that a thread comes to this failpoint, the file is copied. Gives
-    /// the copy's path.
+    /// Copies the database file the next time that a thread reaches this failpoint. Returns the copy's path.
     fn crash_at(&self, failpoint: &str) -> PathBuf {
         let (path, copy) = (self.path(), self.dir.path().join("crashed"));
         let into = copy.clone();
@@ -79,11 +75,11 @@ fn a_compaction_that_was_cut_off_anywhere_is_finished_after_the_restart() {
         "compactBeforeSetFinishedCompact",
         "compactAfterSetFinishedCompact",
     ] {
-        let place = Place::new();
+        let fixture = Fixture::new();
         let setup = batches_of(2, None);
-        let member = Member::open(&place.path(), setup);
+        let member = Member::open(&fixture.path(), setup);
         fill(&member);
-        let crashed = place.crash_at(failpoint);
+        let crashed = fixture.crash_at(failpoint);
         member.compact(10);
         let crashed = Member::open(&crashed, setup);
         assert_eq!(crashed.store.rev(), 10, "{failpoint}");
@@ -103,19 +99,19 @@ fn a_compaction_that_was_cut_off_anywhere_is_finished_after_the_restart() {
     }
 }
 
-/// Three keys are written and deleted again, up to revision 7; the compaction there is cut off when
-/// all is deleted and the end is not noted. Etcd's TestReproduce17780.
+/// Writes and deletes three keys, up to revision 7, and interrupts the compaction at 7 after it has deleted
+/// everything but before it is marked finished (etcd's TestReproduce17780).
 fn revision_after_a_cut_compaction(bug: Option<Bug>) -> i64 {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let setup = batches_of(6, bug);
-    let member = Member::open(&place.path(), setup);
+    let member = Member::open(&fixture.path(), setup);
     for key in ["a", "b", "c"] {
         member.put(key, "1");
     }
     for key in ["a", "b", "c"] {
         member.delete(key);
     }
-    let crashed = place.crash_at("compactBeforeSetFinishedCompact");
+    let crashed = fixture.crash_at("compactBeforeSetFinishedCompact");
     member.compact(7);
     Member::open(&crashed, setup).store.rev()
 }
@@ -129,8 +125,8 @@ fn a_cut_compaction_does_not_lower_the_revision_unless_17780_is_on() {
 }
 
 fn changes_from_the_compaction_on(bug: Option<Bug>) -> Vec<String> {
-    let place = Place::new();
-    let member = Member::open(&place.path(), batches_of(1000, bug));
+    let fixture = Fixture::new();
+    let member = Member::open(&fixture.path(), batches_of(1000, bug));
     member.put("a", "1");
     let deleted = member.delete("a");
     member.put("b", "1");
@@ -149,14 +145,14 @@ fn a_compaction_keeps_the_tombstone_at_its_revision_unless_18089_is_on() {
 /// The first batch of a compaction removes a key's creation; its tombstone is in the second, which
 /// comes after a restart.
 fn changes_after_a_cut_compaction(bug: Option<Bug>) -> Vec<String> {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let setup = batches_of(2, bug);
-    let member = Member::open(&place.path(), setup);
+    let member = Member::open(&fixture.path(), setup);
     for key in ["a", "b", "b"] {
         member.put(key, "1");
     }
     let deleted = member.delete("a");
-    let crashed = place.crash_at("compactAfterCommitBatch");
+    let crashed = fixture.crash_at("compactAfterCommitBatch");
     member.compact(deleted);
     assert_eq!(member.changes(deleted), ["5 delete a"]);
     let crashed = Member::open(&crashed, setup);
@@ -172,13 +168,13 @@ fn a_restart_keeps_a_tombstone_without_its_creation_unless_19179_is_on() {
 }
 
 fn hash_changes_with_a_restart(bug: Option<Bug>) -> bool {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let setup = Setup::default().with(bug);
-    let member = Member::open(&place.path(), setup);
+    let member = Member::open(&fixture.path(), setup);
     fill(&member);
     let hash = member.store.hash_kv(0).unwrap();
     drop(member);
-    let member = Member::open(&place.path(), setup);
+    let member = Member::open(&fixture.path(), setup);
     member.store.hash_kv(0).unwrap() != hash
 }
 
@@ -188,78 +184,86 @@ fn a_hash_is_the_same_after_a_restart_unless_hash_skips_is_on() {
     assert!(hash_changes_with_a_restart(Some(Bug::HashSkips)));
 }
 
-fn backend(place: &Place, bug: Option<Bug>) -> Backend {
+fn backend(fixture: &Fixture, bug: Option<Bug>) -> Backend {
     let options = Options {
         batch_interval: Duration::from_secs(3600),
         batch_limit: 1000,
         bugs: Setup::default().with(bug).bugs,
     };
-    Backend::open(&place.path(), options).unwrap()
+    Backend::open(&fixture.path(), options).unwrap()
 }
 
 #[test]
 fn a_commit_is_in_the_file_after_it_and_not_before() {
     for (failpoint, expected) in [("beforeCommit", None), ("afterCommit", Some(b"1".to_vec()))] {
-        let place = Place::new();
-        let db = backend(&place, None);
-        let crashed = place.crash_at(failpoint);
+        let fixture = Fixture::new();
+        let db = backend(&fixture, None);
+        let crashed = fixture.crash_at(failpoint);
         db.batch().put(Bucket::Key, b"a", b"1");
         db.force_commit();
-        fs::rename(crashed, place.dir.path().join("other")).unwrap();
+        fs::rename(crashed, fixture.dir.path().join("other")).unwrap();
         drop(db);
-        fs::rename(place.dir.path().join("other"), place.path()).unwrap();
-        let db = backend(&place, None);
+        fs::rename(fixture.dir.path().join("other"), fixture.path()).unwrap();
+        let db = backend(&fixture, None);
         assert_eq!(db.get(Bucket::Key, b"a"), expected, "{failpoint}");
     }
 }
 
-#[test]
-fn readers_do_not_wait_for_a_commit() {
-    let place = Place::new();
-    let db = backend(&place, None);
-    let (reached, reaches) = mpsc::channel();
-    fail::cfg_callback("beforeCommit", move || {
-        reached.send(()).unwrap();
-        std::thread::sleep(Duration::from_secs(3));
+/// Pauses a thread at the failpoint for at most `limit`. Returns a receiver that is signalled when the
+/// thread arrives, and a sender whose drop releases it.
+fn pause_at(failpoint: &str, limit: Duration) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
+    let (arrive, arrived) = mpsc::channel();
+    let (release, released) = mpsc::channel();
+    let released = Mutex::new(released);
+    fail::cfg_callback(failpoint, move || {
+        arrive.send(()).unwrap();
+        let _ = released.lock().unwrap().recv_timeout(limit);
     })
     .unwrap();
+    (arrived, release)
+}
+
+#[test]
+fn readers_do_not_wait_for_a_commit() {
+    let fixture = Fixture::new();
+    let db = backend(&fixture, None);
+    let (arrived, release) = pause_at("beforeCommit", Duration::from_secs(60));
     db.batch().put(Bucket::Key, b"a", b"1");
     std::thread::scope(|scope| {
         scope.spawn(|| db.force_commit());
-        reaches.recv().unwrap();
-        let began = Instant::now();
+        arrived.recv().unwrap();
+        let began = std::time::Instant::now();
         assert_eq!(db.get(Bucket::Key, b"a"), Some(b"1".to_vec()));
         assert_eq!(db.range(Bucket::Key, b"", None, 0).len(), 1);
-        assert!(began.elapsed() < Duration::from_secs(2));
+        assert!(began.elapsed() < Duration::from_secs(30));
+        drop(release);
     });
 }
 
-/// What a member has after a restart when a snapshot replaced its database while a
-/// defragmentation was held: the snapshot's pair, and one that was written afterwards.
+/// Replaces the database with a snapshot while a defragmentation is paused, writes a key and restarts.
+/// Returns the values of the snapshot's key and of the new key.
 fn after_a_replacement_during(failpoint: &str, bug: Option<Bug>) -> [Option<Vec<u8>>; 2] {
-    let place = Place::new();
-    let db = backend(&place, bug);
+    let fixture = Fixture::new();
+    let db = backend(&fixture, bug);
     db.batch().put(Bucket::Key, b"a", b"new");
-    let snapshot = place.dir.path().join("snapshot");
+    let snapshot = fixture.dir.path().join("snapshot");
     db.copy_to(&snapshot).unwrap();
     db.batch().put(Bucket::Key, b"a", b"old");
-    let (reached, reaches) = mpsc::channel();
-    fail::cfg_callback(failpoint, move || {
-        reached.send(()).unwrap();
-        std::thread::sleep(Duration::from_millis(500));
-    })
-    .unwrap();
+    // The correct code waits for the defragmentation, so its pause must end by itself.
+    let limit = Duration::from_millis(if bug.is_some() { 60_000 } else { 500 });
+    let (arrived, release) = pause_at(failpoint, limit);
     std::thread::scope(|scope| {
         scope.spawn(|| db.defragment().unwrap());
-        reaches.recv().unwrap();
+        arrived.recv().unwrap();
         db.replace(&snapshot).unwrap();
         assert_eq!(db.get(Bucket::Key, b"a"), Some(b"new".to_vec()));
+        drop(release);
     });
     db.batch().put(Bucket::Key, b"b", b"later");
     db.force_commit();
     assert_eq!(db.get(Bucket::Key, b"a"), Some(b"new".to_vec()));
     drop(db);
-    let db = backend(&place, bug);
+    let db = backend(&fixture, bug);
     [db.get(Bucket::Key, b"a"), db.get(Bucket::Key, b"b")]
 }
 

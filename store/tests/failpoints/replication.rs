@@ -1,17 +1,14 @@
-//! What is there in between: failpoints of the whole process, so one test at a time.
-
-#[path = "replication/cluster.rs"]
-mod cluster;
+//! Tests intermediate states of replication, by pausing at failpoints.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use cluster::{Cluster, agree, eventually, leader, put, send_away};
+use crate::support::raft::{Cluster, agree, eventually, leader, put, send_away};
 use fail::FailScenario;
 use store::bugs::{Bug, Bugs};
 
-/// Whether a lone member applies what it has not written.
+/// Whether a single member applies an entry before writing it to the WAL.
 async fn applied_before_it_was_written(bugs: Bugs) -> bool {
     let scenario = FailScenario::setup();
     let mut cluster = Cluster::new(1);
@@ -21,14 +18,18 @@ async fn applied_before_it_was_written(bugs: Bugs) -> bool {
     let note = written.clone();
     fail::cfg_callback("raftAfterSave", move || note.store(true, Relaxed)).unwrap();
     put(&member, "first").await;
-    // With the bug that is answered earlier, and its own write must not be the one that is held up.
+    // With the bug, the first put returns before its WAL write, which must not be the paused one.
     eventually("the first is written", || written.load(Relaxed)).await;
     fail::cfg("raftBeforeSave", "pause").unwrap();
     let put = tokio::spawn({
         let node = member.node.clone();
         async move { node.propose(b"second".to_vec()).await }
     });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    if bugs.has(Bug::ReplyBeforeLog) {
+        eventually("applied early", || member.list.values().len() == 2).await;
+    } else {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
     let early = member.list.values().contains(&"second".to_owned());
     fail::remove("raftBeforeSave");
     put.await.unwrap().unwrap();
@@ -58,16 +59,17 @@ async fn a_database_that_was_received_before_a_crash_is_taken_over_after_it() {
         values.push(format!("v{i}"));
         put(&members[0], &values[i]).await;
     }
-    fail::cfg("raftBeforeApplySnap", "pause").unwrap();
+    let paused = Arc::new(AtomicBool::new(false));
+    let flag = paused.clone();
+    fail::cfg_callback("raftBeforeApplySnap", move || {
+        flag.store(true, Relaxed);
+        while flag.load(Relaxed) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    })
+    .unwrap();
     let third = cluster.start(3).await;
-    let snap = cluster.data_dir(3).join("member").join("snap");
-    let marked = || {
-        let mut files = std::fs::read_dir(&snap).unwrap();
-        files.any(|f| f.unwrap().file_name().to_string_lossy().ends_with(".snap"))
-    };
-    eventually("received", marked).await;
-    // From the mark's file to the write of the log.
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    eventually("the snapshot is saved", || paused.load(Relaxed)).await;
     let copy = cluster.dir.path().join("copy");
     let copied = std::process::Command::new("cp")
         .args([
@@ -78,12 +80,13 @@ async fn a_database_that_was_received_before_a_crash_is_taken_over_after_it() {
         .status();
     assert!(copied.unwrap().success());
     fail::remove("raftBeforeApplySnap");
+    paused.store(false, Relaxed);
     third.node.stop().await;
     drop(third);
     for member in &members {
         member.node.stop().await;
     }
-    // Alone: nobody can send it again.
+    // The member restarts alone, so no peer can send the snapshot again.
     let mut options = cluster.options(3);
     options.data_dir = copy;
     let third = cluster.start_with(options).await;

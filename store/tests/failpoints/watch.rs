@@ -1,16 +1,9 @@
-//! The failpoints of watching, which are one set for a process.
+//! The watch failpoints.
 
-#[allow(dead_code)]
-#[path = "watch/serving.rs"]
-mod serving;
-#[allow(dead_code)]
-#[path = "watch/support.rs"]
-mod support;
-
+use crate::support::hub::{Member, QUIET, Reader, revisions_of};
+use crate::support::serving::{Serving, create_all};
 use fail::FailScenario;
-use serving::{Serving, create_all};
 use store::watch::{Delivery, STREAM_BUFFER};
-use support::{Member, Reader, revisions_of};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_sit_where_etcd_has_them() {
@@ -42,7 +35,7 @@ async fn they_sit_where_etcd_has_them() {
     fail::cfg("beforeProgressIfSync", "pause").expect("set");
     let Reader { stream, from } = now;
     let asking = std::thread::spawn(move || stream.progress_all());
-    tokio::time::sleep(support::QUIET).await;
+    tokio::time::sleep(QUIET).await;
     assert_eq!(from.len(), 0);
     fail::remove("beforeProgressIfSync");
     let mut from = from;
@@ -58,8 +51,8 @@ async fn they_sit_where_etcd_has_them() {
     held.create(create_all(0)).await;
     fail::cfg("beforeSendWatchResponse", "1*pause->off").expect("set");
     serving.member.put("a", "x");
-    tokio::time::sleep(support::QUIET).await;
-    // Only its sending is held: what the client asks is received.
+    tokio::time::sleep(QUIET).await;
+    // Only sending is paused; the client's requests are still received.
     held.progress().await;
     free.create(create_all(last + 1)).await;
     assert_eq!(revisions_of(&free.next().await.events), [last + 1]);

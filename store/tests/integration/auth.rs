@@ -1,4 +1,4 @@
-//! Users, roles and permissions: etcd's rules, and the bugs.
+//! Users, roles and permissions: etcd's rules, and the planted bugs.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Database {
         AuthStore::open(&self.backend, 4, bugs)
     }
 
-    /// Auth is on, with root (password `r`), alice (`a`) of role `some` and bob (`b`) of none.
+    /// Enables auth with users root (password `r`), alice (`a`, role `some`) and bob (`b`, no role).
     fn enabled(&self, bugs: Bugs) -> AuthStore {
         let auth = self.auth_with(bugs);
         for name in ["root", "alice", "bob"] {
@@ -83,7 +83,7 @@ impl Database {
         auth.role_revoke_permission(&mut self.backend.batch(), "some", key, end)
     }
 
-    /// A member that got this database as a snapshot: the backend of `other` is replaced.
+    /// Replaces `other`'s backend with this database, as a snapshot does.
     fn send_to(&self, other: &Self) {
         let copy = other.directory.path().join("snapshot");
         self.backend.copy_to(&copy).unwrap();
@@ -115,7 +115,7 @@ fn auth_is_switched_on_only_with_a_root_of_role_root() {
     database.user_add(&auth, "root", "r").unwrap();
     assert_eq!(enable(), Err(Error::RootRoleNotExist));
     assert_eq!(auth.check_password("root", "r"), Err(Error::AuthNotEnabled));
-    // No role of that name is needed.
+    // The root role can be granted without being created.
     let grant = |user, role| auth.user_grant_role(&mut database.backend.batch(), user, role);
     assert_eq!(grant("root", "root"), Ok(()));
     assert_eq!(grant("root", "other"), Err(Error::RoleNotFound));
@@ -244,7 +244,7 @@ fn everything_is_there_after_a_restart() {
     assert_eq!(again.role("some"), auth.role("some"));
     assert_eq!(again.may_put(&of(&again, "alice"), b"b"), Ok(()));
     assert!(again.check_password("alice", "a").is_ok());
-    // Auth that is on has tokens at once.
+    // Tokens can be assigned as soon as an auth-enabled database is opened.
     assert!(again.assign_token("alice", "t", 7).is_ok());
 }
 
@@ -282,7 +282,7 @@ fn passwords_are_hashed_once_and_checked() {
     database.change_password(&auth, "alice", &longest).unwrap();
     assert!(auth.check_password("alice", &longest).is_ok());
     assert!(auth.hash_password(&"x".repeat(73)).is_err());
-    // A request whose password nobody hashed makes a user who cannot log in.
+    // A request without a hashed password creates a user who cannot log in.
     let plain = pb::AuthUserAddRequest {
         name: "plain".to_owned(),
         password: "p".to_owned(),
@@ -319,7 +319,7 @@ fn a_token_is_valid_until_its_user_changes() {
     let database = database();
     let auth = database.enabled(Bugs::default());
     let random = auth.new_token();
-    assert!(random.len() == 16 && random.chars().all(|one| one.is_ascii_alphabetic()));
+    assert!(random.len() == 16 && random.chars().all(|c| c.is_ascii_alphabetic()));
     assert_ne!(random, auth.new_token());
     assert_eq!(auth.info_of(&format!("{random}.12")), None);
     let assign = |user, index| auth.assign_token(user, &random, index).unwrap();
@@ -332,7 +332,7 @@ fn a_token_is_valid_until_its_user_changes() {
 
     database.change_password(&auth, "alice", "a").unwrap();
     assert_eq!(auth.info_of(&alice), None);
-    // A token outlives other changes, at the newer revision.
+    // A token survives unrelated changes, and resolves to the newer auth revision.
     assert_eq!(auth.info_of(&bob), Some(of(&auth, "bob")));
     auth.user_delete(&mut database.backend.batch(), "bob")
         .unwrap();
@@ -352,15 +352,15 @@ fn a_token_is_valid_until_its_user_changes() {
 fn a_token_lives_by_being_used() {
     let database = database();
     let auth = database.enabled(Bugs::default());
-    auth.set_token_ttl(Duration::from_millis(400));
+    auth.set_token_ttl(Duration::from_secs(2));
     let used = auth.assign_token("alice", "used", 1).unwrap();
     let idle = auth.assign_token("alice", "idle", 2).unwrap();
-    for _ in 0..6 {
+    for _ in 0..21 {
         std::thread::sleep(Duration::from_millis(100));
         assert!(auth.info_of(&used).is_some());
     }
     assert_eq!(auth.info_of(&idle), None);
-    std::thread::sleep(Duration::from_millis(500));
+    std::thread::sleep(Duration::from_millis(2100));
     assert_eq!(auth.info_of(&used), None);
 }
 
@@ -381,7 +381,7 @@ fn a_permission_covers_its_range_and_kind() {
     assert_eq!(auth.may_delete(&alice, b"a", b"c"), Ok(()));
     assert_eq!(auth.may_delete(&alice, b"a", b"c\0"), denied);
     assert_eq!(auth.may_delete(&alice, b"a", b"\0"), denied);
-    // Ranges of several permissions add up, the one key that touches them too.
+    // Ranges of several permissions are merged, including an adjacent single key.
     database.grant(&auth, Readwrite, b"c", b"\0").unwrap();
     let alice = of(&auth, "alice");
     assert_eq!(auth.may_delete(&alice, b"a", b"\0"), Ok(()));
@@ -436,8 +436,8 @@ fn a_permission_that_is_granted_again_changes_its_kind() {
     assert_eq!(auth.role("some").unwrap().key_permission, expected[1..]);
 }
 
-/// A member's answers for alice and for carol, who came after it was cut off, once it has got the
-/// others' database: alice may write `b` and `a` no more, carol may write `b`.
+/// Checks permissions on a member that has just received a snapshot. In the snapshot, alice may write `b`
+/// but no longer `a`, and the new user carol may write `b`.
 fn after_snapshot(bugs: Bugs) -> [Result<(), Error>; 3] {
     let (leader, follower) = (database(), database());
     let authority = leader.enabled(Bugs::default());
@@ -461,7 +461,7 @@ fn after_snapshot(bugs: Bugs) -> [Result<(), Error>; 3] {
     let answers = [("alice", b"a"), ("alice", b"b"), ("carol", b"b")]
         .map(|(user, key)| auth.may_put(&of(&auth, user), key));
 
-    // Any change of auth heals it.
+    // Any auth change rebuilds the cache.
     follower.grant(&auth, Readwrite, b"z", b"").unwrap();
     assert_eq!(auth.may_put(&of(&auth, "alice"), b"b"), Ok(()));
     answers
@@ -471,10 +471,10 @@ fn after_snapshot(bugs: Bugs) -> [Result<(), Error>; 3] {
 fn a_snapshot_brings_its_permissions() {
     let denied = Err(Error::PermissionDenied);
     assert_eq!(after_snapshot(Bugs::default()), [denied, Ok(()), Ok(())]);
-    // Whoever was known keeps what he had; others are looked up.
+    // Cached users keep their old permissions; other users are looked up.
     let stale = Bugs::default().with(Bug::StalePermissions);
     assert_eq!(after_snapshot(stale), [Ok(()), denied, Ok(())]);
-    // And here nobody is looked up.
+    // With this bug, no user is looked up.
     let empty = Bugs::default().with(Bug::EmptyPermissions);
     assert_eq!(after_snapshot(empty), [Ok(()), denied, denied]);
 }
@@ -522,7 +522,7 @@ fn range() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
     })
 }
 
-/// Whether the range has the key, by the words of the API.
+/// Whether the range contains the key, by the API's definition.
 fn has((start, end): &(Vec<u8>, Vec<u8>), key: &[u8]) -> bool {
     match end.as_slice() {
         [] => key == start,
@@ -531,11 +531,10 @@ fn has((start, end): &(Vec<u8>, Vec<u8>), key: &[u8]) -> bool {
     }
 }
 
-/// Keys such that two unions of the ranges above that agree on them are the same: the bounds, and
-/// behind each of them the next key and one that is further on.
+/// Keys that distinguish any two unions of the ranges above: each bound, its successor and a later key.
 fn probes() -> Vec<Vec<u8>> {
     let letters = b"\0abc";
-    let mut bounds: Vec<Vec<u8>> = letters.iter().map(|one| vec![*one]).collect();
+    let mut bounds: Vec<Vec<u8>> = letters.iter().map(|letter| vec![*letter]).collect();
     bounds.extend(letters.iter().flat_map(|a| letters.map(|b| vec![*a, b])));
     let behind = |key: &Vec<u8>| [&[][..], &[0], &[0, 0], &[0xff]].map(|tail| [key, tail].concat());
     bounds.iter().flat_map(behind).collect()
@@ -543,8 +542,7 @@ fn probes() -> Vec<Vec<u8>> {
 
 type Granted = Vec<((Vec<u8>, Vec<u8>), Type)>;
 
-/// As etcd has it, a permission that is granted again is found only if no other begins with its
-/// key: each range is granted once.
+/// Grants each range only once, because etcd finds a repeated permission only if no other has its start key.
 fn granted() -> impl Strategy<Value = Granted> {
     let kind = prop::sample::select(vec![Read, Write, Readwrite]);
     prop::collection::vec((range(), kind), 0..6).prop_map(|mut all| {

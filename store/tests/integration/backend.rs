@@ -1,4 +1,4 @@
-//! The backend: what is committed when, what readers see, copies and replacements.
+//! The backend: commit timing, read visibility, copies and replacement.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn open(path: &Path) -> Backend {
     Backend::open(path, options()).unwrap()
 }
 
-/// What a crash now would leave: the file as it is, opened.
+/// Opens the file in the state that a crash would leave it in now.
 fn after_crash(path: &Path) -> Backend {
     let copy = path.with_extension("crashed");
     fs::copy(path, &copy).unwrap();

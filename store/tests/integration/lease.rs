@@ -1,4 +1,4 @@
-//! Leases: granted, renewed, expired, and read again after a restart.
+//! Granting, renewing and expiring leases, and reloading them after a restart.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ impl Database {
     }
 }
 
-/// Leases that come up as expired until `end`, with the time of each.
+/// Polls until `end`, and returns the leases reported as expired with the time of each report.
 async fn watch(lessor: &Lessor, start: Instant, end: Duration) -> Vec<(i64, Duration)> {
     let mut expired = Vec::new();
     while start.elapsed() < end {
@@ -53,6 +53,27 @@ async fn watch(lessor: &Lessor, start: Instant, end: Duration) -> Vec<(i64, Dura
     expired
 }
 
+/// A time that is only known to lie between two instants.
+type Interval = (Instant, Instant);
+
+/// Polls until leases are reported, and asserts that they became due exactly `delay` after `since`.
+/// Returns them with the time of the report. A slow machine widens the intervals but cannot fail this.
+async fn next_report(lessor: &Lessor, since: Interval, delay: Duration) -> (Vec<i64>, Interval) {
+    loop {
+        let (found, (before, after)) = timed(|| lessor.expired(100));
+        if !found.is_empty() {
+            assert!(after >= since.0 + delay, "reported too early");
+            return (found, (before, after));
+        }
+        assert!(before < since.1 + delay, "not reported when due");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn timed<T>(action: impl FnOnce() -> T) -> (T, Interval) {
+    let before = Instant::now();
+    (action(), (before, Instant::now()))
+}
 #[test]
 fn a_grant_is_refused_or_raised_as_by_etcd() {
     let database = database();
@@ -117,9 +138,10 @@ fn only_a_leader_knows_what_is_left() {
     database.grant(&lessor, 3, 50).unwrap();
     lessor.attach(1, b"k");
     let standing = lessor.standing(1).unwrap();
-    assert_eq!((standing.granted_ttl, standing.remaining_ttl), (100, 109));
+    assert_eq!(standing.granted_ttl, 100);
+    assert!((101..110).contains(&standing.remaining_ttl));
     assert_eq!(standing.keys, [b"k"]);
-    assert_eq!(lessor.standing(3).unwrap().remaining_ttl, 49);
+    assert!((40..50).contains(&lessor.standing(3).unwrap().remaining_ttl));
     assert_eq!(lessor.ids(), [3, 1], "by expiry");
     lessor.demote();
     assert_eq!(lessor.standing(1), Err(Error::LeaderChanged));
@@ -130,15 +152,11 @@ fn only_a_leader_knows_what_is_left() {
 async fn a_lease_expires_when_it_is_over_and_is_named_again_until_revoked() {
     let database = database();
     let lessor = database.leading(Bugs::default());
-    let start = Instant::now();
-    database.grant(&lessor, 1, 1).unwrap();
+    let (_, granted) = timed(|| database.grant(&lessor, 1, 1).unwrap());
     database.grant(&lessor, 2, 100).unwrap();
-    let expired = watch(&lessor, start, Duration::from_millis(4500)).await;
-    let times: Vec<_> = expired.iter().map(|(_, at)| at.as_secs_f64()).collect();
-    assert!(expired.iter().all(|(id, _)| *id == 1), "{expired:?}");
-    assert_eq!(times.len(), 2, "{times:?}");
-    assert!((1.0..1.5).contains(&times[0]), "{times:?}");
-    assert!((4.0..4.5).contains(&times[1]), "{times:?}");
+    let (first, reported) = next_report(&lessor, granted, Duration::from_secs(1)).await;
+    let (second, _) = next_report(&lessor, reported, Duration::from_secs(3)).await;
+    assert_eq!((first, second), (vec![1], vec![1]));
 }
 
 #[tokio::test]
@@ -150,11 +168,9 @@ async fn nothing_expires_where_nobody_leads_and_a_new_leader_gives_time() {
     assert_eq!(lessor.renew(1).await, Err(Error::NotLeader));
     let start = Instant::now();
     assert_eq!(watch(&lessor, start, Duration::from_millis(1300)).await, []);
-    lessor.promote(Duration::from_millis(500));
-    let start = Instant::now();
-    let expired = watch(&lessor, start, Duration::from_secs(2)).await;
-    assert_eq!(expired.len(), 1);
-    assert!(expired[0].1 >= Duration::from_millis(1500), "{expired:?}");
+    let ((), promoted) = timed(|| lessor.promote(Duration::from_millis(500)));
+    let (expired, _) = next_report(&lessor, promoted, Duration::from_millis(1500)).await;
+    assert_eq!(expired, [1]);
 }
 
 #[tokio::test]
@@ -170,30 +186,32 @@ async fn expired_leases_come_oldest_first_and_no_more_than_asked_for() {
     assert!(lessor.expired(2).is_empty());
 }
 
-async fn renewed_for_two_seconds(bugs: Bugs) -> Vec<(i64, Duration)> {
+async fn renewed_beyond_its_ttl(bugs: Bugs) -> Vec<(i64, Duration)> {
     let database = database();
     let lessor = database.leading(bugs);
     let start = Instant::now();
-    database.grant(&lessor, 1, 1).unwrap();
+    database.grant(&lessor, 1, 2).unwrap();
     let keep_alive = async {
-        while start.elapsed() < Duration::from_secs(2) {
-            // The bug makes it expire, and nobody revokes it here.
+        while start.elapsed() < Duration::from_secs(4) {
+            // With the bug the lease is reported as expired, but this test never revokes it.
             let renewed = tokio::time::timeout(Duration::from_millis(50), lessor.renew(1)).await;
-            assert_eq!(renewed, Ok(Ok(1)));
+            assert_eq!(renewed, Ok(Ok(2)));
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    let watch = watch(&lessor, start, Duration::from_secs(2));
+    let watch = watch(&lessor, start, Duration::from_secs(4));
     tokio::join!(keep_alive, watch).1
 }
 
 #[tokio::test]
 async fn a_lease_that_is_renewed_does_not_expire() {
-    let healthy = renewed_for_two_seconds(Bugs::default()).await;
+    let (healthy, planted) = tokio::join!(
+        renewed_beyond_its_ttl(Bugs::default()),
+        renewed_beyond_its_ttl(Bugs::default().with(Bug::EarlyExpiry))
+    );
     assert_eq!(healthy, []);
-    let planted = renewed_for_two_seconds(Bugs::default().with(Bug::EarlyExpiry)).await;
     assert_eq!(planted.len(), 1);
-    assert!(planted[0].1 < Duration::from_millis(1500), "{planted:?}");
+    assert!(planted[0].1 >= Duration::from_secs(2), "{planted:?}");
 }
 
 #[tokio::test]

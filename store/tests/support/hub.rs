@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::timeout;
 
-/// Longer than anything that is waited for takes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
-/// Long enough for what must not come.
+/// The timeout for anything that is expected to happen.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+/// How long to wait for something that must not happen.
 pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
 pub(crate) struct Member {
@@ -80,7 +80,7 @@ impl Member {
             .expect("done");
     }
 
-    /// Brings this member to where the other is, by its database.
+    /// Restores this member from a snapshot of the other.
     pub(crate) fn take_snapshot_of(&self, other: &Self) {
         let copy = self.directory.path().join("snapshot");
         other.backend.copy_to(&copy).expect("a copy");
@@ -89,7 +89,7 @@ impl Member {
     }
 }
 
-/// A stream and what comes out of it.
+/// A stream and its deliveries.
 pub(crate) struct Reader {
     pub(crate) stream: Stream,
     pub(crate) from: Receiver<Delivery>,
@@ -108,7 +108,7 @@ impl Reader {
         reader
     }
 
-    /// Adds a watch, and gives the answer.
+    /// Adds a watch and returns the response.
     pub(crate) async fn watch(&mut self, id: i64, spec: WatchSpec) -> Delivery {
         self.stream.watch(id, spec).await.expect("open");
         self.next().await

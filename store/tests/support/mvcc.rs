@@ -39,7 +39,7 @@ impl Setup {
     }
 }
 
-/// A member's layers, dropped together. Nothing is committed but what has to be.
+/// A member's storage layers. The batch timer never fires, so only forced commits happen.
 pub(crate) struct Member {
     pub(crate) store: Arc<Store>,
     pub(crate) lessor: Arc<Lessor>,
@@ -86,7 +86,7 @@ impl Member {
         done.blocking_recv().unwrap();
     }
 
-    /// Waits until a compaction is done, whoever began it.
+    /// Waits until the compaction at `rev` has finished.
     pub(crate) fn finished(&self, rev: i64) {
         let until = Instant::now() + Duration::from_secs(20);
         let name = b"finishedCompactRev";

@@ -17,7 +17,7 @@ use failpoints::ports::{self, PortLease};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-/// Whoever misses a few entries of the log gets a snapshot.
+/// Flags with which a member that misses a few entries gets a snapshot.
 pub(crate) const FEW_ENTRIES: [&str; 2] = [
     "--snapshot-count=10",
     "--experimental-snapshot-catchup-entries=5",
@@ -57,7 +57,7 @@ impl Cluster {
         cluster
     }
 
-    /// A further member that does not run yet.
+    /// Adds a member without starting it.
     pub(crate) fn enlist(&mut self) -> usize {
         self.members.push(Member {
             name: format!("m{}", self.members.len() + 1),
@@ -116,7 +116,7 @@ impl Cluster {
         self.ready(at).await;
     }
 
-    /// Waits until a member answers a linearizable read.
+    /// Waits until a member serves a linearizable read.
     pub(crate) async fn ready(&mut self, at: usize) {
         let start = Instant::now();
         loop {
@@ -197,7 +197,7 @@ impl Cluster {
             .into_inner()
     }
 
-    /// The member that leads.
+    /// The index of the leader.
     pub(crate) async fn leader(&self) -> usize {
         let start = Instant::now();
         while start.elapsed() < Duration::from_secs(10) {
@@ -215,7 +215,7 @@ impl Cluster {
         panic!("nobody leads");
     }
 
-    /// Waits until these members have the same revision, and gives whether their hashes agree.
+    /// Waits until these members have the same revision, and returns whether their hashes agree.
     pub(crate) async fn agree(&self, members: &[usize]) -> bool {
         let start = Instant::now();
         loop {
@@ -307,7 +307,7 @@ impl Member {
         self.child.as_ref().unwrap().id()
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits until the member exits.
     pub(crate) async fn end(&mut self) -> ExitStatus {
         let start = Instant::now();
         loop {

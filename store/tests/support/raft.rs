@@ -1,6 +1,4 @@
-//! Members of a test: a machine that keeps a list, in memory and in a file.
-
-#![allow(dead_code)]
+//! In-process raft nodes whose state machine keeps a list, in memory and in a file.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -15,7 +13,7 @@ use store::replication::{
     Answer, Applied, Committed, ConfChange, Machine, Node, Options, Peer, Status,
 };
 
-/// What the machine of a member has applied. Its file has what it had at the last commit.
+/// The applied state of a member. Its file has the state of the last commit.
 #[derive(Clone, Default)]
 pub(crate) struct List {
     shared: Arc<Mutex<Applieds>>,
@@ -62,7 +60,7 @@ impl List {
         self.shared.lock().unwrap().values.clone()
     }
 
-    /// Ends when a value that is proposed after this call is applied.
+    /// Signals when a value that is proposed after this call is applied.
     pub(crate) fn wait(&self, value: String) -> oneshot::Receiver<()> {
         let (waiter, waiting) = oneshot::channel();
         self.waiting.lock().unwrap().insert(value, waiter);
@@ -81,7 +79,7 @@ impl Machine for List {
 
     fn apply(&mut self, committed: Committed) -> Applied {
         if let Committed::Snapshot { db, .. } = &committed {
-            // Values come last: a test that sees them goes on at once.
+            // Update the values last, since a test continues as soon as it sees them.
             self.shared.lock().unwrap().snapshots += 1;
             std::fs::copy(db, &self.file).unwrap();
             self.load(db);
@@ -140,7 +138,7 @@ impl Answer for Echo {
     }
 }
 
-/// A member that runs.
+/// A running member.
 pub(crate) struct Member {
     pub(crate) node: Node,
     pub(crate) list: List,
@@ -220,7 +218,7 @@ impl Cluster {
     }
 }
 
-/// A peer with a port that nobody else takes while this process runs.
+/// A peer with a port that stays reserved while this process runs.
 pub(crate) fn peer(id: u64, learner: bool) -> Peer {
     let port = failpoints::ports::lease().unwrap();
     let url = port.url();
@@ -237,7 +235,7 @@ pub(crate) fn address(peer: &Peer) -> SocketAddr {
     address.parse().unwrap()
 }
 
-/// Waits until something is so.
+/// Waits until the condition holds.
 pub(crate) async fn eventually(what: &str, mut so: impl FnMut() -> bool) {
     let begin = std::time::Instant::now();
     while !so() {
@@ -249,7 +247,7 @@ pub(crate) async fn eventually(what: &str, mut so: impl FnMut() -> bool) {
     }
 }
 
-/// The place of the leader, once all agree.
+/// The index of the leader, once all members agree on it.
 pub(crate) async fn leader(members: &[Member]) -> usize {
     let mut at = 0;
     eventually("a leader", || {
@@ -265,7 +263,7 @@ pub(crate) async fn leader(members: &[Member]) -> usize {
     at
 }
 
-/// Ends the last member; the others have a leader among them when it comes back.
+/// Stops the last member, and waits until the others have a leader.
 pub(crate) async fn send_away(members: &mut Vec<Member>) {
     let away = members.pop().unwrap();
     away.node.stop().await;

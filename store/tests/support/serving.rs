@@ -19,7 +19,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Status, Streaming};
 
-use crate::support::{Member, PATIENCE, QUIET};
+use crate::support::hub::{Member, PATIENCE, QUIET};
 
 pub(crate) struct TestHost {
     pub(crate) leader: watch::Sender<bool>,

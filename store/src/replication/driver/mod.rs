@@ -15,7 +15,7 @@ use raft::{RawNode, SnapshotStatus, StateRole};
 use super::Shared;
 use super::apply::Task;
 use super::command::{Command, Proposal};
-use super::memory::Memory;
+use super::memory::MemoryStorage;
 use super::reads::Reads;
 use super::snapshots::Snapshots;
 use super::transport::Links;
@@ -23,20 +23,19 @@ use super::wal::Wal;
 use crate::Error;
 use crate::bugs::Bugs;
 
-/// What is handed to raft in one go.
+/// The maximum number of commands handled in one iteration.
 const BURST: usize = 4096;
-/// A member with more than this to apply takes no more entries.
+/// A member ignores appends while more than this many bytes are waiting to be applied.
 const BACKLOG_BYTES: u64 = 64 * 1024 * 1024;
-/// Proposals that wait for a leader.
-const HELD: usize = 4096;
-/// Others' read requests that wait until the leader's first entry is committed.
-const EARLY_READS: usize = 1024;
-/// A follower that has just had a snapshot needs what came since.
+const MAX_QUEUED_PROPOSALS: usize = 4096;
+/// The maximum number of forwarded read index requests that wait for the leader's first commit.
+const MAX_EARLY_READS: usize = 1024;
+/// How long the log is kept after sending a snapshot, since the follower needs the entries that follow it.
 const RELEASE_AFTER_SNAPSHOT: Duration = Duration::from_secs(5);
 
 pub(super) struct Driver {
     pub(super) id: u64,
-    pub(super) raft: RawNode<Memory>,
+    pub(super) raft: RawNode<MemoryStorage>,
     pub(super) wal: Wal,
     pub(super) snapshots: Snapshots,
     pub(super) links: Links,
@@ -45,7 +44,7 @@ pub(super) struct Driver {
     pub(super) tasks: Sender<Task>,
     pub(super) reads: Reads,
     pub(super) heartbeat: Duration,
-    /// Ticks that the first election need not wait for.
+    /// The number of ticks by which the first election is brought forward.
     pub(super) head_start: usize,
     pub(super) catchup_entries: u64,
     pub(super) bugs: Bugs,
@@ -54,26 +53,25 @@ pub(super) struct Driver {
 
 #[derive(Default)]
 pub(super) struct State {
-    /// Proposals of this round, and those that wait for a leader.
-    held: VecDeque<Proposal>,
+    /// Proposals received in this iteration or waiting for a leader.
+    queued: VecDeque<Proposal>,
     early_reads: Vec<eraftpb::Message>,
     unreachable: Vec<u64>,
     applied: u64,
     leader: u64,
-    /// Whether the election clock has been put forward after the start.
+    /// Whether the election ticks have been advanced since startup.
     advanced: bool,
     /// The commit index has changed since the last write.
     unwritten_commit: bool,
-    /// Handed over before it was committed (#14370).
-    handed: u64,
+    /// The last index that was applied before being committed (#14370).
+    applied_early: u64,
     sending_snapshots: usize,
     last_snapshot_sent: Option<Instant>,
-    /// This member is no longer one.
     removed: bool,
 }
 
 impl Driver {
-    /// Runs until it is stopped, or everybody who could is gone.
+    /// Runs until it is stopped or all command senders are dropped.
     pub(super) fn run(mut self) -> anyhow::Result<()> {
         let mut tick = Instant::now() + self.heartbeat;
         self.campaign_alone();
@@ -87,7 +85,7 @@ impl Driver {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
             if self.shared.stop.load(Ordering::Relaxed) {
-                // Nobody is there to take it if the other thread has ended.
+                // The apply thread may already have exited.
                 let _ = self.tasks.send(Task::Stop);
                 return Ok(());
             }
@@ -101,7 +99,7 @@ impl Driver {
             }
             let now = Instant::now();
             if now >= tick {
-                // As Go's tickers: those that were missed are not made up for.
+                // As with Go's tickers, missed ticks are skipped.
                 tick = (tick + self.heartbeat).max(now);
                 self.tick(now)?;
             }
@@ -124,19 +122,21 @@ impl Driver {
 
     fn command(&mut self, command: Command) {
         match command {
-            Command::Propose(proposal) if self.state.held.len() < HELD + BURST => {
-                self.state.held.push_back(proposal);
+            Command::Propose(proposal)
+                if self.state.queued.len() < MAX_QUEUED_PROPOSALS + BURST =>
+            {
+                self.state.queued.push_back(proposal);
             }
             Command::Propose(proposal) => {
                 // The receiver may have been dropped.
                 let _ = proposal.reply.send(Err(Error::TooManyRequests));
             }
             Command::Message(message) => self.message(*message),
-            Command::ReadIndex(reply) => self.reads.ask(reply, Instant::now()),
+            Command::ReadIndex(reply) => self.reads.enqueue(reply, Instant::now()),
             Command::Progress(reply) => {
-                let leads = self.raft.raft.state == StateRole::Leader;
+                let is_leader = self.raft.raft.state == StateRole::Leader;
                 let all = self.raft.raft.prs().iter();
-                let matched = all.filter(|_| leads).map(|(id, pr)| (*id, pr.matched));
+                let matched = all.filter(|_| is_leader).map(|(id, pr)| (*id, pr.matched));
                 let _ = reply.send(matched.collect());
             }
             Command::Transfer(to) => self.raft.transfer_leader(to),
@@ -160,12 +160,12 @@ impl Driver {
                 self.campaign_alone();
             }
             Command::ConfChanged(changed) => self.conf_changed(changed),
-            Command::Snapshot(mark) => self.snapshot(mark),
+            Command::Snapshot(meta) => self.snapshot(meta),
             Command::Stop => {}
         }
     }
 
-    /// Raft must not get more than it knows to be committed.
+    /// Reports the applied index to raft, capped at the committed and persisted indexes.
     pub(super) fn note_applied(&mut self) {
         let log = &self.raft.raft.raft_log;
         let applied = self.state.applied.min(log.committed).min(log.persisted);
@@ -174,8 +174,8 @@ impl Driver {
         }
     }
 
-    /// After a start there has been no leader for long: the first election need not wait for a
-    /// whole timeout (etcd: `--initial-election-tick-advance`).
+    /// Advances the election clock once after startup, so that the first election does not wait for a
+    /// full timeout (etcd's `--initial-election-tick-advance`).
     fn advance_ticks(&mut self) {
         if !std::mem::replace(&mut self.state.advanced, true) && self.raft.raft.leader_id == 0 {
             for _ in 0..self.head_start {
@@ -184,7 +184,7 @@ impl Driver {
         }
     }
 
-    /// The only voter has nobody to wait for.
+    /// Campaigns immediately if this member is the only voter.
     fn campaign_alone(&mut self) {
         let raft = &self.raft.raft;
         let alone = raft.promotable() && raft.prs().is_singleton();

@@ -1,4 +1,4 @@
-//! Carries out what raft wants done: writing, sending, applying.
+//! Handles raft's `Ready`: writes the WAL, sends messages and passes entries to the apply thread.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use raft::eraftpb::{self, Entry, MessageType};
 
 use super::super::apply::{self, Task};
 use super::super::planted;
-use super::super::wal::{Batch, Mark};
+use super::super::wal::{Batch, SnapshotMeta};
 use super::Driver;
 use crate::bugs::Bug;
 
@@ -17,41 +17,42 @@ impl Driver {
     pub(super) fn ready(&mut self) -> anyhow::Result<()> {
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
-            let leads = self.raft.raft.state == StateRole::Leader;
-            self.status();
+            let is_leader = self.raft.raft.state == StateRole::Leader;
+            self.publish_status();
             if let Some(state) = ready.hs() {
                 self.raft.mut_store().set_hard_state(state.clone());
                 self.state.unwritten_commit = true;
             }
             let now = Instant::now();
             for state in ready.take_read_states() {
-                self.reads.answer(&state.request_ctx, state.index, now);
+                self.reads.complete(&state.request_ctx, state.index, now);
             }
-            self.hand_over(ready.take_committed_entries())?;
-            if leads {
+            self.queue_for_apply(ready.take_committed_entries())?;
+            if is_leader {
                 fail_point!("raftBeforeLeaderSend");
             }
-            // A leader's own disk is not waited for.
+            // The leader sends without waiting for its own disk.
             self.send(ready.take_messages())?;
             let entries = ready.take_entries();
-            let alone = leads && self.raft.raft.prs().is_singleton();
-            // Planted #14370: a lone voter's entries are applied, and answered, before they are in
-            // its log; the right code waits until raft says that they are committed, which is after
-            // they were written.
+            let alone = is_leader && self.raft.raft.prs().is_singleton();
+            // Planted #14370: a single voter applies and acknowledges entries before they are in its WAL.
+            // The correct code waits until raft commits them, which is after they are written.
             if self.bugs.has(Bug::ReplyBeforeLog) && alone {
-                let handed = planted::plain(&entries);
-                self.hand_over(handed.to_vec())?;
-                self.state.handed = handed.last().map_or(self.state.handed, |e| e.index);
+                let applied_early = planted::before_conf_change(&entries);
+                self.queue_for_apply(applied_early.to_vec())?;
+                self.state.applied_early = applied_early
+                    .last()
+                    .map_or(self.state.applied_early, |e| e.index);
             }
-            let snapshot = (!ready.snapshot().is_empty()).then(|| mark(ready.snapshot()));
+            let snapshot = (!ready.snapshot().is_empty()).then(|| meta(ready.snapshot()));
             if ready.must_sync() {
                 self.save(&entries, snapshot.as_ref())?;
             }
-            if let Some(mark) = snapshot {
-                self.received(mark)?;
+            if let Some(meta) = snapshot {
+                self.install_snapshot(meta)?;
             }
             self.raft.mut_store().append(&entries);
-            if !leads {
+            if !is_leader {
                 fail_point!("raftBeforeFollowerSend");
             }
             self.send(ready.take_persisted_messages())?;
@@ -62,12 +63,12 @@ impl Driver {
                 self.state.unwritten_commit = true;
             }
             self.send(light.take_messages())?;
-            self.hand_over(light.take_committed_entries())?;
+            self.queue_for_apply(light.take_committed_entries())?;
             self.note_applied();
             for id in std::mem::take(&mut self.state.unreachable) {
                 self.raft.report_unreachable(id);
             }
-            self.status();
+            self.publish_status();
         }
         Ok(())
     }
@@ -75,11 +76,11 @@ impl Driver {
     pub(super) fn save(
         &mut self,
         entries: &[Entry],
-        snapshot: Option<&Mark>,
+        snapshot: Option<&SnapshotMeta>,
     ) -> anyhow::Result<()> {
-        if let Some(mark) = snapshot {
+        if let Some(meta) = snapshot {
             fail_point!("raftBeforeSaveSnap");
-            self.snapshots.save(mark)?;
+            self.snapshots.save(meta)?;
             fail_point!("raftAfterSaveSnap");
         }
         fail_point!("raftBeforeSave");
@@ -88,31 +89,35 @@ impl Driver {
         Ok(())
     }
 
-    pub(super) fn write(&mut self, entries: &[Entry], mark: Option<&Mark>) -> anyhow::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        entries: &[Entry],
+        meta: Option<&SnapshotMeta>,
+    ) -> anyhow::Result<()> {
         self.wal.append(&Batch {
             entries,
             hard_state: Some(self.raft.store().hard_state()),
-            mark,
+            meta,
         })?;
         self.state.unwritten_commit = false;
         Ok(())
     }
 
-    /// A peer's snapshot is in the log: raft goes on from it, the machine takes its database over.
-    pub(super) fn received(&mut self, mark: Mark) -> anyhow::Result<()> {
+    /// Installs a peer's snapshot once it is in the WAL: raft resumes from it, and the apply thread loads it.
+    pub(super) fn install_snapshot(&mut self, meta: SnapshotMeta) -> anyhow::Result<()> {
         fail_point!("raftBeforeApplySnap");
-        self.raft.mut_store().restore(mark.clone());
+        self.raft.mut_store().restore(meta.clone());
         fail_point!("raftAfterApplySnap");
         fail_point!("raftAfterWALRelease");
-        let db = self.snapshots.database(mark.index);
-        // Raft's own part of it is applied: what is handed over next begins after it.
-        self.state.applied = self.state.applied.max(mark.index);
-        Ok(self.tasks.send(Task::Snapshot { mark, db })?)
+        let db = self.snapshots.database(meta.index);
+        // Raft treats the snapshot as applied, so the next committed entries follow it.
+        self.state.applied = self.state.applied.max(meta.index);
+        Ok(self.tasks.send(Task::Snapshot { meta, db })?)
     }
 
-    pub(super) fn hand_over(&mut self, mut entries: Vec<Entry>) -> anyhow::Result<()> {
-        let handed = self.state.handed;
-        entries.retain(|entry| entry.index > handed);
+    pub(super) fn queue_for_apply(&mut self, mut entries: Vec<Entry>) -> anyhow::Result<()> {
+        let applied_early = self.state.applied_early;
+        entries.retain(|entry| entry.index > applied_early);
         if !entries.is_empty() {
             let bytes = apply::size(&entries);
             self.shared.backlog.fetch_add(bytes, Ordering::Relaxed);
@@ -134,15 +139,15 @@ impl Driver {
         Ok(())
     }
 
-    /// Says what has changed, and who leads.
-    pub(super) fn status(&mut self) {
+    /// Publishes raft's status and handles leader changes.
+    pub(super) fn publish_status(&mut self) {
         let raft = &self.raft.raft;
         let (id, leader, term) = (self.id, raft.leader_id, raft.term);
         let committed = raft.raft_log.committed;
-        self.shared.status.send_if_modified(|status| {
-            let before = *status;
-            (status.leader, status.term, status.committed) = (leader, term, committed);
-            *status != before
+        self.shared.status.send_if_modified(|current| {
+            let before = *current;
+            (current.leader, current.term, current.committed) = (leader, term, committed);
+            *current != before
         });
         let before = std::mem::replace(&mut self.state.leader, leader);
         if before == leader {
@@ -163,9 +168,9 @@ impl Driver {
     }
 }
 
-fn mark(snapshot: &eraftpb::Snapshot) -> Mark {
+fn meta(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
     let metadata = snapshot.get_metadata();
-    Mark {
+    SnapshotMeta {
         index: metadata.index,
         term: metadata.term,
         conf: metadata.get_conf_state().clone(),

@@ -1,4 +1,4 @@
-//! Passes events to raft: messages, proposals, reads, changes of the configuration, snapshots.
+//! Passes messages, proposals, reads, configuration changes and snapshots to raft.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -7,13 +7,13 @@ use fail::fail_point;
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
 
-use super::super::wal::Mark;
+use super::super::wal::SnapshotMeta;
 use super::super::wire::Kind;
 use super::super::{MESSAGE_BYTES, planted};
-use super::{BACKLOG_BYTES, Driver, EARLY_READS, HELD, RELEASE_AFTER_SNAPSHOT};
+use super::{BACKLOG_BYTES, Driver, MAX_EARLY_READS, MAX_QUEUED_PROPOSALS, RELEASE_AFTER_SNAPSHOT};
 use crate::Error;
 use crate::bugs::Bug;
-use crate::replication::command::Changed;
+use crate::replication::command::AppliedConfChange;
 
 impl Driver {
     pub(super) fn message(&mut self, message: eraftpb::Message) {
@@ -21,19 +21,19 @@ impl Driver {
         if self.state.removed {
             return;
         }
-        let leads = self.raft.raft.state == StateRole::Leader;
+        let is_leader = self.raft.raft.state == StateRole::Leader;
         let kind = message.get_msg_type();
         match kind {
             M::MsgAppend if self.shared.backlog.load(Ordering::Relaxed) > BACKLOG_BYTES => return,
             // Raft would drop it.
-            M::MsgReadIndex if leads && !self.raft.raft.commit_to_current_term() => {
-                if self.state.early_reads.len() < EARLY_READS {
+            M::MsgReadIndex if is_leader && !self.raft.raft.commit_to_current_term() => {
+                if self.state.early_reads.len() < MAX_EARLY_READS {
                     self.state.early_reads.push(message);
                 }
                 return;
             }
-            // A follower would forward it once more, which raft takes for a fault.
-            M::MsgTransferLeader if !leads => return,
+            // A follower would forward it again, which raft treats as an error.
+            M::MsgTransferLeader if !is_leader => return,
             _ => {}
         }
         let from = message.from;
@@ -52,23 +52,23 @@ impl Driver {
             && index <= self.raft.raft.raft_log.applied()
             && let Err(error) = self.snapshots.release(index)
         {
-            crate::warning!("failed to remove a snapshot that was not needed", "error": error.to_string());
+            crate::warning!("failed to remove an unneeded snapshot", "error": error.to_string());
         }
         if kind == M::MsgAppendResponse && self.bugs.has(Bug::LearnerVotes) {
             planted::count_learner(&mut self.raft.raft, from);
         }
     }
 
-    /// Hands what was proposed to raft as one message, where there is a leader.
+    /// Passes the queued proposals to raft in batches, if there is a leader.
     pub(super) fn propose(&mut self, now: Instant) {
-        let held = &mut self.state.held;
+        let queued = &mut self.state.queued;
         if self.state.removed {
-            for proposal in held.drain(..) {
+            for proposal in queued.drain(..) {
                 let _ = proposal.reply.send(Err(Error::Stopped));
             }
         }
-        held.retain(|proposal| !proposal.reply.is_closed() && proposal.until > now);
-        while !self.state.held.is_empty()
+        queued.retain(|proposal| !proposal.reply.is_closed() && proposal.deadline > now);
+        while !self.state.queued.is_empty()
             && self.raft.raft.leader_id != 0
             && self.raft.raft.lead_transferee.is_none()
         {
@@ -77,7 +77,7 @@ impl Driver {
             message.from = self.id;
             let (mut replies, mut bytes) = (Vec::new(), 0);
             while bytes < MESSAGE_BYTES
-                && let Some(proposal) = self.state.held.pop_front()
+                && let Some(proposal) = self.state.queued.pop_front()
             {
                 bytes += proposal.entry.data.len() as u64;
                 message.mut_entries().push(proposal.entry);
@@ -94,14 +94,14 @@ impl Driver {
                 let _ = reply.send(taken);
             }
         }
-        while self.state.held.len() > HELD {
-            if let Some(proposal) = self.state.held.pop_front() {
+        while self.state.queued.len() > MAX_QUEUED_PROPOSALS {
+            if let Some(proposal) = self.state.queued.pop_front() {
                 let _ = proposal.reply.send(Err(Error::TooManyRequests));
             }
         }
     }
 
-    /// Whether there is a leader to ask, which, if it is this member, knows what is committed.
+    /// Whether there is a leader to request a read index from. A local leader must have committed in its term.
     pub(super) fn can_read(&self) -> bool {
         let raft = &self.raft.raft;
         let early = raft.state == StateRole::Leader && !raft.commit_to_current_term();
@@ -115,25 +115,25 @@ impl Driver {
         for message in std::mem::take(&mut self.state.early_reads) {
             self.message(message);
         }
-        if let Some(context) = self.reads.question(now) {
+        if let Some(context) = self.reads.next_request(now) {
             self.raft.read_index(context);
         }
     }
 
-    pub(super) fn conf_changed(&mut self, changed: Changed) {
-        let Changed {
+    pub(super) fn conf_changed(&mut self, changed: AppliedConfChange) {
+        let AppliedConfChange {
             index,
             raft,
             change,
             fresh,
             reply,
         } = changed;
-        // A snapshot that arrived meanwhile has the configuration of later.
+        // If a newer snapshot has arrived in the meantime, its configuration takes precedence.
         let mut conf = self.raft.raft.prs().conf().to_conf_state();
-        if index > self.raft.store().mark().index {
+        if index > self.raft.store().meta().index {
             match self.raft.apply_conf_change(&raft) {
                 Ok(changed) => conf = changed,
-                Err(error) => crate::warning!("raft refused a change of the configuration",
+                Err(error) => crate::warning!("raft rejected a configuration change",
                     "error": error.to_string()),
             }
         }
@@ -142,13 +142,13 @@ impl Driver {
             Kind::Update if fresh => self.links.add(change.peer(), true),
             Kind::Remove if change.id == self.id && fresh => {
                 crate::info!("removed from the cluster", "local-member-id": format!("{:x}", self.id));
-                // The others learn that it is committed, then receive no more.
+                // Tell the peers that the removal is committed, before going silent.
                 self.raft.ping();
                 let messages = std::mem::take(&mut self.raft.raft.msgs);
                 for message in messages {
                     self.links.send(message);
                 }
-                // Raft's leader counts on finding itself among the members.
+                // Raft assumes that a leader is a member of its own configuration.
                 let term = self.raft.raft.term;
                 self.raft.raft.become_follower(term, raft::INVALID_ID);
                 self.state.removed = true;
@@ -160,18 +160,18 @@ impl Driver {
         let _ = reply.send(conf);
     }
 
-    /// A snapshot of this member's own state, which the machine has made durable.
-    pub(super) fn snapshot(&mut self, mark: Mark) {
-        let index = mark.index;
-        if index <= self.raft.store().mark().index {
+    /// Records a local snapshot, which the state machine has made durable, and compacts the log.
+    pub(super) fn snapshot(&mut self, meta: SnapshotMeta) {
+        let index = meta.index;
+        if index <= self.raft.store().meta().index {
             return;
         }
         fail_point!("raftBeforeWALSaveSnaphot");
         let saved = self
             .snapshots
-            .save(&mark)
+            .save(&meta)
             .map_err(anyhow::Error::from)
-            .and_then(|()| self.write(&[], Some(&mark)));
+            .and_then(|()| self.write(&[], Some(&meta)));
         if let Err(error) = saved {
             crate::fatal!("failed to save snapshot", "error": format!("{error:#}"));
         }
@@ -179,13 +179,11 @@ impl Driver {
         let sent = self.state.last_snapshot_sent;
         let busy = self.state.sending_snapshots > 0
             || sent.is_some_and(|at| at.elapsed() < RELEASE_AFTER_SNAPSHOT);
-        let upto = match busy {
-            true => 0,
-            // At least the first entry goes, so that a member that joins gets a snapshot (etcd:
-            // `compacti := uint64(1)`, server/etcdserver/server.go).
-            false => index.saturating_sub(self.catchup_entries).max(1),
-        };
-        self.raft.mut_store().compact(mark, upto);
+        // Compact at least the first entry, so that a joining member gets a snapshot (etcd:
+        // `compacti := uint64(1)`, server/etcdserver/server.go).
+        let behind = index.saturating_sub(self.catchup_entries).max(1);
+        let upto = if busy { 0 } else { behind };
+        self.raft.mut_store().compact(meta, upto);
         if upto > 0 {
             crate::info!("compacted Raft logs", "compact-index": upto);
         }

@@ -1,4 +1,4 @@
-//! The link to one peer.
+//! The connection to one peer.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -15,18 +15,18 @@ use super::super::wire::Frame;
 use super::{BACK_OFF, Links, Peer, client, dial};
 use crate::replication::command::Command;
 
-/// Messages that wait to be sent, as etcd's stream has (streamBufSize, api/rafthttp/peer.go).
+/// The capacity of the send queue, as in etcd (streamBufSize, api/rafthttp/peer.go).
 const QUEUE: usize = 4096;
 
-/// One peer. Dropping it closes the link.
+/// The connection to one peer. Dropping it closes the connection.
 pub(super) struct Link {
     urls: Vec<String>,
     queue: mpsc::Sender<eraftpb::Message>,
-    open: Arc<Mutex<Option<Open>>>,
+    open: Arc<Mutex<Option<Connection>>>,
     task: JoinHandle<()>,
 }
 
-struct Open {
+struct Connection {
     since: Instant,
     channel: Channel,
 }
@@ -44,7 +44,7 @@ impl Link {
         let dialler = Dialler {
             id: peer.id,
             urls: peer.urls.clone(),
-            // The links own this one, and not the other way round.
+            // Weak, because `Links` owns this link.
             links: Arc::downgrade(&links.0),
             open: open.clone(),
         };
@@ -79,7 +79,7 @@ struct Dialler {
     id: u64,
     urls: Vec<String>,
     links: std::sync::Weak<super::Inner>,
-    open: Arc<Mutex<Option<Open>>>,
+    open: Arc<Mutex<Option<Connection>>>,
 }
 
 impl Dialler {
@@ -103,18 +103,18 @@ impl Dialler {
                     crate::warning!("lost TCP streaming connection with remote peer",
                         "remote-peer-id": id, "error": error);
                     warned = false;
-                    // Raft learns of it by silence if there is no room.
+                    // If the queue is full, raft notices the peer's silence instead.
                     let _ = links.0.commands.try_send(Command::Unreachable(self.id));
                 }
             }
             drop(links);
-            // What waited is of another time.
+            // Discard messages that were queued for the broken stream.
             while messages.try_recv().is_ok() {}
             tokio::time::sleep(BACK_OFF).await;
         }
     }
 
-    /// Sends until the stream breaks; an error if it was never open.
+    /// Sends until the stream breaks, and returns the reason. Returns `Err` if the stream never opened.
     async fn stream(
         &self,
         links: &Links,
@@ -127,15 +127,15 @@ impl Dialler {
         let (frames, outgoing) = mpsc::channel(16);
         let request = links.request(ReceiverStream::new(outgoing));
         let mut client = client(channel.clone());
-        let answer = tokio::time::timeout(super::DIAL_TIMEOUT, client.stream(request))
+        let response = tokio::time::timeout(super::DIAL_TIMEOUT, client.stream(request))
             .await
-            .map_err(|_| "no answer".to_owned())?;
-        let mut answers = answer.map_err(|status| status.to_string())?.into_inner();
+            .map_err(|_| "no response".to_owned())?;
+        let mut responses = response.map_err(|status| status.to_string())?.into_inner();
         let since = Instant::now();
-        self.set(Some(Open { since, channel }));
+        self.set(Some(Connection { since, channel }));
         crate::info!("established TCP streaming connection with remote peer",
             "remote-peer-id": format!("{:x}", self.id));
-        // If there is no room raft has other things to do than an early election.
+        // This only speeds up the first election, so it may be dropped if the queue is full.
         let _ = links.0.commands.try_send(Command::Connected);
         let pump = async {
             while let Some(message) = messages.recv().await {
@@ -147,19 +147,19 @@ impl Dialler {
             std::future::pending().await
         };
         let ended = tokio::select! {
-            ended = answers.message() => ended,
+            ended = responses.message() => ended,
             never = pump => never,
         };
         self.set(None);
         Ok(ended.map_or_else(|status| status.to_string(), |_| "closed".to_owned()))
     }
 
-    fn set(&self, open: Option<Open>) {
+    fn set(&self, open: Option<Connection>) {
         *self.open.lock().unwrap_or_else(PoisonError::into_inner) = open;
     }
 }
 
-/// What waits, as one frame of a bounded size.
+/// Batches the queued messages into one frame of bounded size.
 fn gather(first: eraftpb::Message, messages: &mut mpsc::Receiver<eraftpb::Message>) -> Frame {
     let (mut next, mut bytes) = (Some(first), 0);
     let mut frame = Frame::default();

@@ -1,7 +1,7 @@
-//! Peer transport: gRPC, with TLS where the URLs are https.
+//! The peer transport: gRPC, with TLS for https URLs.
 //!
-//! Each member keeps one stream open to each other one, dialled by its URLs in turn. A stream that
-//! breaks, or falls silent, is dialled again; what cannot be sent now is dropped, as raft allows.
+//! Each member keeps one stream open to each peer, trying the peer's URLs in turn. A broken or silent
+//! stream is redialled. Messages that cannot be sent immediately are dropped, which raft tolerates.
 
 mod link;
 mod serve;
@@ -25,13 +25,13 @@ use link::Link;
 pub(super) use serve::{Service, listen};
 
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
-/// A link that was mute works again soon after it heals: the dead connection is noticed in the sum of
-/// the two.
+/// Kept short so that a link recovers soon after a partition heals: a dead connection is detected after
+/// `KEEP_ALIVE + KEEP_ALIVE_TIMEOUT`.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const BACK_OFF: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Links are closed some time after a member was removed: it may not know it yet.
+/// The delay before closing the link to a removed member, which may not know of its removal yet.
 const REMOVED_AFTER: Duration = Duration::from_secs(1);
 const WINDOW: u32 = 4 * 1024 * 1024;
 
@@ -77,7 +77,7 @@ impl Links {
         self.0.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Links to a peer; one that is known keeps its URLs unless they are to be `replaced`.
+    /// Adds a link to a peer. A known peer keeps its URLs unless `replace` is set.
     pub(super) fn add(&self, peer: Peer, replace: bool) {
         let mut peers = self.peers();
         if peer.id == self.0.own || peers.closed {
@@ -112,7 +112,7 @@ impl Links {
         }
     }
 
-    /// A member that is no longer one is neither received from nor sent to, after a while.
+    /// Stops all traffic to and from a removed member, after a delay.
     pub(super) fn remove(&self, id: u64) {
         let mut peers = self.peers();
         peers.removed.insert(id);
@@ -160,7 +160,7 @@ impl Links {
             .unwrap_or_default()
     }
 
-    /// Sends the database at `path` with its message; the file is removed.
+    /// Sends the database at `path` with its raft message, then deletes the file.
     pub(super) fn send_snapshot(&self, message: eraftpb::Message, path: PathBuf) {
         snapshot::send(self, message, path);
     }
@@ -184,7 +184,7 @@ impl Links {
         Err(failed)
     }
 
-    /// A request that names the cluster and the sender.
+    /// Builds a request with the cluster ID and the sender's ID in its metadata.
     fn request<T>(&self, body: T) -> Request<T> {
         let mut request = Request::new(body);
         let metadata = request.metadata_mut();
@@ -202,7 +202,7 @@ impl Links {
         request
     }
 
-    /// Whether a caller may talk to this member: of the same cluster, and not removed from it.
+    /// Checks that the sender belongs to this cluster and has not been removed. Returns its ID.
     fn admit<T>(&self, request: &Request<T>) -> Result<u64, Status> {
         let id = |name| {
             let text = request.metadata().get(name)?.to_str().ok()?;
@@ -223,7 +223,6 @@ impl Links {
     }
 }
 
-/// Connects to a URL of a peer.
 async fn dial(url: &str, tls: Option<&PeerTls>) -> Result<Channel, tonic::transport::Error> {
     let mut endpoint = Endpoint::from_shared(url.to_owned())?
         .connect_timeout(DIAL_TIMEOUT)
@@ -251,24 +250,26 @@ fn client(channel: Channel) -> PeerClient<Channel> {
 
 async fn ask_over(channel: Channel, request: Request<Question>) -> Result<Vec<u8>, Status> {
     let mut client = client(channel);
-    let answer = tokio::time::timeout(ASK_TIMEOUT, client.ask(request));
-    match answer.await {
-        Ok(answer) => Ok(answer?.into_inner().body),
-        Err(_) => Err(Status::deadline_exceeded("the peer did not answer in time")),
+    let response = tokio::time::timeout(ASK_TIMEOUT, client.ask(request));
+    match response.await {
+        Ok(response) => Ok(response?.into_inner().body),
+        Err(_) => Err(Status::deadline_exceeded(
+            "the peer did not respond in time",
+        )),
     }
 }
 
-/// Asks a peer by its URL, before this member has a node.
-/// Fails when it does not answer in time.
+/// Sends a request to a peer's URL, for use before this member has a raft node.
+/// Fails if the peer does not respond in time.
 pub async fn ask(
     url: &str,
     tls: Option<&PeerTls>,
     kind: &str,
     body: Vec<u8>,
 ) -> Result<Vec<u8>, Status> {
-    let channel = tokio::time::timeout(ASK_TIMEOUT, dial(url, tls)).await;
-    let channel = channel
-        .map_err(|_| Status::deadline_exceeded("the peer did not answer in time"))?
+    let channel = tokio::time::timeout(ASK_TIMEOUT, dial(url, tls))
+        .await
+        .map_err(|_| Status::deadline_exceeded("the peer did not respond in time"))?
         .map_err(|error| Status::unavailable(error.to_string()))?;
     let kind = kind.to_owned();
     ask_over(channel, Request::new(Question { kind, body })).await

@@ -26,11 +26,11 @@ pub(in super::super) struct Service {
     pub(in super::super) links: Links,
     pub(in super::super) answer: Arc<dyn Answer>,
     pub(in super::super) snapshots: Snapshots,
-    /// True once all is to end.
+    /// Becomes true at shutdown.
     pub(in super::super) stop: watch::Receiver<bool>,
 }
 
-/// Listens; comes back when it does, and ends when it is stopped.
+/// Binds the address and spawns a task that serves peers until shutdown.
 pub(in super::super) async fn listen(
     service: &Service,
     address: SocketAddr,
@@ -52,7 +52,7 @@ pub(in super::super) async fn listen(
     }
     let mut stop = service.stop.clone();
     let ended = async move {
-        // An error is that nobody can tell any more.
+        // An error means that the sender was dropped, which also means shutdown.
         let _ = stop.wait_for(|stop| *stop).await;
     };
     let service = PeerServer::new(service.clone())
@@ -68,7 +68,7 @@ pub(in super::super) async fn listen(
     }))
 }
 
-/// Hands a message to raft's thread; waits for room, which is what slows a peer down.
+/// Passes a message to the raft thread. Waits while its queue is full, which applies backpressure to the peer.
 async fn deliver(commands: &SyncSender<Command>, message: eraftpb::Message) -> Result<(), Status> {
     let mut command = Command::Message(Box::new(message));
     loop {
@@ -94,7 +94,7 @@ impl Service {
     }
 
     async fn stopped(&self) {
-        // An error is that nobody can tell any more.
+        // An error means that the sender was dropped, which also means shutdown.
         let _ = self.stop.clone().wait_for(|stop| *stop).await;
     }
 }
@@ -108,7 +108,7 @@ impl PeerService for Service {
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::StreamStream>, Status> {
         self.links.admit(&request)?;
-        let (end, answers) = mpsc::channel(1);
+        let (end, responses) = mpsc::channel(1);
         let service = self.clone();
         tokio::spawn(async move {
             let failed = tokio::select! {
@@ -121,7 +121,7 @@ impl PeerService for Service {
                 let _ = end.try_send(Err(status));
             }
         });
-        Ok(Response::new(ReceiverStream::new(answers)))
+        Ok(Response::new(ReceiverStream::new(responses)))
     }
 
     async fn snapshot(

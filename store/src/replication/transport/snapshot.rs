@@ -17,10 +17,10 @@ use super::{Links, client, dial};
 use crate::replication::command::Command;
 
 const CHUNK: usize = 256 * 1024;
-/// A chunk that takes longer has failed: keep-alives notice a dead peer long before.
+/// The time limit for one chunk. Keep-alives detect a dead peer much sooner.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends a message and its database, then reports to raft how it went.
+/// Sends a snapshot message and its database, then reports the outcome to raft.
 pub(super) fn send(links: &Links, message: eraftpb::Message, path: PathBuf) {
     let (links, to) = (links.clone(), message.to);
     let runtime = links.0.runtime.clone();
@@ -39,13 +39,13 @@ pub(super) fn send(links: &Links, message: eraftpb::Message, path: PathBuf) {
         if let Err(error) = std::fs::remove_file(&path) {
             crate::warning!("failed to remove a snapshot that was sent", "error": error.to_string());
         }
-        // It would block this thread where there is no room.
+        // Sending blocks while the queue is full, so it runs on a blocking thread.
         let commands = links.0.commands.clone();
-        let describe = move || {
+        let report = move || {
             // Raft's thread may have ended.
             let _ = commands.send(Command::SnapshotSent { to, ok });
         };
-        let _ = tokio::task::spawn_blocking(describe).await;
+        let _ = tokio::task::spawn_blocking(report).await;
     });
 }
 
@@ -75,7 +75,7 @@ async fn send_file(links: &Links, message: &eraftpb::Message, path: &Path) -> an
     Err(failed)
 }
 
-/// A receiver that is gone ends it: the call says why.
+/// Streams the file in chunks. Stops early if the receiver is dropped; the RPC then reports the error.
 fn read(mut file: File, head: Chunk, chunks: &mpsc::Sender<Chunk>) -> std::io::Result<()> {
     let (mut size, mut crc) = (0, crc32fast::Hasher::new());
     let mut next = Some(head);
@@ -102,7 +102,7 @@ fn read(mut file: File, head: Chunk, chunks: &mpsc::Sender<Chunk>) -> std::io::R
     Ok(())
 }
 
-/// Takes a database in; it is on disk under its name when the message comes back.
+/// Receives a database, saves it durably under its final name, and returns the raft message.
 pub(super) async fn receive(
     snapshots: &Snapshots,
     from: u64,
@@ -120,8 +120,8 @@ pub(super) async fn receive(
     let (mut size, mut crc) = (0, crc32fast::Hasher::new());
     loop {
         let chunk = tokio::time::timeout(CHUNK_TIMEOUT, chunks.message()).await;
-        let Some(chunk) = chunk.map_err(|_| Status::deadline_exceeded("no next chunk"))?? else {
-            return Err(Status::data_loss("the database ends early"));
+        let Some(chunk) = chunk.map_err(|_| Status::deadline_exceeded("chunk timed out"))?? else {
+            return Err(Status::data_loss("the database is truncated"));
         };
         file.write_all(&chunk.data).map_err(broken)?;
         crc.update(&chunk.data);

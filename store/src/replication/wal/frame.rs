@@ -7,23 +7,23 @@ use raft::eraftpb::{ConfState, Entry, HardState};
 use super::super::Identity;
 
 const MAGIC: [u8; 4] = *b"gwal";
-/// Magic, length, checksum.
-const HEAD: usize = 12;
+/// The size of a frame header: magic number, length and checksum.
+const HEADER_BYTES: usize = 12;
 
 const IDENTITY: u8 = 1;
 const ENTRY: u8 = 2;
 const HARD_STATE: u8 = 3;
-const MARK: u8 = 4;
+const SNAPSHOT: u8 = 4;
 
-/// A raft snapshot: everything up to `index` is in the machine's database.
+/// The metadata of a raft snapshot. All entries up to `index` are in the state machine's database.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(in super::super) struct Mark {
+pub(in super::super) struct SnapshotMeta {
     pub(in super::super) index: u64,
     pub(in super::super) term: u64,
     pub(in super::super) conf: ConfState,
 }
 
-impl Mark {
+impl SnapshotMeta {
     pub(in super::super) fn encode(&self) -> std::io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         bytes.extend(self.index.to_le_bytes());
@@ -43,20 +43,19 @@ impl Mark {
     }
 }
 
-/// One record, read back.
 pub(super) enum Record {
     Identity(Identity),
     Entry(Entry),
     HardState(HardState),
-    Mark(Mark),
+    SnapshotMeta(SnapshotMeta),
 }
 
-/// A frame being written: room for its head, then records of a type, a length and a body.
+/// A frame being built: space for the header, followed by records (type, length, body).
 pub(super) struct Frame(Vec<u8>);
 
 impl Default for Frame {
     fn default() -> Self {
-        Self(vec![0; HEAD])
+        Self(vec![0; HEADER_BYTES])
     }
 }
 
@@ -86,32 +85,32 @@ impl Frame {
         Ok(())
     }
 
-    pub(super) fn mark(&mut self, mark: &Mark) -> std::io::Result<()> {
-        self.record(MARK, &mark.encode()?);
+    pub(super) fn meta(&mut self, meta: &SnapshotMeta) -> std::io::Result<()> {
+        self.record(SNAPSHOT, &meta.encode()?);
         Ok(())
     }
 
-    /// The bytes to write.
+    /// Fills in the header and returns the encoded frame.
     pub(super) fn finish(mut self) -> Vec<u8> {
-        let length = (self.0.len() - HEAD) as u32;
-        let crc = crc32fast::hash(&self.0[HEAD..]);
+        let length = (self.0.len() - HEADER_BYTES) as u32;
+        let crc = crc32fast::hash(&self.0[HEADER_BYTES..]);
         self.0[..4].copy_from_slice(&MAGIC);
         self.0[4..8].copy_from_slice(&length.to_le_bytes());
-        self.0[8..HEAD].copy_from_slice(&crc.to_le_bytes());
+        self.0[8..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
         self.0
     }
 }
 
-/// The body of a good frame that begins here, and what comes after it; none if it is not good.
+/// Splits off the first frame. Returns its body and the remaining bytes, or `None` if it is invalid.
 pub(super) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let head = bytes.get(..HEAD)?;
+    let head = bytes.get(..HEADER_BYTES)?;
     let field = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().unwrap_or_default());
-    let body = bytes.get(HEAD..HEAD.checked_add(field(4) as usize)?)?;
+    let body = bytes.get(HEADER_BYTES..HEADER_BYTES.checked_add(field(4) as usize)?)?;
     let good = head[..4] == MAGIC && !body.is_empty() && crc32fast::hash(body) == field(8);
-    good.then(|| (body, &bytes[HEAD + body.len()..]))
+    good.then(|| (body, &bytes[HEADER_BYTES + body.len()..]))
 }
 
-/// Whether a good frame begins anywhere here.
+/// Whether a valid frame starts at any offset in `bytes`.
 pub(super) fn good_frame_in(bytes: &[u8]) -> bool {
     bytes
         .windows(MAGIC.len())
@@ -122,22 +121,20 @@ pub(super) fn good_frame_in(bytes: &[u8]) -> bool {
 pub(super) fn records(mut body: &[u8]) -> anyhow::Result<Vec<Record>> {
     let mut records = Vec::new();
     while let Some((&kind, rest)) = body.split_first() {
-        let (length, rest) = rest
-            .split_first_chunk()
-            .context("a record without length")?;
-        let (body_of, rest) = rest
+        let (length, rest) = rest.split_first_chunk().context("a record has no length")?;
+        let (payload, rest) = rest
             .split_at_checked(u32::from_le_bytes(*length) as usize)
-            .context("a record longer than its frame")?;
+            .context("a record is longer than its frame")?;
         records.push(match kind {
             IDENTITY => {
-                let (id, rest) = number(body_of)?;
+                let (id, rest) = number(payload)?;
                 let (cluster_id, _) = number(rest)?;
                 Record::Identity(Identity { id, cluster_id })
             }
-            ENTRY => Record::Entry(Entry::parse_from_bytes(body_of)?),
-            HARD_STATE => Record::HardState(HardState::parse_from_bytes(body_of)?),
-            MARK => Record::Mark(Mark::decode(body_of)?),
-            kind => bail!("a record of unknown type {kind}"),
+            ENTRY => Record::Entry(Entry::parse_from_bytes(payload)?),
+            HARD_STATE => Record::HardState(HardState::parse_from_bytes(payload)?),
+            SNAPSHOT => Record::SnapshotMeta(SnapshotMeta::decode(payload)?),
+            kind => bail!("a record has unknown type {kind}"),
         });
         body = rest;
     }

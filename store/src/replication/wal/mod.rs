@@ -1,9 +1,9 @@
-//! The log on disk: segments `member/wal/<number>-<first index>.wal`, named as etcd's
-//! (server/storage/wal), each a row of frames.
+//! The write-ahead log. Its segments, `member/wal/<number>-<first index>.wal`, are named as in etcd
+//! (server/storage/wal). Each is a sequence of frames.
 //!
-//! A frame is one write: a mark, a length, a CRC-32 and records. It is on disk before the next one
-//! is written. So a crash can tear the last frame only; a bad frame before a good one is damage,
-//! and refused. Segments are never removed.
+//! A frame is a single write: a magic number, a length, a CRC-32 and records. It is synced before the next
+//! frame is written, so a crash can only tear the last frame. An invalid frame followed by a valid one is
+//! corruption, and is rejected. Segments are never removed.
 
 mod frame;
 mod read;
@@ -18,13 +18,12 @@ use raft::eraftpb::{Entry, HardState};
 
 use super::Identity;
 use frame::Frame;
-pub(super) use frame::Mark;
-pub(super) use read::{Found, read};
+pub(super) use frame::SnapshotMeta;
+pub(super) use read::{WalContents, read};
 
-/// Where a segment ends, as in etcd: the next frame begins a new one.
+/// The size after which a new segment is started, as in etcd.
 const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The log, open for appending.
 pub(super) struct Wal {
     dir: PathBuf,
     file: File,
@@ -33,8 +32,8 @@ pub(super) struct Wal {
     segment_bytes: u64,
     identity: Identity,
     hard_state: HardState,
-    mark: Option<Mark>,
-    /// The index after the last entry: names the next segment.
+    meta: Option<SnapshotMeta>,
+    /// The index after the last entry, used in the next segment's name.
     next: u64,
 }
 
@@ -42,11 +41,11 @@ pub(super) struct Wal {
 pub(super) struct Batch<'a> {
     pub(super) entries: &'a [Entry],
     pub(super) hard_state: Option<&'a HardState>,
-    pub(super) mark: Option<&'a Mark>,
+    pub(super) meta: Option<&'a SnapshotMeta>,
 }
 
 impl Wal {
-    /// A new log, with its first entries and state. There must be none yet.
+    /// Creates a WAL with its first entries and hard state. No WAL may exist yet.
     pub(super) fn create(
         dir: &Path,
         identity: Identity,
@@ -72,20 +71,20 @@ impl Wal {
             segment_bytes: SEGMENT_BYTES,
             identity,
             hard_state: hard_state.clone(),
-            mark: None,
+            meta: None,
             next: entries.last().map_or(1, |entry| entry.index + 1),
         })
     }
 
-    /// Goes on after what was [`read`]; what a crash tore off the end is cut.
-    pub(super) fn open(dir: &Path, found: &Found) -> anyhow::Result<Self> {
+    /// Opens a WAL for appending after [`read`], truncating a torn tail.
+    pub(super) fn open(dir: &Path, found: &WalContents) -> anyhow::Result<Self> {
         let path = &found.last.path;
         let file = OpenOptions::new()
             .append(true)
             .open(path)
             .with_context(|| path.display().to_string())?;
         if file.metadata()?.len() != found.last.size {
-            crate::warning!("cut a torn record off the end of the WAL",
+            crate::warning!("truncated a torn record at the end of the WAL",
                 "path": path.display().to_string(), "size": found.last.size);
             file.set_len(found.last.size)?;
         }
@@ -98,15 +97,15 @@ impl Wal {
             segment_bytes: SEGMENT_BYTES,
             identity: found.identity.clone(),
             hard_state: found.hard_state.clone(),
-            mark: found.marks.last().cloned(),
+            meta: found.snapshots.last().cloned(),
             next: found.entries.last().map_or_else(
-                || found.marks.last().map_or(1, |mark| mark.index + 1),
+                || found.snapshots.last().map_or(1, |meta| meta.index + 1),
                 |entry| entry.index + 1,
             ),
         })
     }
 
-    /// Appends a batch by one write and makes it durable.
+    /// Appends a batch in a single write, and syncs it.
     pub(super) fn append(&mut self, batch: &Batch<'_>) -> std::io::Result<()> {
         if self.size >= self.segment_bytes {
             self.rotate()?;
@@ -114,9 +113,9 @@ impl Wal {
         if let Some(hard_state) = batch.hard_state {
             self.hard_state = hard_state.clone();
         }
-        if let Some(mark) = batch.mark {
-            self.mark = Some(mark.clone());
-            self.next = self.next.max(mark.index + 1);
+        if let Some(meta) = batch.meta {
+            self.meta = Some(meta.clone());
+            self.next = self.next.max(meta.index + 1);
         }
         if let Some(last) = batch.entries.last() {
             self.next = last.index + 1;
@@ -128,8 +127,8 @@ impl Wal {
         if let Some(hard_state) = batch.hard_state {
             frame.hard_state(hard_state)?;
         }
-        if let Some(mark) = batch.mark {
-            frame.mark(mark)?;
+        if let Some(meta) = batch.meta {
+            frame.meta(meta)?;
         }
         let bytes = frame.finish();
         self.file.write_all(&bytes)?;
@@ -147,8 +146,8 @@ impl Wal {
         let mut frame = Frame::default();
         frame.identity(&self.identity);
         frame.hard_state(&self.hard_state)?;
-        if let Some(mark) = &self.mark {
-            frame.mark(mark)?;
+        if let Some(meta) = &self.meta {
+            frame.meta(meta)?;
         }
         self.number += 1;
         (self.file, self.size) = begin_segment(&self.dir, self.number, self.next, frame)?;
@@ -162,7 +161,7 @@ fn segment(dir: &Path, number: u64, index: u64) -> PathBuf {
     dir.join(format!("{number:016x}-{index:016x}.wal"))
 }
 
-/// Makes a segment that has its head from the moment it has its name.
+/// Creates a segment atomically, so that it never exists without its first frame.
 fn begin_segment(dir: &Path, number: u64, index: u64, head: Frame) -> std::io::Result<(File, u64)> {
     let temporary = dir.join(format!("{number}.tmp"));
     let bytes = head.finish();
@@ -181,12 +180,11 @@ fn begin_segment(dir: &Path, number: u64, index: u64, head: Frame) -> std::io::R
     Ok((file, bytes.len() as u64))
 }
 
-/// Makes names in a directory durable.
 pub(super) fn sync_dir(dir: &Path) -> std::io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// The segments of a directory in order: number, first index, path.
+/// Lists the segments in order, as (number, first index, path).
 fn segments(dir: &Path) -> anyhow::Result<Vec<(u64, u64, PathBuf)>> {
     let mut all = Vec::new();
     let listing = match fs::read_dir(dir) {
@@ -203,7 +201,7 @@ fn segments(dir: &Path) -> anyhow::Result<Vec<(u64, u64, PathBuf)>> {
             let hex = |text| u64::from_str_radix(text, 16).ok();
             Some((hex(number)?, hex(index)?))
         });
-        let (number, index) = parsed.with_context(|| format!("a WAL file's name: {name}"))?;
+        let (number, index) = parsed.with_context(|| format!("invalid WAL file name: {name}"))?;
         all.push((number, index, path));
     }
     all.sort();

@@ -7,48 +7,48 @@ use anyhow::{Context as _, bail, ensure};
 use raft::eraftpb::{Entry, HardState};
 
 use super::super::Identity;
-use super::frame::{self, Mark, Record};
+use super::frame::{self, Record, SnapshotMeta};
 use super::segments;
 
-/// The segment that is written next, and how much of it is good.
+/// The last segment, and the length of its valid prefix.
 #[derive(Debug)]
-pub(super) struct Last {
+pub(super) struct LastSegment {
     pub(super) path: PathBuf,
     pub(super) number: u64,
     pub(super) size: u64,
 }
 
 #[derive(Debug)]
-pub(in super::super) struct Found {
+pub(in super::super) struct WalContents {
     pub(in super::super) identity: Identity,
     pub(in super::super) hard_state: HardState,
     /// The snapshots, oldest first.
-    pub(in super::super) marks: Vec<Mark>,
-    /// Entries after the last snapshot, without a gap, those that were overwritten left out.
+    pub(in super::super) snapshots: Vec<SnapshotMeta>,
+    /// The contiguous entries after the last snapshot, without overwritten entries.
     pub(in super::super) entries: Vec<Entry>,
-    pub(super) last: Last,
+    pub(super) last: LastSegment,
 }
 
-/// Reads a log; none if there is none. Entries up to the last snapshot are left out, as in etcd: a
-/// member that was restarted sends a snapshot to any peer that is behind it.
-pub(in super::super) fn read(dir: &Path) -> anyhow::Result<Option<Found>> {
+/// Reads the WAL, or returns `None` if there is none. As in etcd, entries up to the last snapshot are
+/// dropped, so a restarted member sends a snapshot to any peer that is behind that point.
+pub(in super::super) fn read(dir: &Path) -> anyhow::Result<Option<WalContents>> {
     let all = segments(dir)?;
     let Some((number, _, path)) = all.last() else {
         return Ok(None);
     };
-    let mut state = State::default();
+    let mut state = Replay::default();
     let mut size = 0;
     for (at, (_, _, path)) in all.iter().enumerate() {
         let last = at + 1 == all.len();
         size = (|| state.segment(&fs::read(path)?, last))()
             .with_context(|| path.display().to_string())?;
     }
-    Ok(Some(Found {
-        identity: state.identity.context("the WAL names no member")?,
+    Ok(Some(WalContents {
+        identity: state.identity.context("the WAL has no member ID")?,
         hard_state: state.hard_state,
-        marks: state.marks,
+        snapshots: state.snapshots,
         entries: state.entries,
-        last: Last {
+        last: LastSegment {
             path: path.clone(),
             number: *number,
             size,
@@ -57,26 +57,26 @@ pub(in super::super) fn read(dir: &Path) -> anyhow::Result<Option<Found>> {
 }
 
 #[derive(Default)]
-struct State {
+struct Replay {
     identity: Option<Identity>,
     hard_state: HardState,
-    marks: Vec<Mark>,
+    snapshots: Vec<SnapshotMeta>,
     entries: Vec<Entry>,
 }
 
-impl State {
-    /// Takes over a segment; says how many of its bytes are good.
+impl Replay {
+    /// Replays a segment. Returns the length of its valid prefix.
     fn segment(&mut self, bytes: &[u8], last: bool) -> anyhow::Result<u64> {
         let mut rest = bytes;
         while !rest.is_empty() {
             let at = bytes.len() - rest.len();
             let Some((body, next)) = frame::split(rest) else {
-                ensure!(last, "a bad record at byte {at}, before the last segment");
+                ensure!(last, "corrupt record at byte {at}, before the last segment");
                 ensure!(
                     !frame::good_frame_in(&rest[1..]),
-                    "a bad record at byte {at}, with good ones after it"
+                    "corrupt record at byte {at}, followed by valid records"
                 );
-                ensure!(at > 0, "the segment's head is bad");
+                ensure!(at > 0, "the segment's first record is corrupt");
                 return Ok(at as u64);
             };
             for record in frame::records(body).with_context(|| format!("at byte {at}"))? {
@@ -91,29 +91,31 @@ impl State {
     fn record(&mut self, record: Record) -> anyhow::Result<()> {
         match record {
             Record::Identity(identity) => match &self.identity {
-                Some(known) if *known != identity => bail!("segments of different members"),
+                Some(known) if *known != identity => {
+                    bail!("the segments belong to different members")
+                }
                 _ => self.identity = Some(identity),
             },
             Record::HardState(state) => self.hard_state = state,
-            Record::Mark(mark) => {
-                let newest = self.marks.last().map_or(0, |last| last.index);
-                if mark.index > newest {
-                    // A snapshot of a peer is ahead of all entries; one of our own is among them.
+            Record::SnapshotMeta(meta) => {
+                let newest = self.snapshots.last().map_or(0, |last| last.index);
+                if meta.index > newest {
+                    // A peer's snapshot is ahead of all entries; a local snapshot lies among them.
                     if self
                         .entries
                         .last()
-                        .is_none_or(|last| last.index < mark.index)
+                        .is_none_or(|last| last.index < meta.index)
                     {
                         self.entries.clear();
                     }
-                    self.entries.retain(|entry| entry.index > mark.index);
-                    self.marks.push(mark);
+                    self.entries.retain(|entry| entry.index > meta.index);
+                    self.snapshots.push(meta);
                 }
             }
             Record::Entry(entry) => {
                 if let Some(first) = self.entries.first() {
                     let at = entry.index.checked_sub(first.index);
-                    let at = at.context("an entry before the first")? as usize;
+                    let at = at.context("an entry precedes the first entry")? as usize;
                     ensure!(
                         at <= self.entries.len(),
                         "a gap before entry {}",
@@ -121,7 +123,7 @@ impl State {
                     );
                     self.entries.truncate(at);
                 } else {
-                    let before = self.marks.last().map_or(0, |mark| mark.index);
+                    let before = self.snapshots.last().map_or(0, |meta| meta.index);
                     ensure!(
                         entry.index <= before + 1,
                         "a gap before entry {}",

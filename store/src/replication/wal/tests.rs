@@ -22,14 +22,14 @@ fn state(term: u64, commit: u64) -> HardState {
     }
 }
 
-fn mark(index: u64) -> Mark {
-    let mut mark = Mark {
+fn meta(index: u64) -> SnapshotMeta {
+    let mut meta = SnapshotMeta {
         index,
         term: 1,
-        ..Mark::default()
+        ..SnapshotMeta::default()
     };
-    mark.conf.voters = vec![1, 2, 3];
-    mark
+    meta.conf.voters = vec![1, 2, 3];
+    meta
 }
 
 fn append(wal: &mut Wal, entries: &[Entry]) {
@@ -38,16 +38,16 @@ fn append(wal: &mut Wal, entries: &[Entry]) {
     let batch = Batch {
         entries,
         hard_state: Some(&hard_state),
-        mark: None,
+        meta: None,
     };
     wal.append(&batch).unwrap();
 }
 
-fn indexes(found: &Found) -> Vec<(u64, u64)> {
+fn indexes(found: &WalContents) -> Vec<(u64, u64)> {
     found.entries.iter().map(|e| (e.index, e.term)).collect()
 }
 
-/// A log with entries 1 to 3, the third a batch of its own; where that begins, and all bytes.
+/// Writes entries 1 to 3, one frame each. Returns the path, the offset of the last frame, and the content.
 fn written(dir: &Path) -> (PathBuf, usize, Vec<u8>) {
     let mut wal = Wal::create(dir, IDENTITY, &[entry(1, 1)], &state(1, 1)).unwrap();
     append(&mut wal, &[entry(2, 1)]);
@@ -81,7 +81,7 @@ fn a_tail_torn_at_any_byte_is_cut_and_written_over() {
     let dir = tempfile::tempdir().unwrap();
     let (path, begins, bytes) = written(dir.path());
     for length in begins..bytes.len() {
-        // Short, and as long as it was with the rest never written.
+        // Either truncated, or at full length with the rest zeroed.
         for torn in [
             bytes[..length].to_vec(),
             [&bytes[..length], &vec![0; bytes.len() - length]].concat(),
@@ -110,7 +110,7 @@ fn damage_before_a_good_record_is_refused() {
         fs::write(&path, &damaged).unwrap();
         let error = format!("{:#}", read(dir.path()).unwrap_err());
         assert!(
-            error.contains("with good ones after it"),
+            error.contains("followed by valid records"),
             "at {at}: {error}"
         );
     }
@@ -129,7 +129,7 @@ fn segments_follow_each_other_and_none_may_be_missing_or_torn() {
     let found = read(dir.path()).unwrap().unwrap();
     assert_eq!(found.entries.len(), 20);
     assert_eq!(found.hard_state, state(1, 19));
-    // The name says what the segment begins with.
+    // The file name has the segment's first index.
     let (_, index, path) = &all[2];
     let alone = tempfile::tempdir().unwrap();
     fs::copy(path, segment(alone.path(), 0, *index)).unwrap();
@@ -153,19 +153,19 @@ fn entries_up_to_a_snapshot_are_left_out() {
     let mut wal = Wal::create(dir.path(), IDENTITY, &[], &HardState::default()).unwrap();
     let all: Vec<_> = (1..=10).map(|index| entry(index, 1)).collect();
     append(&mut wal, &all);
-    let snapshot = mark(8);
+    let snapshot = meta(8);
     let batch = Batch {
-        mark: Some(&snapshot),
+        meta: Some(&snapshot),
         ..Batch::default()
     };
     wal.append(&batch).unwrap();
     let found = read(dir.path()).unwrap().unwrap();
-    assert_eq!(found.marks, [snapshot]);
+    assert_eq!(found.snapshots, [snapshot]);
     assert_eq!(indexes(&found), [(9, 1), (10, 1)]);
 
     // A peer's snapshot is ahead of everything.
     let batch = Batch {
-        mark: Some(&mark(50)),
+        meta: Some(&meta(50)),
         ..Batch::default()
     };
     wal.append(&batch).unwrap();

@@ -1,4 +1,4 @@
-//! Users, roles and permissions, and requests by users that may and may not.
+//! Generates user, role and permission requests, and requests by authorized and unauthorized users.
 
 use api::pb::{authpb, etcdserverpb as pb};
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
@@ -61,7 +61,7 @@ fn add(name: &str) -> Step {
     Step::call("Auth/UserAdd", &add)
 }
 
-/// Most of what makes auth work, now and then with a step left out.
+/// The steps that set up auth, occasionally with one left out.
 pub(super) fn set_up(dice: &mut Dice) -> Vec<Step> {
     let role = |name: &str| {
         Step::call(
@@ -169,7 +169,7 @@ fn administer(dice: &mut Dice) -> Step {
     }
 }
 
-/// Without ranges that end before they start, and watches from a key on.
+/// Removes ranges that end before they start, and open-ended watches.
 fn forwards(mut step: Step) -> Step {
     if let Some(request) = step.request_mut() {
         turn(request);
@@ -201,7 +201,7 @@ fn turn(message: &mut DynamicMessage) {
     }
 }
 
-/// Any step of a sequence with users, by any of them.
+/// Generates any step of an auth sequence, sent by a random user.
 pub(super) fn step(dice: &mut Dice) -> Step {
     let step = match dice.between(0, 99) {
         0..=44 => kv::step(dice),

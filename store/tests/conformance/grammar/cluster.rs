@@ -11,7 +11,7 @@ fn id(dice: &mut Dice) -> u64 {
 }
 
 fn urls(dice: &mut Dice) -> Vec<String> {
-    // Nobody listens on port 1 or 2.
+    // Nothing listens on port 1 or 2.
     let urls: &[&str] = match dice.between(0, 9) {
         0 => &[],
         1 => &["nonsense"],
@@ -24,8 +24,7 @@ fn urls(dice: &mut Dice) -> Vec<String> {
     urls.iter().map(|url| (*url).into()).collect()
 }
 
-/// Changes of members: only learners are added, for a second voter that is not there would leave
-/// the member without a majority.
+/// Generates a membership change. Only learners are added, since an absent second voter would break quorum.
 fn membership(dice: &mut Dice) -> Step {
     match dice.between(0, 11) {
         0..=3 => Step::call("Cluster/MemberAdd", &learner(dice)),
@@ -38,7 +37,7 @@ fn membership(dice: &mut Dice) -> Step {
             &pb::MemberPromoteRequest { id: id(dice) },
         ),
         10 => {
-            // Not a learner, which etcd then forgets to be one; it takes anything for a URL.
+            // Never a learner, which etcd would then list as a voter. etcd accepts any text as a URL.
             let id = dice.pick(&[OWN, 12]);
             let update = pb::MemberUpdateRequest {
                 id,

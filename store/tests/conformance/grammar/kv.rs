@@ -7,7 +7,7 @@ use crate::step::Step;
 use crate::translate::at;
 
 const KEYS: &[&str] = &["a", "a", "b", "b", "c", "ab", "ac", "b\0", "d"];
-/// Leases that the lease steps grant; 99 is never there.
+/// Leases that the lease steps grant. Lease 99 never exists.
 pub(super) const LEASES: &[i64] = &[11, 12, 13];
 
 pub(super) fn key(dice: &mut Dice) -> Vec<u8> {
@@ -19,7 +19,7 @@ pub(super) fn key(dice: &mut Dice) -> Vec<u8> {
     }
 }
 
-/// A key with an end: one key, an interval, a prefix, from a key on, everything, nothing.
+/// Generates a range: a single key, an interval, a prefix, an open-ended range, all keys or none.
 pub(super) fn span(dice: &mut Dice) -> (Vec<u8>, Vec<u8>) {
     let key = key(dice);
     let end = match dice.between(0, 9) {
@@ -78,7 +78,7 @@ pub(super) fn put(dice: &mut Dice) -> pb::PutRequest {
     }
 }
 
-/// Mostly of this sequence; sometimes none, negative, or far off.
+/// Generates a revision: usually one of this sequence, sometimes zero, negative or far in the future.
 pub(super) fn revision(dice: &mut Dice) -> i64 {
     match dice.between(0, 29) {
         0 => -1,
@@ -93,7 +93,7 @@ pub(super) fn revision(dice: &mut Dice) -> i64 {
 pub(super) fn range(dice: &mut Dice) -> pb::RangeRequest {
     let (key, range_end) = span(dice);
     let sort_order = dice.weighted(&[(8, 0), (4, 1), (4, 2), (1, 3), (1, -1)]);
-    // Without what etcd #13554 is about.
+    // Avoid the combination that triggers etcd #13554.
     let sort_target = match sort_order {
         0..=2 => dice.weighted(&[(8, 0), (2, 1), (2, 2), (2, 3), (2, 4)]),
         _ => dice.pick(&[0, 1, 4, 5, -1]),
@@ -235,8 +235,8 @@ fn give_all(txn: &mut pb::TxnRequest) {
     }
 }
 
-/// Around the limit of 128, in one of the three lists. The puts are not done: where more than a
-/// dozen keys are equal in what they are sorted by, etcd's order is that of Go's unstable sort.
+/// Generates a transaction with about 128 (the limit) entries in one of its three lists. The puts never
+/// run, because with more than a dozen equal sort keys etcd's order depends on Go's unstable sort.
 fn many_ops(dice: &mut Dice) -> pb::TxnRequest {
     let count = dice.pick(&[127, 128, 129]);
     let mut txn = pb::TxnRequest::default();

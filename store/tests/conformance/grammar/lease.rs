@@ -1,4 +1,4 @@
-//! Leases: granted, renewed, asked about, revoked; a few expire.
+//! Generates lease grants, renewals, queries, revocations and a few expiries.
 
 use api::pb::etcdserverpb as pb;
 
@@ -62,7 +62,7 @@ pub(super) fn step(dice: &mut Dice) -> Step {
     }
 }
 
-/// A lease of a short time, its keys, and what is left when it is gone.
+/// Grants a short lease, attaches keys, and reads the state after it expires.
 pub(super) fn expiry(dice: &mut Dice) -> Vec<Step> {
     let id = dice.pick(LEASES);
     let grant = pb::LeaseGrantRequest {

@@ -1,4 +1,4 @@
-//! From a seed to a sequence.
+//! Generates a request sequence from a seed.
 
 mod auth;
 mod cluster;
@@ -14,7 +14,7 @@ use crate::step::Step;
 use crate::wire;
 use dice::Dice;
 
-/// What a sequence is mostly about.
+/// The main subject of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Theme {
     Keys,
@@ -83,8 +83,8 @@ fn watched(steps: &[Step]) -> bool {
     steps.iter().any(|step| matches!(step, Step::Watch { .. }))
 }
 
-/// While an alarm is raised, and until it is started again, etcd checks no permissions when it
-/// applies; and of two kinds of alarms it heeds the last.
+/// Avoids two quirks of etcd: after an alarm it skips permission checks at apply until it restarts, and
+/// of two alarm types it only honours the last.
 fn calm_alarms(theme: Theme, steps: &mut Vec<Step>) {
     let mut kind = 0;
     for step in steps
@@ -106,7 +106,7 @@ fn calm_alarms(theme: Theme, steps: &mut Vec<Step>) {
     }
 }
 
-/// What a watch that is behind delivers of a past that is compacted meanwhile is a matter of time.
+/// Lets watches catch up before each compaction, since a lagging watch's events would depend on timing.
 fn settled_before_compactions(steps: Vec<Step>) -> Vec<Step> {
     let mut out: Vec<Step> = Vec::new();
     for step in steps {

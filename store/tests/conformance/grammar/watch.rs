@@ -1,4 +1,4 @@
-//! Watches: created with all options, cancelled, and what they deliver.
+//! Generates watch creations, with all options, and cancellations.
 
 use api::pb::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
@@ -47,7 +47,7 @@ fn stream(dice: &mut Dice) -> usize {
     dice.weighted(&[(3, 0), (1, 1)])
 }
 
-/// Events that are on their way when a watch is cancelled may be lost or not, so all must be there.
+/// Waits for all events before cancelling, since events in flight may or may not be delivered.
 fn cancel(dice: &mut Dice) -> [Step; 2] {
     let cancel = pb::WatchCancelRequest {
         watch_id: dice.pick(&[0, 0, 1, 1, 2, 3, 42, -1]),

@@ -1,11 +1,11 @@
-//! Users as clients of a cluster see them where one member is behind.
+//! Authentication in a cluster with a lagging member.
 
 use std::time::{Duration, Instant};
 
-use crate::member_support::{Cluster, with_token};
+use crate::support::processes::{Cluster, with_token};
 use api::pb::etcdserverpb as pb;
 
-/// With auth on, and root's password known.
+/// Starts a cluster with auth enabled and a known root password.
 async fn cluster_with_root() -> Cluster {
     let cluster = Cluster::start(3, &[]).await;
     cluster.add_users(&["root"]).await;
@@ -35,7 +35,7 @@ async fn a_token_is_waited_for_by_a_member_that_is_behind() {
         ..Default::default()
     };
     let mut kv = cluster.members[behind].kv();
-    // It has applied that auth is on.
+    // Wait until this member has applied AuthEnable.
     let linearizable = pb::RangeRequest {
         serializable: false,
         ..own.clone()
@@ -56,7 +56,7 @@ async fn a_token_is_waited_for_by_a_member_that_is_behind() {
     let shown = began.elapsed();
     let answer = kv.range(with_token(&second, own)).await.unwrap();
     assert_eq!(answer.into_inner().kvs.len(), 1, "it was behind the put");
-    // On a machine so busy that the hold was over before, nothing is shown.
+    // On a very busy machine, the failpoint's sleep may have ended before the read was sent.
     assert!(shown > held || began.elapsed() >= held, "it was not behind");
 }
 

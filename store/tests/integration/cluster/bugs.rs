@@ -1,13 +1,13 @@
-//! Bugs planted in the server: each shows with its flag, and not without.
+//! Bugs planted in the server: each reproduces with its flag, and not without it.
 
 use std::time::Duration;
 
-use crate::member_support::Cluster;
+use crate::support::processes::Cluster;
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::request_op::Request as Op;
 
-/// Puts while an earlier put's pair is pending, and kills the member between the second put's index
-/// and its data. Gives what is there after a restart.
+/// Puts while an earlier put is uncommitted, and kills the member between the second put's consistent index
+/// and its data. Returns the values present after a restart.
 async fn killed_between_index_and_data(flags: &[&str]) -> Vec<String> {
     let mut cluster = Cluster::start(1, flags).await;
     cluster.put(0, "a", "first").await.unwrap();
@@ -25,7 +25,7 @@ async fn killed_between_index_and_data(flags: &[&str]) -> Vec<String> {
         other.put(two).await
     });
     kv.put(one).await.unwrap();
-    // The first's pair is committed, by the timer, while the second waits.
+    // The batch timer commits the first put while the second sleeps in the failpoint.
     tokio::time::sleep(Duration::from_millis(500)).await;
     cluster.kill(0);
     second.await.unwrap().unwrap_err();
@@ -43,7 +43,7 @@ async fn planted_13766_loses_an_entry_in_a_crash() {
     assert_eq!(planted, ["first", "b"]);
 }
 
-/// Asks one of three for a put together with a read that is compacted. Gives whether they agree.
+/// Sends a transaction with a put and a compacted read to one of three members. Returns whether they agree.
 async fn put_and_compacted_read(flags: &[&str]) -> bool {
     let cluster = Cluster::start(3, flags).await;
     for value in ["1", "2", "3"] {
@@ -85,8 +85,7 @@ async fn planted_18667_makes_members_differ() {
     assert!(!put_and_compacted_read(&["--bug=18667"]).await);
 }
 
-/// Two puts at once, the first applied while the second is on its way. Gives what the second says
-/// was there before it.
+/// Sends a second put while the first is being applied. Returns the second put's previous value.
 async fn previous_of_the_second(flags: &[&str]) -> Vec<u8> {
     let cluster = Cluster::start(1, flags).await;
     cluster.put(0, "a", "0").await.unwrap();

@@ -1,8 +1,8 @@
-//! Members that come, are promoted and go; leadership that moves.
+//! Adding, promoting and removing members, and transferring leadership.
 
 use std::time::{Duration, Instant};
 
-use crate::member_support::{Cluster, FEW_ENTRIES};
+use crate::support::processes::{Cluster, FEW_ENTRIES};
 use api::pb::etcdserverpb as pb;
 use tonic::Code;
 
@@ -16,8 +16,8 @@ async fn add(cluster: &Cluster, new: usize, learner: bool) -> Result<u64, tonic:
     Ok(added.member.unwrap().id)
 }
 
-/// Why a change is refused. One that reaches the leader before it has applied the last one is dropped, as in etcd, and
-/// is sent once more.
+/// Returns the error that rejects a change. As in etcd, a change that reaches the leader before it has applied
+/// the previous one is dropped, so it is sent again.
 async fn refusal<T: std::fmt::Debug>(
     mut change: impl AsyncFnMut() -> Result<T, tonic::Status>,
 ) -> tonic::Status {
@@ -29,7 +29,7 @@ async fn refusal<T: std::fmt::Debug>(
     }
 }
 
-/// A member that has not been connected for five seconds is not healthy enough for a change.
+/// Waits until the members have been connected for five seconds, which a membership change requires.
 async fn settle() {
     tokio::time::sleep(Duration::from_millis(5500)).await;
 }
@@ -47,7 +47,7 @@ async fn promote(cluster: &Cluster, at: usize, id: u64) -> tonic::Status {
     }
 }
 
-/// Adds a learner, promotes it and removes it again, with the leader asked and not.
+/// Adds, promotes and removes a learner, through both the leader and a follower.
 async fn come_and_go(flags: &[&str], writes: usize) {
     let mut cluster = Cluster::start(3, flags).await;
     settle().await;
@@ -60,7 +60,7 @@ async fn come_and_go(flags: &[&str], writes: usize) {
     let new = cluster.enlist();
     let id = add(&cluster, new, true).await.unwrap();
     let error = refusal(async || add(&cluster, new, true).await).await;
-    // In the second of the first one, the new id is the same, too.
+    // Within the same second as the first request, the new member ID is also the same.
     let refusals = [
         "etcdserver: Peer URLs already exists",
         "etcdserver: member ID already exist",
@@ -106,11 +106,11 @@ async fn come_and_go(flags: &[&str], writes: usize) {
     let read = kv.range(serializable).await.unwrap().into_inner();
     assert_eq!(read.kvs.len(), usize::from(writes > 1));
 
-    // Whoever is asked asks the leader.
+    // A follower forwards the request to the leader.
     let follower = (cluster.leader().await + 1) % 3;
     let status = promote(&cluster, follower, id).await;
     assert_eq!(status.code(), Code::Ok, "{status}");
-    // It may hear of its promotion a little later.
+    // The new member may learn of its promotion a little later.
     cluster.keep_putting(new, "by the new one", "1").await;
     let mut client = cluster.members[new].cluster();
     let list = client.member_list(pb::MemberListRequest { linearizable: true });
@@ -122,7 +122,7 @@ async fn come_and_go(flags: &[&str], writes: usize) {
     );
     assert!(cluster.agree(&[0, 1, 2, new]).await);
 
-    // It is a member after a restart as well, and none once it is removed.
+    // The promotion survives a restart.
     cluster.kill(new);
     cluster.run(new, "existing", &[]);
     cluster.ready(new).await;
@@ -153,7 +153,7 @@ async fn come_and_go(flags: &[&str], writes: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_comes_by_the_log_and_by_a_snapshot_and_goes() {
-    // They mostly wait.
+    // Run concurrently, since both mostly sleep.
     tokio::join!(come_and_go(&[], 0), come_and_go(&FEW_ENTRIES, 60));
 }
 
@@ -172,7 +172,7 @@ async fn a_quorum_is_protected() {
         .await
         .unwrap_err();
     assert_eq!(error.message(), "etcdserver: unhealthy cluster");
-    // One that is down may go, once the others have a leader.
+    // A member that is down can be removed once the others have a leader.
     cluster.leader().await;
     let list = client.member_list(pb::MemberListRequest { linearizable: true });
     let list = list.await.unwrap().into_inner().members;

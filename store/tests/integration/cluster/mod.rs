@@ -1,16 +1,7 @@
-//! Members as processes: what clients see of a cluster, over crashes, full disks and changes of members too.
-#![allow(clippy::unwrap_used)]
+//! Clusters of member processes, as clients see them.
 
 mod auth;
 mod bugs;
 mod changes;
-#[path = "../member_support/mod.rs"]
-mod member_support;
 mod requests;
-#[allow(dead_code)]
-#[path = "../watch/serving.rs"]
-mod serving;
-#[allow(dead_code)]
-#[path = "../watch/support.rs"]
-mod support;
 mod watches;

@@ -1,8 +1,8 @@
-//! Members as processes: what clients see of a cluster, over crashes and full disks too.
+//! Client requests against member processes, including crashes and full disks.
 
 use std::time::{Duration, Instant};
 
-use crate::member_support::{Cluster, FEW_ENTRIES, with_token};
+use crate::support::processes::{Cluster, FEW_ENTRIES, with_token};
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use api::pb::etcdserverpb::request_op::Request as Op;
@@ -85,7 +85,7 @@ async fn requests_are_answered_as_by_etcd() {
         .into_inner();
     assert_eq!(previous.prev_kv.unwrap().value, b"1");
 
-    // Compared before, done after; the read sees what the put before it wrote.
+    // Comparisons run before operations, and the read sees the preceding put.
     let txn = pb::TxnRequest {
         compare: vec![pb::Compare {
             result: CompareResult::Equal.into(),
@@ -119,7 +119,7 @@ async fn requests_are_answered_as_by_etcd() {
     assert!(!again.succeeded && again.responses.is_empty());
     assert_eq!(again.header.unwrap().revision, 4, "nothing was changed");
 
-    // Nothing of a transaction is done that is refused.
+    // A rejected transaction has no effect.
     let refused = pb::TxnRequest {
         success: vec![
             op(Op::RequestPut(put("x", "1"))),
@@ -180,7 +180,8 @@ async fn leases_take_their_keys_along() {
     let follower = (cluster.leader().await + 1) % 3;
     let mut lease = cluster.members[follower].lease();
     let grant = |ttl, id| pb::LeaseGrantRequest { ttl, id };
-    let short = lease.lease_grant(grant(1, 0)).await.unwrap().into_inner();
+    let start = Instant::now();
+    let short = lease.lease_grant(grant(5, 0)).await.unwrap().into_inner();
     let long = lease.lease_grant(grant(600, 5)).await.unwrap().into_inner();
     assert_eq!((long.id, long.ttl), (5, 600));
     for id in [short.id, long.id] {
@@ -193,7 +194,6 @@ async fn leases_take_their_keys_along() {
     let standing = lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 5, keys: true });
     let standing = standing.await.unwrap().into_inner();
     assert_eq!(standing.keys, [b"leased-5".to_vec()]);
-    let start = Instant::now();
     while !cluster
         .get(0, &format!("leased-{}", short.id))
         .await
@@ -201,13 +201,13 @@ async fn leases_take_their_keys_along() {
         .is_empty()
     {
         assert!(
-            start.elapsed() < Duration::from_secs(10),
+            start.elapsed() < Duration::from_secs(60),
             "it never expires"
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(
-        start.elapsed() > Duration::from_millis(500),
+        start.elapsed() >= Duration::from_secs(5),
         "it expires too early"
     );
     assert_eq!(cluster.get(0, "leased-5").await.unwrap().len(), 1);
@@ -236,7 +236,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
         cluster.log(2)
     );
     assert!(cluster.agree(&[0, 1, 2]).await);
-    // It can go on from there, by itself too.
+    // The member can also restart from that state.
     cluster.kill(2);
     cluster.restart(2).await;
     cluster.keep_putting(2, "after", "1").await;

@@ -1,11 +1,11 @@
-//! Watches of members as processes, in a cluster.
+//! Watches against a cluster of member processes.
 
 use std::process::Command;
 use std::time::Duration;
 
-use crate::member_support::Cluster;
-use crate::serving::{Client, create, create_all, revision};
-use crate::support::revisions_of;
+use crate::support::hub::revisions_of;
+use crate::support::processes::Cluster;
+use crate::support::serving::{Client, create, create_all, revision};
 use api::pb::authpb::{Permission, permission::Type};
 use api::pb::etcdserverpb as pb;
 use tonic::Code;
@@ -22,7 +22,7 @@ async fn watch(
     (client, answer)
 }
 
-/// Revisions of events, up to this one.
+/// Collects the revisions of events up to `last`.
 async fn hear(client: &mut Client, last: i64) -> Vec<i64> {
     let mut received = Vec::new();
     while received.last() < Some(&last) {
@@ -60,7 +60,7 @@ async fn all_members_tell_the_same_history_over_a_change_of_leader() {
     }
 }
 
-/// Puts until it succeeds: a busy machine may change leaders. Gives the revision.
+/// Puts until it succeeds, since the leader may change on a busy machine. Returns the revision.
 async fn put(cluster: &Cluster, at: usize) -> i64 {
     loop {
         match cluster.put(at, "a", "x").await {
@@ -70,9 +70,8 @@ async fn put(cluster: &Cluster, at: usize) -> i64 {
     }
 }
 
-/// What two watches of a follower hear that stands still until only a snapshot can bring it up: one
-/// of all revisions, and one that starts later than the snapshot. Gives both, and the first and the
-/// last revision that each should hear.
+/// Pauses a follower until it needs a snapshot, with two watches on it: one from the first revision, and one
+/// from a revision after the snapshot. Returns each watch's revisions, and its expected first and last.
 async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
     let base = [
         "--snapshot-count=10",
@@ -115,7 +114,7 @@ async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
     for writer in writers.collect::<Vec<_>>() {
         writer.await.unwrap();
     }
-    // Until its peers take the connection for dead, and what is in flight with it.
+    // Wait until the peers drop the connection, along with any messages in flight.
     tokio::time::sleep(Duration::from_secs(4)).await;
     signal("-CONT");
     let mut received = vec![before];

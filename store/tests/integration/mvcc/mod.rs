@@ -1,7 +1,4 @@
-//! The store by itself: requests, and all of them beside a naive model.
+//! The MVCC store on its own.
 
 mod model;
-#[allow(dead_code)]
-#[path = "../mvcc_support/mod.rs"]
-mod mvcc_support;
 mod requests;

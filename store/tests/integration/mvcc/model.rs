@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::mvcc_support::{LEASE, Member, Setup};
+use crate::support::mvcc::{LEASE, Member, Setup};
 use api::pb::mvccpb::event::EventType;
 use api::pb::mvccpb::{Event, KeyValue};
 use proptest::prelude::*;
@@ -20,11 +20,11 @@ enum Change {
 #[derive(Clone, Debug)]
 enum Op {
     Txn(Vec<Change>),
-    /// At this part of the revisions that can be compacted; whether to wait for its end.
+    /// Compacts at this fraction of the compactable revisions, optionally waiting until it finishes.
     Compact(f64, bool),
     /// With `close`, or without.
     Restart(bool),
-    /// A commit, as the interval would bring.
+    /// A commit, as the batch timer would make.
     Commit,
 }
 
@@ -40,7 +40,7 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// No key twice: etcd refuses such transactions.
+/// Generates a transaction without duplicate keys, which etcd would reject.
 fn txn() -> impl Strategy<Value = Op> {
     proptest::collection::vec(change(), 1..4).prop_map(|changes| {
         let mut taken = Vec::new();
@@ -66,7 +66,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Every revision's keys and events, and what made it.
+/// The keys, events and transaction of every revision.
 struct Model {
     states: Vec<BTreeMap<Vec<u8>, KeyValue>>,
     events: Vec<Vec<Event>>,
@@ -151,7 +151,7 @@ fn apply(member: &Member, changes: &[Change]) {
     txn.end();
 }
 
-/// The store and the model say the same of every revision.
+/// Asserts that the store and the model agree at every revision.
 fn compare(member: &Member, model: &Model) {
     let store = &member.store;
     assert_eq!(store.rev(), model.rev());
@@ -252,7 +252,7 @@ impl Run {
         let rev = member.store.rev();
         assert!(rev <= self.model.rev() && rev >= self.model.compact_rev);
         assert!(!close || rev == self.model.rev());
-        // What was lost is applied anew, as from a log.
+        // Replay the lost transactions, as the WAL would.
         for txn in &self.model.txns[usize::try_from(rev + 1).unwrap()..] {
             apply(&member, txn);
         }
@@ -273,7 +273,7 @@ proptest! {
         batch_limit in 1..20_usize,
         compaction_batch_limit in 1..8_usize,
     ) {
-        // Nothing here depends on a disk, and the memory's syncs are faster.
+        // Use tmpfs if possible: nothing here depends on a disk, and syncs are faster.
         let memory = Path::new("/dev/shm");
         let dir = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
         let dir = dir.unwrap();
@@ -297,7 +297,7 @@ proptest! {
         compare(member, &run.model);
         compare(&run.twin, &run.model);
         for rev in run.model.compact_rev.max(1) + 1..=run.model.rev() {
-            // Where no key exists, etcd counts what a compaction has still to remove.
+            // If no key exists, etcd's hash includes revisions that a compaction has yet to remove.
             if run.model.states[usize::try_from(rev).unwrap()].is_empty() {
                 continue;
             }

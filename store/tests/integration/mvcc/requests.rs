@@ -2,7 +2,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::mvcc_support::{LEASE, Member, Setup, shown};
+use crate::support::mvcc::{LEASE, Member, Setup, shown};
 use api::pb::mvccpb::Event;
 use store::Error;
 use store::mvcc::{Observer, RangeOptions};
@@ -90,7 +90,7 @@ fn a_compaction_is_refused_at_or_below_the_last_and_in_the_future() {
     assert_eq!(member.pairs(3), ["a=2"]);
 }
 
-/// What etcd 3.5.16 answers to HashKV after the same requests: hash, compact revision.
+/// Compares with the hash and compact revision that etcd 3.5.16 returns after the same requests.
 #[test]
 fn hashes_are_those_of_etcd() {
     let (_dir, member) = member();

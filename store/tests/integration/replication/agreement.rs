@@ -1,6 +1,6 @@
 //! Members on loopback agree on a list.
 
-use crate::cluster::{Cluster, Member, agree, eventually, leader, put, send_away};
+use crate::support::raft::{Cluster, Member, agree, eventually, leader, put, send_away};
 use store::Error;
 use store::replication::{ConfChange, Peer};
 
@@ -29,7 +29,8 @@ async fn three_members_agree() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lone_member_leads_at_once_and_keeps_what_it_answered() {
-    let cluster = Cluster::new(1);
+    let mut cluster = Cluster::new(1);
+    cluster.election = std::time::Duration::from_secs(60);
     let begin = std::time::Instant::now();
     let member = cluster.start(1).await;
     leader(std::slice::from_ref(&member)).await;
@@ -79,7 +80,7 @@ async fn a_copy_of_the_disks_has_all_that_was_answered() {
     let at = leader(&members).await;
     let values = named(0..200);
     put_all(&members[at], &values).await;
-    // As a power cut leaves them: while all run.
+    // Copy the files while all members run, as a power cut would leave them.
     let mut copy = Cluster::new(3);
     copy.peers = cluster.peers.clone();
     for peer in &cluster.peers {
@@ -120,7 +121,7 @@ async fn a_member_that_is_far_behind_gets_the_database() {
     members.push(cluster.start(3).await);
     agree(&members, &values).await;
     assert_eq!(members[2].list.get(|a| a.snapshots), 1);
-    // It goes on from there, also after a restart.
+    // The member continues from the snapshot, also after a restart.
     put(&members[2], "more").await;
     values.push("more".into());
     let third = members.pop().unwrap();
@@ -140,7 +141,7 @@ async fn members_are_added_promoted_and_removed() {
     let mut members = vec![cluster.start(1).await];
     let mut values = named(0..10);
     put_all(&members[0], &values).await;
-    let joins = crate::cluster::peer(2, true);
+    let joins = crate::support::raft::peer(2, true);
     cluster.peers.push(joins.clone());
     let context = b"who".to_vec();
     let add = ConfChange::Add {
@@ -157,7 +158,7 @@ async fn members_are_added_promoted_and_removed() {
     members.push(cluster.start_with(options).await);
     agree(&members, &values).await;
     let changes = members[1].list.get(|a| a.changes.clone());
-    // The first member is a change of its own.
+    // The initial member has its own configuration change.
     assert_eq!(changes[1..], [add]);
     put(&members[1], "from a learner").await;
     values.push("from a learner".into());
@@ -282,7 +283,7 @@ async fn a_member_moves_to_another_address() {
     put(&members[0], "before").await;
     send_away(&mut members).await;
     let moved = Peer {
-        urls: crate::cluster::peer(3, false).urls,
+        urls: crate::support::raft::peer(3, false).urls,
         ..cluster.peers[2].clone()
     };
     let update = ConfChange::Update {

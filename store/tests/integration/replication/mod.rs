@@ -1,5 +1,4 @@
-//! Members on loopback agree on a list, whatever happens to them and to their links.
+//! Raft replication between in-process members on loopback.
 
 mod agreement;
-mod cluster;
 mod faults;

@@ -1,5 +1,5 @@
-//! Whatever is written, compacted, read slowly or watched anew: every watch hears of exactly its
-//! part of history, in order and in whole revisions, until it is cancelled for good reason.
+//! Under random writes, compactions and slow reads, every watch receives exactly its part of the history,
+//! in order and in whole revisions, until it is legitimately cancelled.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use store::watch::{Delivery, WatchSpec};
 use tokio::time::timeout;
 
-use crate::support::{Member, PATIENCE, Reader, revisions_of};
+use crate::support::hub::{Member, PATIENCE, Reader, revisions_of};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 

@@ -1,9 +1,9 @@
-//! What a watch of the hub gets, and when.
+//! The deliveries of the watch hub, and their order.
 
 use api::pb::mvccpb::event::EventType;
 use store::watch::{Delivery, STREAM_BUFFER, WatchSpec};
 
-use crate::support::{Member, Reader, all, keys_of, one, revisions_of};
+use crate::support::hub::{Member, Reader, all, keys_of, one, revisions_of};
 
 fn id_of(answer: &Delivery) -> i64 {
     match answer {
@@ -236,7 +236,7 @@ async fn a_compacted_start_cancels_the_watch() {
     reader.nothing().await;
     assert_eq!(id_of(&reader.watch(9, all(4)).await), 9);
     assert_eq!(reader.revisions_to(7).await, [4, 5, 6, 7]);
-    // As in etcd, its id is taken until it is cancelled, too.
+    // As in etcd, the ID stays in use until the client also cancels the watch.
     let refused = reader.watch(9, all(0)).await;
     assert!(refusal(&refused).contains("duplicate"), "{refused:?}");
 }
@@ -307,7 +307,7 @@ async fn progress_comes_behind_events_and_for_synced_streams_only() {
     reader.stream.progress_all();
     let last = member.store.rev();
     assert_eq!(reader.revisions_to(last).await.last(), Some(&last));
-    // One that starts later than now.
+    // A watch that starts at a future revision.
     assert_eq!(id_of(&reader.watch(0, all(last + 5)).await), 1);
     reader.stream.progress_all();
     reader.nothing().await;

@@ -5,5 +5,3 @@ mod hub;
 mod planted;
 mod restored;
 mod service;
-mod serving;
-mod support;

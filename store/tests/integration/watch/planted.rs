@@ -1,14 +1,13 @@
-//! Each planted bug of watching: as it should be without, as it was with.
-//! Progress that overtakes events (#15220) is with the service.
+//! Each planted watch bug, compared with the correct behaviour. #15220 is tested in `service`.
 
 use store::bugs::Bug;
 use store::watch::{Delivery, STREAM_BUFFER};
 use tokio::time::timeout;
 
-use crate::restored::pair;
-use crate::support::{Member, QUIET, Reader, revisions_of};
+use super::restored::pair;
+use crate::support::hub::{Member, QUIET, Reader, revisions_of};
 
-/// What a watch from now on hears that had one event before a snapshot and one in it.
+/// The revisions that a watch receives with one event before a snapshot and one in it.
 async fn around_a_snapshot(follower: Member) -> Vec<i64> {
     let (leader, follower) = pair(follower);
     let mut reader = Reader::of_all(&follower, 0).await;
@@ -28,7 +27,7 @@ async fn watch_repeats_15271() {
     assert_eq!(around_a_snapshot(bug).await, [6, 6, 7]);
 }
 
-/// What a watch from revision 9 on hears of revisions up to 9 when a snapshot brings 7.
+/// The revisions that a watch from revision 9 receives when a snapshot arrives at revision 7.
 async fn from_nine(follower: Member) -> Vec<i64> {
     let (leader, follower) = pair(follower);
     let mut reader = Reader::of_all(&follower, 9).await;
@@ -47,8 +46,8 @@ async fn watch_early_20221() {
     assert_eq!(from_nine(Member::with(Bug::WatchEarly)).await, [8, 9]);
 }
 
-/// Whether a watch of everything misses revisions without a word, and whether it is cancelled,
-/// when its reader stands still until what it needs next is compacted.
+/// Stalls a reader until its next revision is compacted. Returns whether the watch silently skips
+/// revisions, and whether it is cancelled.
 async fn behind_a_compaction(member: Member) -> (bool, bool) {
     let mut reader = Reader::of_all(&member, 0).await;
     let mut last = 0;
@@ -57,7 +56,7 @@ async fn behind_a_compaction(member: Member) -> (bool, bool) {
     }
     member.compact(last).await;
     let mut received = revisions_of(&reader.events().await);
-    // The batch that had no room takes the place, and the stream is full again.
+    // The pending batch takes the free slot, so the stream is full again.
     tokio::time::sleep(QUIET).await;
     let mut canceled = false;
     while let Ok(Some(delivery)) = timeout(QUIET, reader.from.recv()).await {

@@ -1,6 +1,6 @@
-//! Watches of a member that is brought up by a snapshot.
+//! Watches on a member that catches up by snapshot.
 
-use crate::support::{Member, Reader, all, one};
+use crate::support::hub::{Member, Reader, all, one};
 use store::watch::Delivery;
 
 /// Two members with the same history up to revision 5.

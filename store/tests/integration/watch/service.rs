@@ -9,8 +9,8 @@ use store::bugs::{Bug, Bugs};
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::serving::{Serving, create, create_all, revision};
-use crate::support::{Member, PATIENCE, QUIET, revisions_of};
+use crate::support::hub::{Member, PATIENCE, QUIET, revisions_of};
+use crate::support::serving::{Serving, create, create_all, revision};
 
 #[tokio::test]
 async fn a_watch_is_created_reported_and_cancelled() {
@@ -201,10 +201,10 @@ async fn a_stream_that_requires_a_leader_ends_without() {
     assert_eq!(revisions_of(&indifferent.next().await.events), [2]);
 }
 
-/// Whether a progress answer says a revision whose events had not all come.
+/// Whether a progress notification reports a revision before all of its events have arrived.
 async fn progress_overtakes(member: Member) -> bool {
     let serving = Serving::new(member).await;
-    // More than a connection holds.
+    // More than the connection's buffers hold.
     let value = "v".repeat(64 << 10);
     let mut last = 0;
     for _ in 0..300 {
@@ -246,7 +246,7 @@ async fn a_client_that_does_not_read_is_not_written_to() {
     }
     serving.member.compact(last).await;
     tokio::time::sleep(QUIET).await;
-    // It got what the buffers hold, and is cancelled for the rest.
+    // The client receives the buffered events, then the cancellation.
     let mut received = 1;
     let end = loop {
         let response = slow.next().await;

@@ -1,0 +1,8 @@
+//! Fixtures shared by the test executables, each of which uses only some of them.
+#![allow(dead_code)]
+
+pub(crate) mod hub;
+pub(crate) mod mvcc;
+pub(crate) mod processes;
+pub(crate) mod raft;
+pub(crate) mod serving;
