@@ -1,9 +1,9 @@
-//! Times of the generic engine: on generated histories of a store with revisions, on recorded ones
-//! if they are at hand, and of the plain search on what it finishes. It is the thread's processor
-//! time that is measured. What was measured where is in `docs/performance.md`.
+//! Benchmarks the generic engine on generated histories with revisions and, if available, on recorded
+//! histories, and the naive search on those that it can finish. Measures the thread's CPU time. Results
+//! are in `docs/performance.md`.
 //!
-//! Without a filter, or with the filter `figures`, it also prints ratios to the plain search, how
-//! time grows with the history, and peak memory (`VmHWM` of a child process each).
+//! Without a filter, or with the filter `figures`, it also prints the speedup over the naive search, the
+//! growth of time with history length, and peak memory (`VmHWM` of a child process per case).
 
 #[path = "support/corpus.rs"]
 mod corpus;

@@ -2,10 +2,8 @@
 //! and how time grows with size. `cargo bench -p gauntlet-foreign --bench scale`; `-- FILE…` does
 //! the same for recorded `history.jsonl` files.
 //!
-//! Each case runs in processes of its own, one that writes the file and then one for each of
-//! three rounds that load and check it: what one leaves behind does not count for the next. Times
-//! are the thread's processor time, the smallest of three rounds; memory is the highest that the
-//! process ever held (`VmHWM`).
+//! One process writes each case's file, and a fresh process loads and checks it in each of three rounds.
+//! Times are the thread's CPU time, best of three. Memory is the process's peak (`VmHWM`).
 
 #[path = "../../checker/benches/support/cpu_time.rs"]
 #[allow(dead_code, reason = "criterion's measurement is not used here")]

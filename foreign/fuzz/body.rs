@@ -1,4 +1,4 @@
-// What every fuzzer of the importers does, shared by the libFuzzer targets beside this file and by
+// The body of every importer fuzzer, shared by the libFuzzer targets next to this file and by
 // the bounded run in `foreign/tests/import/fuzz.rs`.
 
 use checker::verdict::Verdict;
@@ -35,7 +35,7 @@ pub(crate) fn run(format: Format, bytes: &[u8]) {
         assert_eq!(again.cut().is_some(), is_cut);
         let after = verdict(&again);
         match &history {
-            // A register for each key says less than etcd's API.
+            // One register per key carries less information than etcd's API.
             History::Etcd(_) => assert!(
                 after != Some(Verdict::Violated) || before != Some(Verdict::Holds),
                 "a projection is violated of what holds"
@@ -66,7 +66,7 @@ fn verdict(history: &History) -> Option<Verdict> {
     Some(judged.verdict())
 }
 
-/// Two verdicts on the same operations: equal, but that one may have run out of its budget.
+/// Asserts that two verdicts on the same operations are equal, unless one exhausted its budget.
 fn agree(before: Option<Verdict>, after: Option<Verdict>) {
     let opposite = matches!(
         (before, after),

@@ -1,13 +1,13 @@
-//! Other tools' histories: read, judged and written.
+//! Imports, checks and exports other tools' histories.
 //!
-//! | question | where | answer |
+//! | task | entry point | result |
 //! | --- | --- | --- |
-//! | A file of another tool? | [`import::judge()`] | [`Judged`](import::judge::Judged) |
-//! | Is a history of any object linearizable, whose [`Model`](generic::Model) is in [`models`] or yours? | [`generic::check`]: just-in-time linearization | [`Verdict`](generic::Verdict): `Holds { order }`, `Violated { witness }`, `Inconclusive { reached, why }` |
-//! | The same history for another tool? | [`export`] | [`Exported`](export::Exported) |
+//! | Check another tool's history file | [`import::judge()`] | [`Judged`](import::judge::Judged) |
+//! | Check linearizability against a [`Model`](generic::Model) from [`models`], or your own | [`generic::check`] | [`Verdict`](generic::Verdict) |
+//! | Convert a history for another tool | [`export`] | [`Exported`](export::Exported) |
 //!
-//! Histories of etcd go to [`checker`], all others to the generic engine, which judges independent
-//! parts on threads.
+//! etcd histories are checked by [`checker`]. All others go to the generic engine, which checks independent
+//! parts in parallel.
 //!
 //! ```
 //! use checker::verdict::Verdict;
@@ -26,10 +26,9 @@
 //! ```
 #![forbid(unsafe_code)]
 
-/// Why a history cannot be read, judged or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What was given does not do. The text says why, and what to do.
+    /// The input is unusable. The message says why, and what to do.
     #[error("{0}")]
     Unfit(String),
     #[error("cannot write: {0}")]

@@ -169,7 +169,7 @@ fn conversions() {
     assert_eq!(
         stdout(&reported),
         "told.edn: jepsen-log to jepsen-edn, 4 operations\n  \
-         not expressed: 1 operations that failed or say nothing\n"
+         not expressed: 1 operations that failed or carry no information\n"
     );
     for (args, expected) in [
         (

@@ -1,8 +1,8 @@
-//! Recorded histories with known verdicts, if they are at hand.
+//! Recorded histories with known verdicts.
 
 use std::fs::File;
 use std::io::BufReader;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use foreign::generic::Operation;
 use foreign::import::{jepsen_log, porcupine_kv};
@@ -13,11 +13,9 @@ pub(crate) struct Corpus {
     pub(crate) key_values: Vec<(String, Vec<Operation<KeyValueOp>>, bool)>,
 }
 
-/// Reads the corpus in `GAUNTLET_CORPUS`, or beside the repository.
+/// Reads the corpus in `GAUNTLET_CORPUS`, if that is set.
 pub(crate) fn open() -> Option<Corpus> {
-    let given = std::env::var_os("GAUNTLET_CORPUS").map(PathBuf::from);
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpus");
-    let folder = given.unwrap_or_else(beside).join("porcupine");
+    let folder = PathBuf::from(std::env::var_os("GAUNTLET_CORPUS")?).join("porcupine");
     let table = std::fs::read_to_string(folder.join("verdicts.tsv")).ok()?;
     let mut corpus = Corpus {
         logs: Vec::new(),

@@ -1,4 +1,4 @@
-//! Figures that are no samples: ratios, growth and memory.
+//! Derived figures: speedup, growth and memory.
 
 use std::process::Command;
 use std::time::Duration;
@@ -72,7 +72,7 @@ pub(crate) fn scaling() {
     println!("exponent {slope:.3}");
 }
 
-/// What the process has held at most, in KiB.
+/// The process's peak memory, in KiB.
 fn high_water() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -80,7 +80,7 @@ fn high_water() -> u64 {
         .unwrap_or(0)
 }
 
-/// How many operations this process is to check, if it is a child that tells its memory.
+/// The number of operations to check, if this process is a child that reports its memory use.
 pub(crate) fn asked_for_memory() -> Option<usize> {
     std::env::var(ASKED).ok()?.parse().ok()
 }

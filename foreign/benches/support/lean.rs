@@ -1,10 +1,9 @@
-//! Histories of puts and gets with revisions in the smallest form, and the store that they are of.
+//! A minimal model of a store with revisions, and a generator of put and get histories for it.
 //!
-//! Each client of a closed loop sends, waits 1 ms + Exp(4 ms) for the answer, thinks for Exp(1 ms),
-//! and sends again. An operation takes effect at a moment drawn uniformly between its call and its
-//! return, on one store with one revision. Half of the operations are puts of new values, half
-//! gets, on ten keys. Where answers are lost, 2 % of the puts lose theirs, and half of those have
-//! taken effect.
+//! Each closed-loop client sends a request, waits 1 ms + Exp(4 ms) for the response, and pauses for
+//! Exp(1 ms). An operation takes effect at a uniformly random time between its call and return. Half of
+//! the operations put new values and half are gets, on ten keys. In a lossy history, 2 % of the puts get
+//! no response, and half of those take effect.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,21 +17,21 @@ const MILLI: f64 = 1e6;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Revisions;
 
-/// The revision, and of each key the value and the revision that made it.
+/// The store's revision, and each key's value and mod revision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     revision: u64,
     keys: [(u64, u64); KEYS],
 }
 
-/// An operation with its answer.
+/// An operation with its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Op {
-    /// Of a key a new value, which made a revision.
+    /// Key, value and the revision created.
     Put(u8, u64, u64),
-    /// The same without answer.
+    /// Key and value of a put without a response.
     LostPut(u8, u64),
-    /// Of a key the value and the revision that made it, seen at a revision.
+    /// Key, value, mod revision and the store's revision.
     Get(u8, u64, u64, u64),
 }
 
@@ -128,7 +127,7 @@ impl Dice {
     }
 }
 
-/// A history by calls; `lossy` where puts lose their answers.
+/// Generates a history in call order. If `lossy`, some puts get no response.
 pub(crate) fn history(operations: usize, clients: u32, lossy: bool) -> Vec<Operation<Op>> {
     let mut dice = Dice(1);
     let mut history: Vec<Operation<Op>> = Vec::with_capacity(operations);
@@ -183,7 +182,7 @@ pub(crate) fn history(operations: usize, clients: u32, lossy: bool) -> Vec<Opera
     history
 }
 
-/// Makes one get in the middle stale: it answers what an earlier one of the same key had seen.
+/// Makes one get in the middle stale, by returning the result of an earlier get of the same key.
 pub(crate) fn one_stale_read(history: &mut [Operation<Op>]) {
     let middle = history.len() / 2;
     let early = history[middle - middle / 10..]

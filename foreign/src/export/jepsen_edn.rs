@@ -1,4 +1,4 @@
-//! Jepsen's `history.edn`: one map an event, in the order of time.
+//! Exports Jepsen's `history.edn`: one map per event, in time order.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
@@ -14,12 +14,12 @@ use checker::history::{Bytes, Record};
 use checker::run::OperationId;
 use checker::zones::{self, Kind, Value};
 
-/// Writes a history such that it can be [read](crate::import::jepsen_edn) again.
+/// Writes a history in a form that can be [imported](crate::import::jepsen_edn) again.
 ///
-/// A history of etcd becomes one of registers, one for each key: what
-/// [`zones::project`] implies of single keys. Revisions, guards, counts, leases and reads of the
-/// past are lost; what is violated in it is violated in the whole, but not the reverse.
-/// Fails when Jepsen's words do not suffice, or the output cannot be written.
+/// An etcd history is converted to one register per key by [`zones::project`]. Revisions, comparisons,
+/// counts, leases and historical reads are lost. A violation in the result is also a violation in the
+/// original, but not the reverse.
+/// Fails if Jepsen's format cannot express the history, or the output cannot be written.
 pub fn jepsen_edn(history: &History, mut out: impl Write) -> Result<Exported, Error> {
     let mut exported = Exported::default();
     let mut events = Vec::new();
@@ -36,14 +36,14 @@ pub fn jepsen_edn(history: &History, mut out: impl Write) -> Result<Exported, Er
         History::Mutexes(all) => objects(all, &mut events, &mut exported, mutex),
         History::ListAppend(all) => {
             for transaction in &all.transactions {
-                events.push(transaction_words(transaction));
+                events.push(transaction_entry(transaction));
             }
         }
         History::Etcd(all) => etcd(all, &mut events, &mut exported),
         History::KeyValue(_) => {
             return Err(Error::Unfit(
-                "jepsen-edn cannot express a store of strings that are appended to: porcupine-kv \
-                 is such EDN already"
+                "jepsen-edn cannot express a key-value store with appends; the porcupine-kv input \
+                 is already EDN"
                     .to_owned(),
             ));
         }
@@ -58,87 +58,92 @@ pub fn jepsen_edn(history: &History, mut out: impl Write) -> Result<Exported, Er
     exported.operations = events.len() as u64;
     write(events, &mut out)?;
     if history.cut().is_some() {
-        // Nobody shall take a prefix for a whole: the file ends within a form, like its source.
+        // End inside a form, like the source, so that this prefix is not mistaken for a whole history.
         writeln!(out, "{{ ; the source was cut short here")?;
     }
     out.flush()?;
     Ok(exported)
 }
 
-/// An operation in Jepsen's words.
-struct Words {
+/// An operation as Jepsen records it.
+struct JepsenOp {
     process: u64,
     call: u64,
     ret: Option<u64>,
     f: &'static str,
-    asked: String,
+    invoke_value: String,
     /// `ok`, `fail` or `info`.
     kind: &'static str,
-    answered: String,
+    complete_value: String,
     error: Option<&'static str>,
 }
 
-impl Words {
-    /// Of which the value is the same in invocation and completion.
+impl JepsenOp {
+    /// An operation with the same value in its invocation and completion.
     fn same(f: &'static str, value: String, kind: &'static str) -> Self {
-        Self::two(f, value.clone(), value, kind)
+        Self::new(f, value.clone(), value, kind)
     }
 
-    fn two(f: &'static str, asked: String, answered: String, kind: &'static str) -> Self {
+    fn new(
+        f: &'static str,
+        invoke_value: String,
+        complete_value: String,
+        kind: &'static str,
+    ) -> Self {
         Self {
             process: 0,
             call: 0,
             ret: None,
             f,
-            asked,
+            invoke_value,
             kind,
-            answered,
+            complete_value,
             error: None,
         }
     }
 }
 
-/// Writes events in the order of time. A process whose result is unknown invokes nothing more, so
-/// that what its number invokes later goes under a new one.
-fn write(operations: Vec<Words>, out: &mut impl Write) -> std::io::Result<()> {
+/// Writes events in time order. In Jepsen, a process never invokes again after an unknown result, so its
+/// later operations get a new process number.
+fn write(operations: Vec<JepsenOp>, out: &mut impl Write) -> std::io::Result<()> {
     let mut order: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * operations.len());
-    for (index, words) in operations.iter().enumerate() {
-        order.push((words.call, false, index));
-        if let Some(ret) = words.ret {
+    for (index, entry) in operations.iter().enumerate() {
+        order.push((entry.call, false, index));
+        if let Some(ret) = entry.ret {
             order.push((ret, true, index));
         }
     }
-    // Those that touch are concurrent: calls come before returns.
+    // At equal times, calls sort before returns, so operations that touch are concurrent.
     order.sort_unstable();
     let mut fresh = operations.iter().map(|w| w.process + 1).max().unwrap_or(0);
     let mut aliases: HashMap<u64, u64> = HashMap::new();
     let mut busy: HashSet<u64> = HashSet::new();
     let mut processes = vec![0; operations.len()];
     for (number, (time, is_return, index)) in order.into_iter().enumerate() {
-        let words = &operations[index];
+        let entry = &operations[index];
         let (kind, value) = if is_return {
             busy.remove(&processes[index]);
-            if words.kind == "info" {
-                aliases.insert(words.process, fresh);
+            if entry.kind == "info" {
+                aliases.insert(entry.process, fresh);
                 fresh += 1;
             }
-            (words.kind, &words.answered)
+            (entry.kind, &entry.complete_value)
         } else {
-            let alias = aliases.entry(words.process).or_insert(words.process);
+            let alias = aliases.entry(entry.process).or_insert(entry.process);
             if busy.contains(alias) {
                 *alias = fresh;
                 fresh += 1;
             }
             processes[index] = *alias;
             busy.insert(*alias);
-            ("invoke", &words.asked)
+            ("invoke", &entry.invoke_value)
         };
         write!(
             out,
             "{{:index {number}, :type :{kind}, :process {}, :f :{}, :value {value}, :time {time}",
-            processes[index], words.f
+            processes[index], entry.f
         )?;
-        if let (true, Some(error)) = (is_return, words.error) {
+        if let (true, Some(error)) = (is_return, entry.error) {
             write!(out, ", :error :{error}")?;
         }
         writeln!(out, "}}")?;
@@ -148,25 +153,28 @@ fn write(operations: Vec<Words>, out: &mut impl Write) -> std::io::Result<()> {
 
 fn objects<Op>(
     all: &Objects<Op>,
-    events: &mut Vec<Words>,
+    events: &mut Vec<JepsenOp>,
     exported: &mut Exported,
-    words: impl Fn(&Op, &dyn Fn(i64) -> Atom) -> Words,
+    entry: impl Fn(&Op, &dyn Fn(i64) -> Atom) -> JepsenOp,
 ) {
-    exported.leave_out("operations that failed or say nothing", all.left_out);
+    exported.leave_out(
+        "operations that failed or carry no information",
+        all.left_out,
+    );
     let atom = |number| all.values.atom(number);
     for (index, operation) in all.operations.iter().enumerate() {
-        let mut words = words(&operation.op, &atom);
+        let mut entry = entry(&operation.op, &atom);
         if let Some(Some(key)) = all.names.get(all.objects[index] as usize) {
-            words.asked = format!("[{key} {}]", words.asked);
-            words.answered = format!("[{key} {}]", words.answered);
+            entry.invoke_value = format!("[{key} {}]", entry.invoke_value);
+            entry.complete_value = format!("[{key} {}]", entry.complete_value);
         }
-        words.process = all.origins[index].process;
-        words.call = operation.call;
-        words.ret = operation.ret;
+        entry.process = all.origins[index].process;
+        entry.call = operation.call;
+        entry.ret = operation.ret;
         if operation.ret.is_none() {
-            words.kind = "info";
+            entry.kind = "info";
         }
-        events.push(words);
+        events.push(entry);
     }
 }
 
@@ -174,10 +182,12 @@ fn nil_or(value: Option<i64>, atom: &dyn Fn(i64) -> Atom) -> String {
     value.map_or("nil".to_owned(), |number| atom(number).to_string())
 }
 
-fn register(op: &CasRegisterOp, atom: &dyn Fn(i64) -> Atom) -> Words {
+fn register(op: &CasRegisterOp, atom: &dyn Fn(i64) -> Atom) -> JepsenOp {
     match *op {
-        CasRegisterOp::Read(seen) => Words::two("read", "nil".to_owned(), nil_or(seen, atom), "ok"),
-        CasRegisterOp::Write(value) => Words::same("write", nil_or(value, atom), "ok"),
+        CasRegisterOp::Read(seen) => {
+            JepsenOp::new("read", "nil".to_owned(), nil_or(seen, atom), "ok")
+        }
+        CasRegisterOp::Write(value) => JepsenOp::same("write", nil_or(value, atom), "ok"),
         CasRegisterOp::Cas { from, to, done } => {
             let value = format!("[{} {}]", nil_or(from, atom), nil_or(to, atom));
             let kind = match done {
@@ -185,44 +195,44 @@ fn register(op: &CasRegisterOp, atom: &dyn Fn(i64) -> Atom) -> Words {
                 Some(false) => "fail",
                 None => "info",
             };
-            Words {
+            JepsenOp {
                 error: (done == Some(false)).then_some(OTHER_VALUE),
-                ..Words::same("cas", value, kind)
+                ..JepsenOp::same("cas", value, kind)
             }
         }
     }
 }
 
-fn versioned_register(op: &VersionedOp, atom: &dyn Fn(i64) -> Atom) -> Words {
+fn versioned_register(op: &VersionedOp, atom: &dyn Fn(i64) -> Atom) -> JepsenOp {
     let (version, op) = op.parts();
-    let words = register(&op, atom);
-    Words {
-        asked: format!("[nil {}]", words.asked),
-        answered: format!("[{} {}]", nil_or(version, &Atom::Int), words.answered),
-        ..words
+    let entry = register(&op, atom);
+    JepsenOp {
+        invoke_value: format!("[nil {}]", entry.invoke_value),
+        complete_value: format!("[{} {}]", nil_or(version, &Atom::Int), entry.complete_value),
+        ..entry
     }
 }
 
-fn multi_register(op: &[Access], atom: &dyn Fn(i64) -> Atom) -> Words {
-    let [asked, answered] = [false, true].map(|is_answer| {
+fn multi_register(op: &[Access], atom: &dyn Fn(i64) -> Atom) -> JepsenOp {
+    let [invoke_value, complete_value] = [false, true].map(|is_completion| {
         let each = op.iter().map(|access| {
             let name = if access.is_write { "write" } else { "read" };
-            let value = access.value.filter(|_| is_answer || access.is_write);
+            let value = access.value.filter(|_| is_completion || access.is_write);
             format!("[:{name} {} {}]", atom(access.key), nil_or(value, atom))
         });
         format!("[{}]", Vec::from_iter(each).join(" "))
     });
-    Words::two("txn", asked, answered, "ok")
+    JepsenOp::new("txn", invoke_value, complete_value, "ok")
 }
 
-fn set(op: &SetOp, atom: &dyn Fn(i64) -> Atom) -> Words {
+fn set(op: &SetOp, atom: &dyn Fn(i64) -> Atom) -> JepsenOp {
     match op {
-        SetOp::Add(element) => Words::same("add", atom(*element).to_string(), "ok"),
-        SetOp::Remove(element) => Words::same("remove", atom(*element).to_string(), "ok"),
-        SetOp::Contains(element, _) => Words::same("contains", atom(*element).to_string(), "ok"),
+        SetOp::Add(element) => JepsenOp::same("add", atom(*element).to_string(), "ok"),
+        SetOp::Remove(element) => JepsenOp::same("remove", atom(*element).to_string(), "ok"),
+        SetOp::Contains(element, _) => JepsenOp::same("contains", atom(*element).to_string(), "ok"),
         SetOp::Read(all) => {
             let all: Vec<_> = all.iter().map(|e| atom(*e).to_string()).collect();
-            Words::two(
+            JepsenOp::new(
                 "read",
                 "nil".to_owned(),
                 format!("#{{{}}}", all.join(" ")),
@@ -232,29 +242,29 @@ fn set(op: &SetOp, atom: &dyn Fn(i64) -> Atom) -> Words {
     }
 }
 
-fn queue(op: &QueueOp, atom: &dyn Fn(i64) -> Atom) -> Words {
+fn queue(op: &QueueOp, atom: &dyn Fn(i64) -> Atom) -> JepsenOp {
     let nil = || "nil".to_owned();
     match *op {
-        QueueOp::Enqueue(value) => Words::same("enqueue", atom(value).to_string(), "ok"),
-        QueueOp::Dequeue(value) => Words::two("dequeue", nil(), atom(value).to_string(), "ok"),
-        QueueOp::DequeueUnknown => Words::same("dequeue", nil(), "info"),
-        QueueOp::DequeueEmpty => Words {
+        QueueOp::Enqueue(value) => JepsenOp::same("enqueue", atom(value).to_string(), "ok"),
+        QueueOp::Dequeue(value) => JepsenOp::new("dequeue", nil(), atom(value).to_string(), "ok"),
+        QueueOp::DequeueUnknown => JepsenOp::same("dequeue", nil(), "info"),
+        QueueOp::DequeueEmpty => JepsenOp {
             error: Some("empty"),
-            ..Words::same("dequeue", nil(), "fail")
+            ..JepsenOp::same("dequeue", nil(), "fail")
         },
     }
 }
 
-fn mutex(op: &MutexOp, _: &dyn Fn(i64) -> Atom) -> Words {
+fn mutex(op: &MutexOp, _: &dyn Fn(i64) -> Atom) -> JepsenOp {
     let f = match op {
         MutexOp::Acquire => "acquire",
         MutexOp::Release => "release",
     };
-    Words::same(f, "nil".to_owned(), "ok")
+    JepsenOp::same(f, "nil".to_owned(), "ok")
 }
 
-fn transaction_words(transaction: &Transaction) -> Words {
-    let text = |is_answer: bool| {
+fn transaction_entry(transaction: &Transaction) -> JepsenOp {
+    let text = |is_completion: bool| {
         let mut text = String::from("[");
         for (index, op) in transaction.ops.iter().enumerate() {
             let space = if index == 0 { "" } else { " " };
@@ -263,7 +273,7 @@ fn transaction_words(transaction: &Transaction) -> Words {
                 MicroOp::Read {
                     key,
                     values: Some(values),
-                } if is_answer => {
+                } if is_completion => {
                     let values: Vec<_> = values.iter().map(ToString::to_string).collect();
                     write!(text, "{space}[:r {key} [{}]]", values.join(" "))
                 }
@@ -278,18 +288,18 @@ fn transaction_words(transaction: &Transaction) -> Words {
         TransactionOutcome::Info => "info",
     };
     let is_ok = transaction.outcome == TransactionOutcome::Ok;
-    Words {
+    JepsenOp {
         process: transaction.process,
         call: transaction.call,
         ret: transaction.ret,
-        ..Words::two("txn", text(false), text(is_ok), kind)
+        ..JepsenOp::new("txn", text(false), text(is_ok), kind)
     }
 }
 
-fn etcd(all: &EtcdHistory, events: &mut Vec<Words>, exported: &mut Exported) {
+fn etcd(all: &EtcdHistory, events: &mut Vec<JepsenOp>, exported: &mut Exported) {
     let projection = zones::project(all.records(), &all.recorded.observations.list);
     let text = |bytes: &Bytes| Atom::Text(bytes.to_string()).to_string();
-    // One request may become several operations: each goes under a process of its own.
+    // One request may become several operations, so each gets its own process.
     for (process, operation) in (0..).zip(&projection.operations) {
         let value = |value: Option<&Value<'_>>| match value {
             Some(Value::Put(bytes)) => text(bytes),
@@ -297,9 +307,9 @@ fn etcd(all: &EtcdHistory, events: &mut Vec<Words>, exported: &mut Exported) {
         };
         let key = text(operation.key);
         let tuple = |value: String| format!("[{key} {value}]");
-        let words = match &operation.kind {
-            Kind::Write(written) => Words::same("write", tuple(value(Some(written))), "ok"),
-            Kind::Read(seen) => Words::two(
+        let entry = match &operation.kind {
+            Kind::Write(written) => JepsenOp::same("write", tuple(value(Some(written))), "ok"),
+            Kind::Read(seen) => JepsenOp::new(
                 "read",
                 tuple("nil".to_owned()),
                 tuple(value(seen.as_ref())),
@@ -311,20 +321,20 @@ fn etcd(all: &EtcdHistory, events: &mut Vec<Words>, exported: &mut Exported) {
         } else {
             "info"
         };
-        events.push(Words {
+        events.push(JepsenOp {
             process,
             call: operation.call,
             ret: operation.ret,
             kind,
-            ..words
+            ..entry
         });
     }
     let counts = projection.counts;
+    exported.leave_out("serializable or historical reads", counts.local_or_past);
     exported.leave_out(
-        "reads of a member's own state or of the past",
-        counts.local_or_past,
+        "reads of absent keys that may have expired or been deleted",
+        counts.absences,
     );
-    exported.leave_out("absences of keys that may vanish", counts.absences);
     let origins = projection.origins.iter();
     let expressed = origins.filter(|id| matches!(id, OperationId::History(_)));
     let expressed = expressed.collect::<HashSet<_>>().len() as u64;

@@ -1,9 +1,8 @@
-//! Histories in other tools' formats: [`jepsen_edn`] for those that take Jepsen's, [`own_jsonl`]
-//! for `gauntlet check`.
+//! Exports histories: [`jepsen_edn`] for tools that read Jepsen's format, [`own_jsonl`] for `gauntlet check`.
 //!
-//! What was [imported](crate::import) and is exported again has the same verdict. What a format
-//! cannot express is an error, or counted and named, where leaving it out leaves every verdict
-//! *violated* a true one. A history that was cut short stays one.
+//! An [imported](crate::import) history keeps its verdict when it is exported. Anything that the format
+//! cannot express is an error, unless omitting it cannot cause a false violation; it is then counted and
+//! reported. A truncated history stays truncated.
 
 mod jepsen_edn;
 mod own_jsonl;
@@ -14,7 +13,7 @@ pub use own_jsonl::own_jsonl;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exported {
     pub operations: u64,
-    /// What was left out or changed, with its number.
+    /// A description and a count for each kind of item that was omitted or changed.
     pub left_out: Vec<(String, u64)>,
 }
 

@@ -8,8 +8,8 @@ use crate::import::etcd_report::time;
 use crate::import::{Format, History};
 use checker::history::{ClockPair, Footer, Header, Record, SCHEMA_MAJOR, SCHEMA_MINOR, Stream};
 
-/// Writes a history of etcd as a `history.jsonl`. `build` names the writer.
-/// Fails when it is no history of etcd, or cannot be written.
+/// Writes an etcd history as a `history.jsonl`. `build` identifies the writing program.
+/// Fails if the history is not an etcd history, or cannot be written.
 pub fn own_jsonl(
     history: &History,
     from: Format,
@@ -19,11 +19,13 @@ pub fn own_jsonl(
     let inexpressible = |what: &str| Error::Unfit(format!("history-jsonl cannot express {what}"));
     let History::Etcd(history) = history else {
         return Err(inexpressible(
-            "histories of other objects than etcd: convert to jepsen-edn",
+            "histories of objects other than etcd: convert to jepsen-edn",
         ));
     };
     if from == Format::HistoryJsonl {
-        return Err(inexpressible("this: it is one already, copy the file"));
+        return Err(Error::Unfit(
+            "the input is already history-jsonl: copy the file".to_owned(),
+        ));
     }
     let records = history.records();
     let clock = |at| ClockPair {
@@ -63,10 +65,10 @@ pub fn own_jsonl(
         line(&Record::Footer(footer))?;
     }
     out.flush()?;
-    exported.leave_out("requests that are not judged", history.left_out);
+    exported.leave_out("requests that are not checked", history.left_out);
     let persisted = history.persisted.len() as u64;
     exported.leave_out(
-        "requests that were persisted unheard and are of unknown result now",
+        "persisted requests without a response, now marked as having an unknown result",
         persisted,
     );
     Ok(exported)

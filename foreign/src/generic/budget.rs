@@ -4,71 +4,71 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::Options;
 
-/// Why a search ended without an answer.
+/// The reason why a search ended without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exhausted {
     Configurations,
     Bytes,
     Stopped,
-    /// Another part is violated: nobody needs this one's answer.
+    /// Another part is violated, so this part's result is not needed.
     Moot,
 }
 
 impl Exhausted {
     pub(super) fn why(self) -> &'static str {
         match self {
-            Self::Configurations => "the budget of configurations ran out",
-            Self::Bytes => "the budget of bytes ran out",
+            Self::Configurations => "the budget of configurations was exhausted",
+            Self::Bytes => "the budget of bytes was exhausted",
             Self::Stopped => "the check was stopped",
             Self::Moot => "another part is violated",
         }
     }
 }
 
-/// Insertions between two looks at the budget, at most.
-const SOON: usize = 4;
+/// The maximum number of insertions between two budget checks.
+const CHECK_INTERVAL: usize = 4;
 
-/// Bytes that a vector holds, and will hold soon.
+/// The bytes that a vector uses, including a reallocation that may happen before the next budget check.
 pub(super) fn vec_bytes<T>(vec: &Vec<T>) -> usize {
     let held = vec.capacity() * size_of::<T>();
-    let grows = vec.capacity() - vec.len() < SOON;
+    let grows = vec.capacity() - vec.len() < CHECK_INTERVAL;
     held + if grows {
-        held.max(SOON * size_of::<T>())
+        held.max(CHECK_INTERVAL * size_of::<T>())
     } else {
         0
     }
 }
 
-/// Bytes that a hash table of so many entries and this capacity holds, and will hold soon. While
-/// it grows, there are two.
+/// The bytes that a hash table uses, including a reallocation that may happen before the next budget
+/// check. During a reallocation, both the old and the new table exist.
 pub(super) fn table_bytes<Entry>(len: usize, capacity: usize) -> usize {
-    // One byte beside each entry, and one in eight places free (`hashbrown`).
+    // `hashbrown` has one control byte per entry, and keeps one bucket in eight free.
     let held = capacity * 8 / 7 * (size_of::<Entry>() + 1);
-    let grows = capacity - len < SOON;
+    let grows = capacity - len < CHECK_INTERVAL;
     held + if grows {
-        2 * held.max(SOON * size_of::<Entry>())
+        2 * held.max(CHECK_INTERVAL * size_of::<Entry>())
     } else {
         0
     }
 }
 
-/// Shared by the parts of one check.
+/// The budget shared by all parts of one check.
 pub(super) struct Budget<'a> {
     configurations: AtomicU64,
-    pub(super) bytes_each: usize,
+    pub(super) bytes_per_part: usize,
     pub(super) frontier_max: usize,
     pub(super) moot: AtomicBool,
     stop: Option<&'a AtomicBool>,
 }
 
-/// Configurations drawn from the shared budget at a time.
-const DRAW: u64 = 256;
+/// The number of configurations reserved from the shared budget at a time.
+const RESERVE_BATCH: u64 = 256;
 
 impl<'a> Budget<'a> {
     pub(super) fn new(options: &Options<'a>, configurations: u64, parts_at_a_time: usize) -> Self {
         Self {
             configurations: AtomicU64::new(configurations),
-            bytes_each: options.bytes_max / parts_at_a_time.max(1),
+            bytes_per_part: options.bytes_max / parts_at_a_time.max(1),
             frontier_max: options.frontier_max,
             moot: AtomicBool::new(false),
             stop: options.stop,
@@ -79,70 +79,70 @@ impl<'a> Budget<'a> {
         self.configurations.load(Ordering::Relaxed)
     }
 
-    fn draw(&self) -> Result<u64, Exhausted> {
+    fn reserve(&self) -> Result<u64, Exhausted> {
         if self.stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
             return Err(Exhausted::Stopped);
         }
         if self.moot.load(Ordering::Relaxed) {
             return Err(Exhausted::Moot);
         }
-        let take = |left: u64| Some(left.saturating_sub(DRAW));
+        let take = |left: u64| Some(left.saturating_sub(RESERVE_BATCH));
         let before = self
             .configurations
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
             .unwrap_or(0);
-        match before.min(DRAW) {
+        match before.min(RESERVE_BATCH) {
             0 => Err(Exhausted::Configurations),
-            drawn => Ok(drawn),
+            reserved => Ok(reserved),
         }
     }
 }
 
-pub(super) struct Purse<'a, 'b> {
+pub(super) struct Allowance<'a, 'b> {
     pub(super) budget: &'a Budget<'b>,
-    drawn: u64,
-    /// What may be spent of it.
-    may: u64,
+    reserved: u64,
+    /// The remaining allowance under the current limit.
+    limit: u64,
 }
 
-impl<'a, 'b> Purse<'a, 'b> {
+impl<'a, 'b> Allowance<'a, 'b> {
     pub(super) fn new(budget: &'a Budget<'b>) -> Self {
         Self {
             budget,
-            drawn: 0,
-            may: u64::MAX,
+            reserved: 0,
+            limit: u64::MAX,
         }
     }
 
-    /// Lets something cost so much at most.
-    pub(super) fn lend<T>(&mut self, may: u64, f: impl FnOnce(&mut Self) -> T) -> T {
-        self.may = may;
+    /// Runs `f` with a limit on the number of configurations that it may create.
+    pub(super) fn with_limit<T>(&mut self, limit: u64, f: impl FnOnce(&mut Self) -> T) -> T {
+        self.limit = limit;
         let value = f(self);
-        self.may = u64::MAX;
+        self.limit = u64::MAX;
         value
     }
 
-    /// Pays for one configuration; `bytes` is what the search holds, and what it will next.
-    pub(super) fn pay(&mut self, bytes: usize) -> Result<(), Exhausted> {
-        if bytes > self.budget.bytes_each {
+    /// Charges one configuration. `bytes` is the search's current memory use, including imminent growth.
+    pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Exhausted> {
+        if bytes > self.budget.bytes_per_part {
             return Err(Exhausted::Bytes);
         }
-        if self.may == 0 {
+        if self.limit == 0 {
             return Err(Exhausted::Configurations);
         }
-        self.may -= 1;
-        if self.drawn == 0 {
-            self.drawn = self.budget.draw()?;
+        self.limit -= 1;
+        if self.reserved == 0 {
+            self.reserved = self.budget.reserve()?;
         }
-        self.drawn -= 1;
+        self.reserved -= 1;
         Ok(())
     }
 }
 
-impl Drop for Purse<'_, '_> {
+impl Drop for Allowance<'_, '_> {
     fn drop(&mut self) {
         self.budget
             .configurations
-            .fetch_add(self.drawn, Ordering::Relaxed);
+            .fetch_add(self.reserved, Ordering::Relaxed);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::budget::{table_bytes, vec_bytes};
-use super::tables::{Fast, NONE, Used};
+use super::tables::{BuildFastHasher, NONE, UsedCounts};
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Slots<const W: usize>([u64; W]);
@@ -48,41 +48,41 @@ impl<const W: usize> Slots<W> {
     }
 }
 
-/// Where a legal order of everything that has returned so far can be.
+/// The endpoint of a legal order of all operations that have returned so far.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Configuration<const W: usize> {
     pub(super) state: u32,
-    /// Unknown operations used, in [`Used`].
+    /// The unknown-result operations used so far, as an index into [`UsedCounts`].
     pub(super) used: u32,
-    /// The way here, in [`Trace`](super::tables::Trace).
+    /// The order that led here, as an index into [`Trace`](super::tables::Trace).
     pub(super) trace: u32,
     /// Pending operations that have taken effect.
     pub(super) done: Slots<W>,
 }
 
-/// Configurations of which none is superfluous beside another.
+/// A set of configurations in which none dominates another.
 ///
-/// Pending mutators are resources and duties at once, and must be equal; reads are duties only,
-/// unknown operations resources only.
+/// Two configurations are only comparable if they have the same state and the same pending writes done.
+/// One then dominates if it has done all of the other's reads, using no more unknown-result operations.
 pub(super) struct Antichain<const W: usize> {
     all: Vec<Entry<W>>,
-    /// By state and mutators done; used when there are more than a few.
-    heads: HashMap<(u32, Slots<W>), u32, Fast>,
+    /// An index by state and writes done; only built for larger sets.
+    heads: HashMap<(u32, Slots<W>), u32, BuildFastHasher>,
     writes: Slots<W>,
 }
 
 struct Entry<const W: usize> {
     configuration: Configuration<W>,
-    /// The next one with the same key.
+    /// The next entry with the same key.
     next: u32,
-    superfluous: bool,
+    dominated: bool,
 }
 
-/// Entries up to which a scan beats a table.
-const FEW: usize = 8;
+/// The number of entries up to which a scan is faster than a hash table.
+const SCAN_MAX: usize = 8;
 
-/// Entries beyond which a table is not worth keeping for the next event.
-const MANY: usize = 1 << 10;
+/// The capacity above which the hash table is freed rather than reused for the next event.
+const REUSE_MAX: usize = 1 << 10;
 
 impl<const W: usize> Antichain<W> {
     pub(super) fn new() -> Self {
@@ -93,10 +93,10 @@ impl<const W: usize> Antichain<W> {
         }
     }
 
-    /// Forgets everything; `writes` are the slots of pending mutators from now on.
+    /// Empties the set. `writes` are the slots of the pending writes from now on.
     pub(super) fn clear(&mut self, writes: Slots<W>) {
         self.all.clear();
-        if self.heads.capacity() > MANY {
+        if self.heads.capacity() > REUSE_MAX {
             self.heads = HashMap::default();
         } else if !self.heads.is_empty() {
             self.heads.clear();
@@ -108,10 +108,10 @@ impl<const W: usize> Antichain<W> {
         (configuration.state, configuration.done.within(&self.writes))
     }
 
-    /// Adds a configuration unless another makes it superfluous.
-    pub(super) fn insert(&mut self, new: Configuration<W>, used: &Used) -> bool {
+    /// Adds a configuration unless another dominates it. Returns whether it was added.
+    pub(super) fn insert(&mut self, new: Configuration<W>, used: &UsedCounts) -> bool {
         let key = self.key(&new);
-        let by_table = self.all.len() >= FEW;
+        let by_table = self.all.len() >= SCAN_MAX;
         if by_table && self.heads.is_empty() {
             self.fill_table();
         }
@@ -120,13 +120,13 @@ impl<const W: usize> Antichain<W> {
         while (at as usize) < self.all.len() {
             let is_peer = by_table || self.key(&self.all[at as usize].configuration) == key;
             let entry = &mut self.all[at as usize];
-            if is_peer && !entry.superfluous {
+            if is_peer && !entry.dominated {
                 let old = &entry.configuration;
                 if new.done.is_subset(&old.done) && used.is_within(old.used, new.used) {
                     return false;
                 }
                 if old.done.is_subset(&new.done) && used.is_within(new.used, old.used) {
-                    entry.superfluous = true;
+                    entry.dominated = true;
                 }
             }
             at = if by_table { entry.next } else { at + 1 };
@@ -137,7 +137,7 @@ impl<const W: usize> Antichain<W> {
         self.all.push(Entry {
             configuration: new,
             next: head,
-            superfluous: false,
+            dominated: false,
         });
         true
     }
@@ -151,23 +151,23 @@ impl<const W: usize> Antichain<W> {
     }
 
     pub(super) fn last_mut(&mut self) -> &mut Configuration<W> {
-        let last = self.all.last_mut().expect("one was added");
+        let last = self.all.last_mut().expect("not empty");
         &mut last.configuration
     }
 
-    /// All ever added, by position.
+    /// The number of configurations added, including dominated ones.
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// The one at a position, unless a later one made it superfluous.
+    /// The configuration at a position, unless a later one dominates it.
     pub(super) fn get(&self, position: usize) -> Option<Configuration<W>> {
         let entry = &self.all[position];
-        (!entry.superfluous).then_some(entry.configuration)
+        (!entry.dominated).then_some(entry.configuration)
     }
 
     pub(super) fn configurations(&self) -> impl Iterator<Item = Configuration<W>> {
-        let live = self.all.iter().filter(|entry| !entry.superfluous);
+        let live = self.all.iter().filter(|entry| !entry.dominated);
         live.map(|entry| entry.configuration)
     }
 

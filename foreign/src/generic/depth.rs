@@ -1,52 +1,52 @@
-//! Depth-first search with memoisation: for histories with so many orders that keeping all
-//! of them in step is too much, while finding one is not (Wing & Gong 1993, with Lowe's memory).
+//! Depth-first search with memoisation (Wing & Gong 1993, with Lowe's cache), for histories that have
+//! too many legal orders to track them all, although finding one is easy.
 //!
-//! It works on the same configurations as the walk, whose sets are as wide as operations overlap
-//! and not as the history is long.
+//! It uses the same configurations as the breadth-first search. Their size depends on the number of
+//! overlapping operations, not on the history's length.
 
 use std::collections::HashMap;
 
 use super::Model;
-use super::budget::{Exhausted, Purse, table_bytes, vec_bytes};
+use super::budget::{Allowance, Exhausted, table_bytes, vec_bytes};
 use super::configuration::{Configuration, Slots};
-use super::machine::{Found, Machine, Nowhere};
+use super::machine::{DeadEnd, Machine, SearchResult};
 use super::plan::{Event, Kind};
 use super::replay::unfold;
-use super::tables::{Fast, NONE};
+use super::tables::{BuildFastHasher, NONE};
 
-/// Configurations kept of those that got furthest.
+/// The number of furthest-reaching configurations kept for the witness.
 const FURTHEST_MAX: usize = 64;
 
-struct Depth<'m, 'a, M: Model, const W: usize> {
+struct DepthSearch<'m, 'a, M: Model, const W: usize> {
     machine: &'m mut Machine<'a, M, W>,
-    seen: Seen<W>,
+    visited: VisitedSet<W>,
     stack: Vec<(usize, Configuration<W>)>,
     furthest: usize,
-    nowhere: Option<Nowhere<M::State>>,
+    dead_end: Option<DeadEnd<M::State>>,
     at_furthest: Vec<Configuration<W>>,
 }
 
-/// Looks for an order from a frontier on.
+/// Searches for a legal order, starting from a frontier.
 pub(super) fn descend<M: Model, const W: usize>(
     machine: &mut Machine<M, W>,
     frontier: Vec<Configuration<W>>,
-    purse: &mut Purse,
-) -> Found<M::State> {
+    allowance: &mut Allowance,
+) -> SearchResult<M::State> {
     let start = machine.at;
-    let mut depth = Depth {
+    let mut depth = DepthSearch {
         machine,
-        seen: Seen::default(),
+        visited: VisitedSet::default(),
         stack: frontier.into_iter().map(|c| (start, c)).collect(),
         furthest: start,
-        nowhere: None,
+        dead_end: None,
         at_furthest: Vec::new(),
     };
-    match depth.run(purse) {
+    match depth.run(allowance) {
         Ok(Some(end)) => {
             let machine = depth.machine;
-            Found::Order(unfold(machine.plan, &machine.trace.path(end.trace)))
+            SearchResult::Order(unfold(machine.plan, &machine.trace.path(end.trace)))
         }
-        Ok(None) => Found::Nowhere(depth.nowhere.expect("every way ended somewhere")),
+        Ok(None) => SearchResult::DeadEnd(depth.dead_end.expect("every path reached a dead end")),
         Err(why) => {
             let furthest = depth.furthest;
             depth.machine.seek(furthest);
@@ -55,8 +55,8 @@ pub(super) fn descend<M: Model, const W: usize>(
     }
 }
 
-impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
-    fn run(&mut self, purse: &mut Purse) -> Result<Option<Configuration<W>>, Exhausted> {
+impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
+    fn run(&mut self, allowance: &mut Allowance) -> Result<Option<Configuration<W>>, Exhausted> {
         while let Some((event, configuration)) = self.stack.pop() {
             self.machine.seek(event);
             let Some(configuration) = self.advance(configuration) else {
@@ -65,12 +65,12 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
             if self.machine.at == self.machine.plan.events.len() {
                 return Ok(Some(configuration));
             }
-            self.branch(configuration, purse)?;
+            self.branch(configuration, allowance)?;
         }
         Ok(None)
     }
 
-    /// Goes on until an operation returns that has not taken effect.
+    /// Advances to the first return of an operation that has not taken effect.
     fn advance(&mut self, mut configuration: Configuration<W>) -> Option<Configuration<W>> {
         while let Some(&event) = self.machine.plan.events.get(self.machine.at) {
             match event {
@@ -82,7 +82,7 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
                     ) {
                         self.machine.settle_one(&mut configuration, number);
                         if self.machine.is_dead(&configuration, number) {
-                            self.note(configuration, number);
+                            self.record_progress(configuration, number);
                             return None;
                         }
                     }
@@ -90,7 +90,7 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
                 Event::Return(number) => {
                     let slot = self.machine.plan.slot(number);
                     if !configuration.done.has(slot) {
-                        self.note(configuration, number);
+                        self.record_progress(configuration, number);
                         return Some(configuration);
                     }
                     configuration.done.remove(slot);
@@ -101,47 +101,47 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
         Some(configuration)
     }
 
-    /// Remembers how far it got, and what was left there.
-    fn note(&mut self, configuration: Configuration<W>, number: u32) {
+    /// Records the furthest event reached, and the configurations there.
+    fn record_progress(&mut self, configuration: Configuration<W>, number: u32) {
         let at = self.machine.at;
-        if at > self.furthest || self.nowhere.is_none() {
+        if at > self.furthest || self.dead_end.is_none() {
             self.furthest = at;
             self.at_furthest.clear();
         } else if at < self.furthest || self.at_furthest.len() == FURTHEST_MAX {
             return;
         }
         self.at_furthest.push(configuration);
-        self.nowhere = Some(self.machine.nowhere(number, &self.at_furthest));
+        self.dead_end = Some(self.machine.dead_end(number, &self.at_furthest));
     }
 
     fn branch(
         &mut self,
         configuration: Configuration<W>,
-        purse: &mut Purse,
+        allowance: &mut Allowance,
     ) -> Result<(), Exhausted> {
         let event = self.machine.at;
-        if !self.seen.insert(event, &configuration, self.machine) {
+        if !self.visited.insert(event, &configuration, self.machine) {
             return Ok(());
         }
         let used = configuration.used;
         let Event::Return(due) = self.machine.plan.events[event] else {
-            unreachable!("the way goes on until a return");
+            unreachable!("`advance` stops at a return");
         };
         let slot = self.machine.plan.slot(due);
         let first = self.stack.len();
-        let (stack, seen) = (&mut self.stack, &self.seen);
+        let (stack, visited) = (&mut self.stack, &self.visited);
         self.machine
             .follow(configuration, |machine, by, mut next| {
-                purse.pay(machine.bytes() + seen.bytes() + vec_bytes(stack))?;
+                allowance.charge(machine.bytes() + visited.bytes() + vec_bytes(stack))?;
                 if machine.settle(&mut next) {
                     next.trace = machine.place(configuration.trace, by);
                     stack.push((event, next));
                 }
                 Ok(())
             })?;
-        // The last is taken first: one after which the operation has its place, and rather by one
-        // of unknown result, as the others are needed anyway. Where it still has none, those of
-        // unknown result are saved: a later read may need them.
+        // The stack pops the last entry first. Prefer successors in which the returning operation has
+        // taken effect, and among them those that use an unknown-result operation, since known ones must
+        // run anyway. Among the rest, prefer those that save unknown-result operations for later reads.
         self.stack[first..].reverse();
         self.stack[first..].sort_by_key(|(_, next)| {
             let (is_placed, by_unknown) = (next.done.has(slot), next.used != used);
@@ -151,14 +151,14 @@ impl<M: Model, const W: usize> Depth<'_, '_, M, W> {
     }
 }
 
-/// Configurations from which everything was tried.
-struct Seen<const W: usize> {
+/// The configurations that have already been explored.
+struct VisitedSet<const W: usize> {
     all: Vec<(Slots<W>, u32, u32)>,
-    /// By event, state and mutators done, the one noted last.
-    heads: HashMap<(u32, u32, Slots<W>), u32, Fast>,
+    /// The most recent entry for each combination of event, state and writes done.
+    heads: HashMap<(u32, u32, Slots<W>), u32, BuildFastHasher>,
 }
 
-impl<const W: usize> Default for Seen<W> {
+impl<const W: usize> Default for VisitedSet<W> {
     fn default() -> Self {
         Self {
             all: Vec::new(),
@@ -167,8 +167,8 @@ impl<const W: usize> Default for Seen<W> {
     }
 }
 
-impl<const W: usize> Seen<W> {
-    /// Notes a configuration, unless one was noted that makes it superfluous.
+impl<const W: usize> VisitedSet<W> {
+    /// Records a configuration unless a visited one dominates it. Returns whether it was recorded.
     fn insert<M: Model>(
         &mut self,
         event: usize,

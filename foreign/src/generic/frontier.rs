@@ -1,26 +1,25 @@
 //! Breadth-first search, which holds only the configurations after the current event.
 
 use super::Model;
-use super::budget::{Exhausted, Purse};
+use super::budget::{Allowance, Exhausted};
 use super::configuration::{Antichain, Configuration};
-use super::machine::{Machine, Nowhere};
+use super::machine::{DeadEnd, Machine};
 use super::plan::{Event, Kind};
 use super::tables::Number;
 
-/// What a walk comes to.
-pub(super) enum Walked<S> {
-    /// The event it was to come to, which has not happened yet.
-    There,
-    Nowhere(Nowhere<S>),
+pub(super) enum WalkResult<S> {
+    /// The walk stopped just before the target event.
+    Reached,
+    DeadEnd(DeadEnd<S>),
     /// The frontier has become wider than the budget allows.
     TooWide,
     Exhausted(Exhausted),
 }
 
-/// All configurations before an event, and the way to it.
+/// The breadth-first search state: all configurations before the current event.
 pub(super) struct Walk<const W: usize> {
     pub(super) frontier: Vec<Configuration<W>>,
-    closing: Closing<W>,
+    expansion: Expansion<W>,
     sweeper: Sweeper,
 }
 
@@ -28,7 +27,7 @@ impl<const W: usize> Walk<W> {
     pub(super) fn new<M: Model>(machine: &mut Machine<M, W>) -> Self {
         Self {
             frontier: vec![machine.initial()],
-            closing: Closing::new(),
+            expansion: Expansion::new(),
             sweeper: Sweeper::default(),
         }
     }
@@ -38,11 +37,11 @@ impl<const W: usize> Walk<W> {
         end: usize,
         width: usize,
         machine: &mut Machine<M, W>,
-        purse: &mut Purse,
-    ) -> Walked<M::State> {
+        allowance: &mut Allowance,
+    ) -> WalkResult<M::State> {
         let Self {
             frontier,
-            closing,
+            expansion,
             sweeper,
         } = self;
         while machine.at < end {
@@ -54,7 +53,7 @@ impl<const W: usize> Walk<W> {
                             machine.settle_one(configuration, number);
                         }
                         if frontier.iter().all(|c| machine.is_dead(c, number)) {
-                            return Walked::Nowhere(machine.nowhere(number, frontier));
+                            return WalkResult::DeadEnd(machine.dead_end(number, frontier));
                         }
                         frontier.retain(|c| !machine.is_dead(c, number));
                     }
@@ -64,16 +63,16 @@ impl<const W: usize> Walk<W> {
             };
             let slot = machine.plan.slot(number);
             if !frontier.iter().all(|c| c.done.has(slot)) {
-                match closing.close(machine, frontier, number, width, purse) {
+                match expansion.expand(machine, frontier, number, width, allowance) {
                     Ok(true) => {}
-                    Ok(false) => return Walked::TooWide,
-                    Err(why) => return Walked::Exhausted(why),
+                    Ok(false) => return WalkResult::TooWide,
+                    Err(why) => return WalkResult::Exhausted(why),
                 }
-                if closing.with.len() == 0 {
-                    return Walked::Nowhere(machine.nowhere(number, frontier));
+                if expansion.with.len() == 0 {
+                    return WalkResult::DeadEnd(machine.dead_end(number, frontier));
                 }
                 frontier.clear();
-                frontier.extend(closing.with.configurations());
+                frontier.extend(expansion.with.configurations());
             }
             for configuration in &mut *frontier {
                 configuration.done.remove(slot);
@@ -81,18 +80,17 @@ impl<const W: usize> Walk<W> {
             machine.forward();
             sweeper.sweep(machine, frontier);
         }
-        Walked::There
+        WalkResult::Reached
     }
 }
 
-/// The configurations at one return: those in which the operation has not taken effect, and those
-/// in which it has.
-struct Closing<const W: usize> {
+/// The configurations at a return event, split by whether the returning operation has taken effect.
+struct Expansion<const W: usize> {
     without: Antichain<W>,
     with: Antichain<W>,
 }
 
-impl<const W: usize> Closing<W> {
+impl<const W: usize> Expansion<W> {
     fn new() -> Self {
         Self {
             without: Antichain::new(),
@@ -100,15 +98,15 @@ impl<const W: usize> Closing<W> {
         }
     }
 
-    /// Finds the configurations that follow when an operation has to have taken effect. False if
-    /// there are too many.
-    fn close<M: Model>(
+    /// Finds all configurations in which the returning operation has taken effect. Returns false if there
+    /// are more than `width`.
+    fn expand<M: Model>(
         &mut self,
         machine: &mut Machine<M, W>,
         frontier: &[Configuration<W>],
         number: Number,
         width: usize,
-        purse: &mut Purse,
+        allowance: &mut Allowance,
     ) -> Result<bool, Exhausted> {
         let slot = machine.plan.slot(number);
         let Self { without, with } = self;
@@ -129,15 +127,17 @@ impl<const W: usize> Closing<W> {
             }
             if let Some(from) = without.get(position) {
                 machine.follow(from, |machine, by, mut next| {
-                    // The next frontier is copied from the one set.
+                    // The next frontier will be a copy of `with`.
                     let copy = with.len() * size_of::<Configuration<W>>();
-                    purse.pay(machine.bytes() + without.bytes() + with.bytes() + copy + behind)?;
+                    allowance
+                        .charge(machine.bytes() + without.bytes() + with.bytes() + copy + behind)?;
                     if !machine.settle(&mut next) {
                         return Ok(());
                     }
-                    let set = match next.done.has(slot) {
-                        true => &mut *with,
-                        false => &mut *without,
+                    let set = if next.done.has(slot) {
+                        &mut *with
+                    } else {
+                        &mut *without
                     };
                     if set.insert(next, &machine.used) {
                         set.last_mut().trace = machine.place(from.trace, by);
@@ -151,7 +151,7 @@ impl<const W: usize> Closing<W> {
     }
 }
 
-/// Forgets states and traces that no configuration needs any more.
+/// Garbage-collects the states and traces that no configuration refers to.
 struct Sweeper {
     states: usize,
     trace: usize,
@@ -175,7 +175,7 @@ impl Sweeper {
         if machine.states.len() > self.states {
             let named = frontier.iter_mut().map(|c| &mut c.state);
             machine.states.retain(named, &machine.plan.model);
-            // Clearing a table costs as much as it once held.
+            // Clearing a table takes time proportional to its capacity.
             let often = (2 * machine.states.len()).max(machine.states.capacity() / 4);
             self.states = self.states.max(often);
         }

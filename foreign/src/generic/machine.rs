@@ -1,41 +1,38 @@
-//! The part that both searches share: operations pending at an event, and the configurations
-//! follow from one.
+//! State shared by both searches: the operations pending at an event, and a configuration's successors.
 
 use super::Model;
 use super::budget::Exhausted;
 use super::configuration::{Configuration, Slots};
 use super::plan::{Event, Kind, Plan};
-use super::tables::{NONE, Number, Placed, States, Trace, Used};
+use super::tables::{NONE, Number, States, Trace, TraceNode, UsedCounts};
 
-/// What a search comes to.
-pub(super) enum Found<S> {
+pub(super) enum SearchResult<S> {
     Order(Vec<Number>),
-    Nowhere(Nowhere<S>),
+    DeadEnd(DeadEnd<S>),
     Exhausted { reached: usize, why: Exhausted },
 }
 
-/// The operation for which no configuration had a place.
-pub(super) struct Nowhere<S> {
+/// An operation that could not take effect in any configuration.
+pub(super) struct DeadEnd<S> {
     pub(super) number: Number,
-    /// Some states in which the order could be just before, and what was pending there.
+    /// A sample of the states reachable just before the operation, each with its pending operations.
     pub(super) survivors: Vec<(S, Vec<Number>)>,
 }
 
-/// States shown for an operation without place.
 const SURVIVORS_MAX: usize = 8;
 
 pub(super) struct Machine<'a, M: Model, const W: usize> {
     pub(super) plan: &'a Plan<'a, M>,
     pub(super) states: States<M::State>,
-    pub(super) used: Used,
+    pub(super) used: UsedCounts,
     pub(super) trace: Trace,
     pub(super) at: usize,
     pub(super) pending: Vec<Number>,
     reads: Slots<W>,
     pub(super) writes: Slots<W>,
-    /// Of each class, operations called.
+    /// The number of operations called so far in each class.
     called: Vec<u32>,
-    /// Classes in the order of their first call, as far as called.
+    /// The classes called so far, in the order of their first call.
     classes: Vec<u32>,
 }
 
@@ -44,7 +41,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         Self {
             plan,
             states: States::new(),
-            used: Used::new(),
+            used: UsedCounts::new(),
             trace: Trace::new(),
             at: 0,
             pending: vec![NONE; plan.slots],
@@ -67,7 +64,6 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         }
     }
 
-    /// Lets the next event happen.
     pub(super) fn forward(&mut self) {
         match self.plan.events[self.at] {
             Event::Call(number) => match self.plan.kinds[number as usize] {
@@ -84,7 +80,6 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         self.at += 1;
     }
 
-    /// Takes the last event back.
     pub(super) fn back(&mut self) {
         self.at -= 1;
         match self.plan.events[self.at] {
@@ -101,7 +96,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         }
     }
 
-    /// Goes to just before an event.
+    /// Moves to just before an event.
     pub(super) fn seek(&mut self, event: usize) {
         while self.at > event {
             self.back();
@@ -125,8 +120,8 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         self.writes.remove(self.plan.slot(number));
     }
 
-    /// Lets an operation that was just called take effect if it is a legal read. Everything else
-    /// that is pending was settled when the state came about.
+    /// Applies a newly called operation if it is a legal read. All other pending reads were already tried
+    /// when the state was reached.
     pub(super) fn settle_one(&self, configuration: &mut Configuration<W>, number: Number) {
         if let Kind::Read { slot } = self.plan.kinds[number as usize] {
             let state = self.states.get(configuration.state);
@@ -136,7 +131,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         }
     }
 
-    /// Whether an operation that was just called and has not taken effect never can.
+    /// Whether a newly called operation has not taken effect and never can.
     pub(super) fn is_dead(&self, configuration: &Configuration<W>, number: Number) -> bool {
         let state = self.states.get(configuration.state);
         let op = self.plan.op(number);
@@ -144,8 +139,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         !configuration.done.has(slot) && self.plan.model.dead(state, op)
     }
 
-    /// Lets every pending read take effect that is legal. False if some pending operation has no
-    /// place any more.
+    /// Applies every legal pending read. Returns false if some pending operation can never take effect.
     pub(super) fn settle(&self, configuration: &mut Configuration<W>) -> bool {
         let state = self.states.get(configuration.state);
         let model = &self.plan.model;
@@ -161,19 +155,19 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         !writes.any(|slot| model.dead(state, self.plan.op(self.pending[slot as usize])))
     }
 
-    /// Gives every configuration that follows by one pending mutator or unknown operation, known
-    /// ones first. They are not settled, and their trace is their origin's.
+    /// Yields every successor reached by one pending write or unknown-result operation, writes first.
+    /// The successors are not settled, and still have the trace of `from`.
     pub(super) fn follow(
         &mut self,
         from: Configuration<W>,
-        mut give: impl FnMut(&mut Self, Number, Configuration<W>) -> Result<(), Exhausted>,
+        mut emit: impl FnMut(&mut Self, Number, Configuration<W>) -> Result<(), Exhausted>,
     ) -> Result<(), Exhausted> {
         for slot in self.writes.without(&from.done).iter() {
             let number = self.pending[slot as usize];
             if let Some(state) = self.step(from.state, number) {
                 let mut next = Configuration { state, ..from };
                 next.done.insert(slot);
-                give(self, number, next)?;
+                emit(self, number, next)?;
             }
         }
         for position in 0..self.classes.len() {
@@ -186,7 +180,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             match self.step(from.state, number) {
                 Some(state) if state != from.state => {
                     let used = self.used.plus_one(from.used, class);
-                    give(
+                    emit(
                         self,
                         number,
                         Configuration {
@@ -208,9 +202,9 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         Some(self.states.intern(next, |s| model.bytes(s)))
     }
 
-    /// Notes that an operation took effect at the event that is about to happen.
+    /// Records in the trace that an operation took effect at the next event.
     pub(super) fn place(&mut self, before: u32, number: Number) -> u32 {
-        self.trace.push(Placed {
+        self.trace.push(TraceNode {
             before,
             number,
             event: self.at as u32,
@@ -218,12 +212,12 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        // Sweeping takes a number for each state and each step of the way.
+        // Garbage collection needs a `u32` per state or trace node.
         let sweep = 4 * self.states.len().max(self.trace.len());
         self.plan.bytes + self.states.bytes() + self.used.bytes() + self.trace.bytes() + sweep
     }
 
-    /// Operations that had returned before the present event.
+    /// The number of operations that returned before the current event.
     pub(super) fn reached(&self) -> usize {
         let past = &self.plan.events[..self.at];
         past.iter()
@@ -231,17 +225,17 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             .count()
     }
 
-    pub(super) fn exhausted(&self, why: Exhausted) -> Found<M::State> {
+    pub(super) fn exhausted(&self, why: Exhausted) -> SearchResult<M::State> {
         let reached = self.reached();
-        Found::Exhausted { reached, why }
+        SearchResult::Exhausted { reached, why }
     }
 
-    /// Reports what was left when an operation found no place.
-    pub(super) fn nowhere(
+    /// Describes the configurations that remained when an operation could not take effect.
+    pub(super) fn dead_end(
         &self,
         number: Number,
         configurations: &[Configuration<W>],
-    ) -> Nowhere<M::State> {
+    ) -> DeadEnd<M::State> {
         let mut survivors: Vec<(M::State, Vec<Number>)> = Vec::new();
         for configuration in configurations {
             let state = self.states.get(configuration.state);
@@ -259,6 +253,6 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
             });
             survivors.push((state.clone(), known.chain(unknown).collect()));
         }
-        Nowhere { number, survivors }
+        DeadEnd { number, survivors }
     }
 }

@@ -1,17 +1,16 @@
 //! Checks linearizability against any sequential model.
 //!
-//! # A tour
+//! # Usage
 //!
-//! 1. Say what the object does when operations come one after the other: a [`Model`]. Two methods
-//!    are a must, [`initial`](Model::initial) and [`step`](Model::step). Those that come ready are
-//!    in [`models`](crate::models).
-//! 2. Write down what clients saw as [`Operation`]s; one without return is of unknown result.
-//! 3. Call [`check`]. The verdict comes with its proof: an order that [`replay`] confirms, or a
-//!    [`Witness`], which says where every order ended and why, and names few operations that are
-//!    wrong by themselves ([`Witness::core`]).
-//! 4. If the check takes too long, give it the hooks of [`Model`], one by one: first
-//!    [`is_read_only`](Model::is_read_only), then [`dead`](Model::dead). Histories that begin in
-//!    the middle are judged with [`StartingAt`].
+//! 1. Implement [`Model`], the object's sequential behaviour. Only [`initial`](Model::initial) and
+//!    [`step`](Model::step) are required. Ready-made models are in [`models`](crate::models).
+//! 2. Record the clients' [`Operation`]s. An operation without a return has an unknown result.
+//! 3. Call [`check`]. The verdict includes its proof: either an order that [`replay`] confirms, or a
+//!    [`Witness`], which explains why every order fails and names a few operations that are not
+//!    linearizable on their own ([`Witness::core`]).
+//! 4. If the check is too slow, implement the optional methods of [`Model`]: first
+//!    [`is_read_only`](Model::is_read_only), then [`dead`](Model::dead). Use [`StartingAt`] for a history
+//!    that does not begin in the initial state.
 //!
 //! ```
 //! use foreign::generic::{Model, Operation, Options, Verdict, check};
@@ -47,40 +46,38 @@
 //!
 //! # How it works
 //!
-//! The question is NP-complete even for one register when values repeat (Gibbons & Korach 1997), so
-//! every search is bounded, and the answer to one that was cut short is [`Verdict::Inconclusive`],
-//! never a guess.
+//! The problem is NP-complete even for one register if values repeat (Gibbons & Korach 1997). Every
+//! search is therefore bounded, and returns [`Verdict::Inconclusive`] if it is cut short.
 //!
-//! The search is just-in-time linearization (Lowe, *Testing for linearizability*, 2017), a
-//! descendant of Wing & Gong's (*Testing and verifying concurrent objects*, 1993): events are
-//! walked in time, and only when an operation returns are the orders of pending operations that
-//! end in it explored. What is kept are configurations: a state, which of the pending operations
-//! have taken effect, and which operations with unknown result were used. On top of it:
+//! The search is just-in-time linearization (Lowe, *Testing for linearizability*, 2017), derived from
+//! Wing & Gong (*Testing and verifying concurrent objects*, 1993). It processes events in time order,
+//! and only when an operation returns does it explore the orders of pending operations that end with it.
+//! It keeps a set of *configurations*: a state, the pending operations that have taken effect, and the
+//! unknown-result operations used. It adds these optimisations:
 //!
-//! * *Eager reads.* An operation that leaves the state as it is takes effect as soon as it is
-//!   legal, and is never branched on: moving it there changes nothing for anybody else. This is why
-//!   complete histories with revisions need one configuration at a time.
-//! * *Dead configurations.* One in which some pending operation can never become legal again, as
-//!   the model says in [`Model::dead`], is dropped.
-//! * *Dominance.* Of two configurations with the same state and the same pending mutators, the one
-//!   with fewer reads taken or more unknown operations used is dropped: those are optional.
-//! * *Hindsight.* A model may [study](Model::study) the history and refuse what a later answer
-//!   excludes, such as appends in another order than a later read shows.
-//! * *Unknown results.* Equal ones are interchangeable and used in the order of their calls; those
-//!   that [`Model::unobserved`] names are left out.
-//! * *Interned states*, forgotten again when no configuration holds them. Nothing but
-//!   the order grows with the length of the history.
+//! * *Eager reads.* A read-only operation takes effect as soon as it is legal, without branching, since
+//!   its position affects no other operation. A complete history with revisions therefore needs only
+//!   one configuration at a time.
+//! * *Dead configurations.* A configuration is dropped if [`Model::dead`] reports that one of its
+//!   pending operations can never become legal.
+//! * *Dominance.* Of two configurations with the same state and pending writes, the one with fewer
+//!   reads done or more unknown-result operations used is dropped.
+//! * *Hindsight.* A model may [study](Model::study) the history and reject steps that a later response
+//!   rules out, such as appends in a different order than a later read shows.
+//! * *Unknown results.* Equal operations are interchangeable, and are used in call order. Those that
+//!   [`Model::unobserved`] returns are left out.
+//! * *Interned states*, which are freed when no configuration refers to them. Only the order itself
+//!   grows with the length of the history.
 //! * *Partitions* (Horn & Kroening, *Faster linearizability checking via P-compositionality*, 2015).
 //!
-//! When more than a few configurations survive an event, one order is looked for depth first from
-//! there, over the same configurations, at a cost in proportion to the history: where there are
-//! many, that finds one at once. Else the walk goes on, until there are more than
-//! [`Options::frontier_max`]; then the search is depth first to the end.
+//! When more than a few configurations survive an event, a depth-first search is tried from there, with a
+//! budget proportional to the history's length. If many orders are legal, it finds one quickly. Otherwise
+//! the breadth-first search resumes until it exceeds [`Options::frontier_max`], and the rest is depth-first.
 //!
-//! A core is made by weakening: a read is left out, a mutator's result is forgotten. Both keep any
-//! order that there was, so what is still wrong afterwards proves the history wrong. Where that
-//! leaves more than five operations, the core may begin in the middle, with every configuration
-//! that the walk holds there ([`Witness::starts`]).
+//! A core is found by weakening the history: dropping reads and forgetting the results of writes. Both
+//! preserve every legal order, so a weakened history that still fails proves the violation. If more than
+//! five operations remain, the core may start in the middle of the history, from every configuration that
+//! is reachable there ([`Witness::starts`]).
 
 mod budget;
 mod configuration;
@@ -108,96 +105,94 @@ use std::sync::atomic::AtomicBool;
 
 /// A sequential specification: what operations do when they are applied one after the other.
 ///
-/// An operation carries its result. One whose result is unknown carries that too, and must be
-/// legal wherever some result is.
+/// An operation includes its result. An operation with an unknown result must be legal in every state in
+/// which some result would be.
 pub trait Model: Clone + Sync {
     type State: Clone + Eq + Hash + Debug + Send + Sync;
-    /// An operation with its result. Equal ones are interchangeable.
+    /// An operation with its result. Equal operations are interchangeable.
     type Op: Clone + Eq + Hash + Debug + Send + Sync;
 
     /// The state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// The state after an operation, or nothing if it cannot have its result here.
+    /// The state after an operation, or `None` if its result is impossible in `state`.
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 
-    /// Whether the operation can have its result here.
+    /// Whether the operation's result is possible in `state`.
     fn accepts(&self, state: &Self::State, op: &Self::Op) -> bool {
         self.step(state, op).is_some()
     }
 
-    /// Whether the operation, with this result, leaves every state as it is.
+    /// Whether the operation, with this result, never changes the state.
     fn is_read_only(&self, _op: &Self::Op) -> bool {
         false
     }
 
-    /// The operation with its result forgotten, for one that changes the state: it must accept
-    /// every state that the operation accepts, and lead to the same one.
+    /// Returns a write with its result erased. It must be legal in every state in which the original is,
+    /// and lead to the same state.
     fn forget(&self, op: &Self::Op) -> Self::Op {
         op.clone()
     }
 
-    /// Whether the operation can have its result neither here nor in any state that follows.
+    /// Whether the operation's result is impossible in `state` and in every state reachable from it.
     fn dead(&self, _state: &Self::State, _op: &Self::Op) -> bool {
         false
     }
 
-    /// Operations with unknown result whose effect nobody can have seen: whatever order of the
-    /// others is legal with them is legal without.
+    /// Returns the indexes of unknown-result operations whose effect was never observed: any order that is
+    /// legal with them is also legal without them.
     fn unobserved(&self, _operations: &[&Operation<Self::Op>]) -> Vec<usize> {
         Vec::new()
     }
 
-    /// The same object with knowledge of one part of a history, which begins in a given state: it
-    /// may refuse whatever would leave some operation with known result without a place for good.
+    /// Returns a model specialised to one part of a history, which begins in the given state. That model may
+    /// reject any step after which some operation with a known result could never take effect.
     fn study(&self, _start: &Self::State, _operations: &[&Operation<Self::Op>]) -> Self {
         self.clone()
     }
 
-    /// Splits a history into parts that are linearizable exactly if the whole is, such as one for
-    /// each key. Every operation is in one part; parts keep the order.
+    /// Splits a history into parts, such as one per key, that are all linearizable if and only if the whole
+    /// is. Every operation is in exactly one part, and parts keep the history's order.
     fn partition(&self, operations: &[Operation<Self::Op>]) -> Vec<Vec<usize>> {
         vec![(0..operations.len()).collect()]
     }
 
-    /// Bytes that a state takes, for the budget.
+    /// The memory that a state uses, in bytes, for the budget.
     fn bytes(&self, _state: &Self::State) -> usize {
         size_of::<Self::State>()
     }
 
-    /// Why a state refuses an operation, in words.
+    /// Explains why the operation is illegal in `state`.
     fn refusal(&self, state: &Self::State, op: &Self::Op) -> String {
         format!("{op:?} is not possible in {state:?}")
     }
 }
 
-/// An operation of a history. Times are of any one clock, or ranks; intervals are closed, so that
-/// operations which touch are concurrent.
+/// An operation of a history. Times are ranks or readings of a single clock. Intervals are closed, so
+/// operations that touch are concurrent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Operation<Op> {
-    /// What was asked and answered.
+    /// The request and its result.
     pub op: Op,
     pub call: u64,
-    /// When it returned. Without return it may take effect at any time after its call, or never.
+    /// The return time. If `None`, the operation may take effect at any time after its call, or never.
     pub ret: Option<u64>,
 }
 
-/// Bounds of a check. With one thread, the verdict depends on nothing else but the history and
-/// the stop flag.
+/// The limits of a check. With one thread, the verdict depends only on the history and the stop flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// Configurations created, over all parts and both kinds of search.
+    /// The maximum number of configurations created, over all parts and both kinds of search.
     pub configurations_max: u64,
-    /// Bytes that the search may hold besides the history; it ends before it would hold more.
+    /// The search's memory limit in bytes, excluding the history. The search stops before exceeding it.
     pub bytes_max: usize,
-    /// Configurations after one event, beyond which the search goes on depth first; with the
-    /// greatest number it never does.
+    /// The frontier size above which the search switches to depth-first; `usize::MAX` disables that.
     pub frontier_max: usize,
-    /// Parts checked at a time.
+    /// The number of parts checked concurrently.
     pub threads: usize,
-    /// Whether to ask [`Model::partition`].
+    /// Whether to use [`Model::partition`].
     pub partition: bool,
-    /// Configurations that may be spent on making a witness's core smaller.
+    /// The maximum number of configurations spent on shrinking a witness's core.
     pub core_max: u64,
     /// Set by the caller to end the search early; the verdict is then inconclusive.
     pub stop: Option<&'a AtomicBool>,
@@ -217,22 +212,20 @@ impl Default for Options<'_> {
     }
 }
 
-/// What a check comes to.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict<State, Op> {
     Holds {
-        /// An order that proves it, by index into the history: [`replay`] has confirmed it.
-        /// Operations with unknown result that need not have taken effect are left out.
+        /// A legal order, as indexes into the history, confirmed by [`replay`]. Unknown-result operations
+        /// that need not have taken effect are left out.
         order: Vec<usize>,
     },
     Violated {
         witness: Witness<State, Op>,
     },
-    /// The budget ran out, the search was stopped, or the history makes no sense.
+    /// The budget was exhausted, the search was stopped, or the history is malformed.
     Inconclusive {
-        /// Operations that the search had placed, at most.
+        /// The largest number of operations that the search ordered.
         reached: usize,
-        /// Why, in words.
         why: String,
     },
 }

@@ -3,22 +3,22 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::budget::{Budget, Exhausted, Purse};
-use super::machine::{Found, Nowhere};
-use super::plan::{BYTES_EACH, Plan};
+use super::budget::{Allowance, Budget, Exhausted};
+use super::machine::{DeadEnd, SearchResult};
+use super::plan::{BYTES_PER_OPERATION, Plan};
 use super::replay::replay;
 use super::search::{SLOTS_MAX, search};
 use super::witness::Witness;
 use super::{Model, Operation, Options, Verdict};
 
-enum Answer<S> {
-    /// An order, by index into the history.
+enum PartResult<S> {
+    /// A legal order, as indexes into the history.
     Order(Vec<usize>),
-    Nowhere {
+    DeadEnd {
         operation: usize,
         survivors: Vec<(S, Vec<usize>)>,
     },
-    Undecided {
+    Inconclusive {
         reached: usize,
         why: String,
     },
@@ -32,10 +32,10 @@ pub fn check<M: Model>(
 ) -> Verdict<M::State, M::Op> {
     let backwards = |o: &Operation<M::Op>| o.ret.is_some_and(|ret| ret < o.call);
     if let Some(i) = history.iter().position(backwards) {
-        return undecided(0, format!("operation {i} returns before it is called"));
+        return inconclusive(0, format!("operation {i} returns before it is called"));
     }
     if u32::try_from(history.len()).is_err() {
-        return undecided(0, "the history has more than 2^32 operations".to_owned());
+        return inconclusive(0, "the history has more than 2^32 operations".to_owned());
     }
     let mut parts = if options.partition {
         model.partition(history)
@@ -46,26 +46,26 @@ pub fn check<M: Model>(
 
     let threads = options.threads.clamp(1, parts.len().max(1));
     let budget = Budget::new(options, options.configurations_max, threads);
-    let answers = ask_all(model, history, &parts, &budget, threads);
-    conclude(model, history, &parts, answers, options)
+    let results = check_parts(model, history, &parts, &budget, threads);
+    conclude(model, history, &parts, results, options)
 }
 
-fn undecided<S, O>(reached: usize, why: String) -> Verdict<S, O> {
+fn inconclusive<S, O>(reached: usize, why: String) -> Verdict<S, O> {
     Verdict::Inconclusive { reached, why }
 }
 
-fn ask_all<M: Model>(
+fn check_parts<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     parts: &[Vec<usize>],
     budget: &Budget,
     threads: usize,
-) -> Vec<Option<Answer<M::State>>> {
+) -> Vec<Option<PartResult<M::State>>> {
     let next = AtomicUsize::new(0);
-    let answers = Mutex::new(Vec::new());
-    answers
+    let results = Mutex::new(Vec::new());
+    results
         .lock()
-        .expect("no holder panics")
+        .expect("lock poisoned")
         .resize_with(parts.len(), || None);
     let work = || {
         loop {
@@ -73,11 +73,11 @@ fn ask_all<M: Model>(
             let Some(part) = parts.get(position) else {
                 break;
             };
-            let answer = ask(model, history, part, budget);
-            if matches!(answer, Some(Answer::Nowhere { .. })) {
+            let result = check_part(model, history, part, budget);
+            if matches!(result, Some(PartResult::DeadEnd { .. })) {
                 budget.moot.store(true, Ordering::Relaxed);
             }
-            answers.lock().expect("no holder panics")[position] = answer;
+            results.lock().expect("lock poisoned")[position] = result;
         }
     };
     if threads == 1 {
@@ -89,39 +89,39 @@ fn ask_all<M: Model>(
             }
         });
     }
-    answers.into_inner().expect("no holder panics")
+    results.into_inner().expect("lock poisoned")
 }
 
-fn ask<M: Model>(
+fn check_part<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     part: &[usize],
     budget: &Budget,
-) -> Option<Answer<M::State>> {
-    if part.len() * BYTES_EACH > budget.bytes_each {
+) -> Option<PartResult<M::State>> {
+    if part.len() * BYTES_PER_OPERATION > budget.bytes_per_part {
         let why = Exhausted::Bytes.why().to_owned();
-        return Some(Answer::Undecided { reached: 0, why });
+        return Some(PartResult::Inconclusive { reached: 0, why });
     }
     let plan = Plan::new(model, model.initial(), history, part);
     let at = |number: u32| plan.index[number as usize];
-    let Some(found) = search(&plan, &mut Purse::new(budget)) else {
+    let Some(found) = search(&plan, &mut Allowance::new(budget)) else {
         let why = format!("more than {SLOTS_MAX} operations are pending at the same time");
-        return Some(Answer::Undecided { reached: 0, why });
+        return Some(PartResult::Inconclusive { reached: 0, why });
     };
     Some(match found {
-        Found::Order(order) => Answer::Order(order.into_iter().map(at).collect()),
-        Found::Nowhere(Nowhere { number, survivors }) => Answer::Nowhere {
+        SearchResult::Order(order) => PartResult::Order(order.into_iter().map(at).collect()),
+        SearchResult::DeadEnd(DeadEnd { number, survivors }) => PartResult::DeadEnd {
             operation: at(number),
             survivors: survivors
                 .into_iter()
                 .map(|(state, pending)| (state, pending.into_iter().map(at).collect()))
                 .collect(),
         },
-        Found::Exhausted {
+        SearchResult::Exhausted {
             why: Exhausted::Moot,
             ..
         } => return None,
-        Found::Exhausted { reached, why } => Answer::Undecided {
+        SearchResult::Exhausted { reached, why } => PartResult::Inconclusive {
             reached,
             why: why.why().to_owned(),
         },
@@ -132,22 +132,22 @@ fn conclude<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
     parts: &[Vec<usize>],
-    answers: Vec<Option<Answer<M::State>>>,
+    results: Vec<Option<PartResult<M::State>>>,
     options: &Options,
 ) -> Verdict<M::State, M::Op> {
     let mut orders = Vec::new();
     let mut open: Option<(usize, String)> = None;
-    for (part, answer) in parts.iter().zip(answers) {
-        match answer {
-            Some(Answer::Order(order)) => orders.push(order),
-            Some(Answer::Nowhere {
+    for (part, result) in parts.iter().zip(results) {
+        match result {
+            Some(PartResult::Order(order)) => orders.push(order),
+            Some(PartResult::DeadEnd {
                 operation,
                 survivors,
             }) => {
                 let witness = Witness::new(model, history, part, operation, survivors, options);
                 return Verdict::Violated { witness };
             }
-            Some(Answer::Undecided { reached, why }) => {
+            Some(PartResult::Inconclusive { reached, why }) => {
                 let before = open.take().map_or(0, |(reached, _)| reached);
                 open = Some((before + reached, why));
             }
@@ -156,20 +156,20 @@ fn conclude<M: Model>(
     }
     if let Some((reached, why)) = open {
         let settled: usize = orders.iter().map(Vec::len).sum();
-        return undecided(settled + reached, why);
+        return inconclusive(settled + reached, why);
     }
     let order = merge(history, orders);
     match replay(model, history, &order) {
         Ok(()) => Verdict::Holds { order },
-        Err(why) => undecided(
+        Err(why) => inconclusive(
             order.len(),
             format!("the order found does not replay: {why}"),
         ),
     }
 }
 
-/// One order of all parts' orders. Each operation takes effect at the earliest moment that its
-/// part's order allows; moments within intervals respect real time among parts too.
+/// Merges the parts' orders. Each operation takes effect at the earliest time that its part's order allows.
+/// That time lies within its interval, so the merged order also respects real time across parts.
 fn merge<Op>(history: &[Operation<Op>], orders: Vec<Vec<usize>>) -> Vec<usize> {
     if orders.len() == 1 {
         return orders.into_iter().flatten().collect();

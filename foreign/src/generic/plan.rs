@@ -1,9 +1,9 @@
-//! A part of a history made ready for the search: events in time, and a slot for each operation
-//! while it is pending.
+//! Prepares a part of a history for the search: sorts its events, and assigns each operation a slot
+//! for as long as it is pending.
 
 use std::collections::HashMap;
 
-use super::tables::{Fast, Number};
+use super::tables::{BuildFastHasher, Number};
 use super::{Model, Operation};
 
 #[derive(Clone, Copy, Debug)]
@@ -12,14 +12,13 @@ pub(super) enum Event {
     Return(Number),
 }
 
-/// What an operation is to the search.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
-    /// It leaves the state as it is.
+    /// Leaves the state unchanged.
     Read { slot: u32 },
-    /// It may change the state, and must take effect before its return.
+    /// May change the state, and must take effect before it returns.
     Write { slot: u32 },
-    /// It may take effect after its call, or never.
+    /// May take effect at any time after its call, or never.
     Unknown { class: u32 },
 }
 
@@ -28,19 +27,19 @@ pub(super) struct Plan<'a, M: Model> {
     /// The state before the first operation.
     pub(super) start: M::State,
     pub(super) operations: Vec<&'a Operation<M::Op>>,
-    /// Each one's index in the history.
+    /// Each operation's index in the history.
     pub(super) index: Vec<usize>,
     pub(super) kinds: Vec<Kind>,
     pub(super) events: Vec<Event>,
-    /// Slots used at the same time, at most.
+    /// The maximum number of slots in use at once.
     pub(super) slots: usize,
-    /// Unknown operations that are equal, in the order of their calls.
+    /// Classes of equal unknown-result operations, each in call order.
     pub(super) classes: Vec<Vec<Number>>,
     pub(super) bytes: usize,
 }
 
-/// Bytes of a plan for each operation, while it is made: two events with their times, and the rest.
-pub(super) const BYTES_EACH: usize = 96;
+/// The peak bytes per operation while a plan is built, including its two timestamped events.
+pub(super) const BYTES_PER_OPERATION: usize = 96;
 
 impl<'a, M: Model> Plan<'a, M> {
     pub(super) fn new(
@@ -56,8 +55,8 @@ impl<'a, M: Model> Plan<'a, M> {
         }
         let (mut operations, mut index) = (Vec::new(), Vec::new());
         for (position, &operation) in all.iter().enumerate() {
-            let says_nothing = operation.ret.is_none() && model.is_read_only(&operation.op);
-            if !left_out[position] && !says_nothing {
+            let is_unknown_read = operation.ret.is_none() && model.is_read_only(&operation.op);
+            if !left_out[position] && !is_unknown_read {
                 operations.push(operation);
                 index.push(part[position]);
             }
@@ -104,7 +103,7 @@ impl<'a, M: Model> Plan<'a, M> {
     }
 
     fn assign_slots(&mut self) {
-        let mut classes: HashMap<&M::Op, u32, Fast> = HashMap::default();
+        let mut classes: HashMap<&M::Op, u32, BuildFastHasher> = HashMap::default();
         let mut free = Vec::new();
         self.kinds = vec![Kind::Unknown { class: 0 }; self.operations.len()];
         for event in &self.events {
@@ -138,7 +137,7 @@ impl<'a, M: Model> Plan<'a, M> {
         }
     }
 
-    /// The slot of an operation with known result.
+    /// The slot of an operation with a known result.
     pub(super) fn slot(&self, number: Number) -> u32 {
         match self.kinds[number as usize] {
             Kind::Read { slot } | Kind::Write { slot } => slot,

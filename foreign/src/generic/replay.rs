@@ -1,12 +1,12 @@
 //! Extracts an order from a search, and verifies it by replay.
 
 use super::plan::{Event, Kind, Plan};
-use super::tables::{Number, Placed};
+use super::tables::{Number, TraceNode};
 use super::{Model, Operation};
 
-/// The whole order, from the mutators and unknown operations that the search placed: reads take
-/// effect as soon as they are legal.
-pub(super) fn unfold<M: Model>(plan: &Plan<M>, path: &[Placed]) -> Vec<Number> {
+/// Reconstructs the full order from the writes and unknown-result operations that the search placed, by
+/// inserting each read as soon as it is legal.
+pub(super) fn unfold<M: Model>(plan: &Plan<M>, path: &[TraceNode]) -> Vec<Number> {
     let mut order = Vec::with_capacity(plan.operations.len());
     let mut state = plan.start.clone();
     let mut waiting: Vec<Number> = Vec::new();
@@ -42,9 +42,8 @@ pub(super) fn unfold<M: Model>(plan: &Plan<M>, path: &[Placed]) -> Vec<Number> {
     order
 }
 
-/// Confirms that an order proves a history linearizable: every operation with known result is in
-/// it, none twice, each is legal where it stands, and none stands before one that had returned
-/// when it was called.
+/// Verifies that an order proves a history linearizable: it contains every operation with a known result,
+/// has no duplicates, is legal in the model, and respects real time.
 pub fn replay<M: Model>(
     model: &M,
     operations: &[Operation<M::Op>],
@@ -62,11 +61,11 @@ pub fn replay<M: Model>(
         latest_call = latest_call.max(operation.call);
         if operation.ret.is_some_and(|ret| ret < latest_call) {
             return Err(format!(
-                "operation {i} comes after one called when it had returned"
+                "operation {i} is ordered after an operation that was called after it returned"
             ));
         }
     }
-    let known = |i: usize| operations[i].ret.is_some() && !says_nothing(model, &operations[i]);
+    let known = |i: usize| operations[i].ret.is_some() && !is_unknown_read(model, &operations[i]);
     if let Some(missing) = (0..operations.len()).find(|&i| place[i].is_none() && known(i)) {
         return Err(format!("operation {missing} is missing"));
     }
@@ -91,7 +90,7 @@ pub fn replay<M: Model>(
     Ok(())
 }
 
-/// Without result, a read is no claim.
-fn says_nothing<M: Model>(model: &M, operation: &Operation<M::Op>) -> bool {
+/// A read without a result constrains nothing.
+fn is_unknown_read<M: Model>(model: &M, operation: &Operation<M::Op>) -> bool {
     operation.ret.is_none() && model.is_read_only(&operation.op)
 }

@@ -1,62 +1,71 @@
 //! Chooses between breadth-first and depth-first search for a part of a history.
 
 use super::Model;
-use super::budget::Purse;
-use super::frontier::{Walk, Walked};
-use super::machine::{Found, Machine};
+use super::budget::Allowance;
+use super::frontier::{Walk, WalkResult};
+use super::machine::{Machine, SearchResult};
 use super::plan::Plan;
 use super::replay::unfold;
 use super::tables::Number;
 
-/// Operations with known result that may be pending at the same time.
+/// The maximum number of concurrently pending operations with known results.
 pub(super) const SLOTS_MAX: usize = 4096;
 
-/// Up to so many, sets of them are two words long. Each width is another copy of the whole search
-/// for each model, so there are only two.
+/// Up to this many slots, slot sets are two words long. Each width instantiates the whole search again
+/// for every model, so there are only two widths.
 const NARROW: usize = 128;
 
-/// Configurations after one event beyond which one order is looked for before all are kept in step,
-/// and what that may cost for each event that is left.
-const FEW: usize = 64;
+/// The frontier size above which a bounded depth-first search is tried.
+const PROBE_WIDTH: usize = 64;
 
-const TRY: u64 = 64;
+/// The budget of that search, in configurations per remaining event.
+const PROBE_BUDGET: u64 = 64;
 
-/// Looks for an order of one part.
-pub(super) fn search<M: Model>(plan: &Plan<M>, purse: &mut Purse) -> Option<Found<M::State>> {
+/// Searches for a legal order of one part. Returns `None` if too many operations overlap.
+pub(super) fn search<M: Model>(
+    plan: &Plan<M>,
+    allowance: &mut Allowance,
+) -> Option<SearchResult<M::State>> {
     match plan.slots {
-        0..=NARROW => Some(search_in::<M, 2>(plan, purse)),
-        slots if slots <= SLOTS_MAX => Some(search_in::<M, 64>(plan, purse)),
+        0..=NARROW => Some(search_in::<M, 2>(plan, allowance)),
+        slots if slots <= SLOTS_MAX => Some(search_in::<M, 64>(plan, allowance)),
         _ => None,
     }
 }
 
-fn search_in<M: Model, const W: usize>(plan: &Plan<M>, purse: &mut Purse) -> Found<M::State> {
+fn search_in<M: Model, const W: usize>(
+    plan: &Plan<M>,
+    allowance: &mut Allowance,
+) -> SearchResult<M::State> {
     let mut machine = Machine::<M, W>::new(plan);
     let mut walk = Walk::new(&mut machine);
-    let (end, widest) = (plan.events.len(), purse.budget.frontier_max);
+    let (end, widest) = (plan.events.len(), allowance.budget.frontier_max);
     let mut width = match widest {
         usize::MAX => widest,
-        _ => widest.min(FEW),
+        _ => widest.min(PROBE_WIDTH),
     };
     loop {
-        match walk.until(end, width, &mut machine, purse) {
-            Walked::There => {
-                let end = walk.frontier.first().expect("nowhere otherwise");
-                return Found::Order(unfold(plan, &machine.trace.path(end.trace)));
+        match walk.until(end, width, &mut machine, allowance) {
+            WalkResult::Reached => {
+                let end = walk
+                    .frontier
+                    .first()
+                    .expect("an empty frontier is a dead end");
+                return SearchResult::Order(unfold(plan, &machine.trace.path(end.trace)));
             }
-            Walked::Nowhere(nowhere) => return Found::Nowhere(nowhere),
-            Walked::Exhausted(why) => return machine.exhausted(why),
-            Walked::TooWide if width == widest => {
-                return super::depth::descend(&mut machine, walk.frontier, purse);
+            WalkResult::DeadEnd(dead_end) => return SearchResult::DeadEnd(dead_end),
+            WalkResult::Exhausted(why) => return machine.exhausted(why),
+            WalkResult::TooWide if width == widest => {
+                return super::depth::descend(&mut machine, walk.frontier, allowance);
             }
-            Walked::TooWide => {
+            WalkResult::TooWide => {
                 let at = machine.at;
                 let frontier = walk.frontier.clone();
-                let may = TRY * (end - at) as u64;
-                let found = purse.lend(may, |purse| {
-                    super::depth::descend(&mut machine, frontier, purse)
+                let limit = PROBE_BUDGET * (end - at) as u64;
+                let found = allowance.with_limit(limit, |allowance| {
+                    super::depth::descend(&mut machine, frontier, allowance)
                 });
-                if !matches!(found, Found::Exhausted { .. }) {
+                if !matches!(found, SearchResult::Exhausted { .. }) {
                     return found;
                 }
                 machine.seek(at);
@@ -67,49 +76,52 @@ fn search_in<M: Model, const W: usize>(plan: &Plan<M>, purse: &mut Purse) -> Fou
 }
 
 /// A state, and the pending operations that have taken effect in it.
-pub(super) type Middle<S> = (S, Vec<Number>);
+pub(super) type CutState<S> = (S, Vec<Number>);
 
-/// For each of some events in order, where the order can be just before: as far as the walk comes,
-/// and empty where that is more than a few.
-pub(super) fn middles<M: Model>(
+/// Returns the possible states just before each of the sorted `events`, as far as the search gets.
+/// An event's list is empty if it would have more than `few` entries.
+pub(super) fn cut_states<M: Model>(
     plan: &Plan<M>,
     events: &[usize],
     few: usize,
-    purse: &mut Purse,
-) -> Vec<Vec<Middle<M::State>>> {
+    allowance: &mut Allowance,
+) -> Vec<Vec<CutState<M::State>>> {
     match plan.slots {
-        0..=NARROW => middles_in::<M, 2>(plan, events, few, purse),
-        _ => middles_in::<M, 64>(plan, events, few, purse),
+        0..=NARROW => cut_states_in::<M, 2>(plan, events, few, allowance),
+        _ => cut_states_in::<M, 64>(plan, events, few, allowance),
     }
 }
 
-fn middles_in<M: Model, const W: usize>(
+fn cut_states_in<M: Model, const W: usize>(
     plan: &Plan<M>,
     events: &[usize],
     few: usize,
-    purse: &mut Purse,
-) -> Vec<Vec<Middle<M::State>>> {
+    allowance: &mut Allowance,
+) -> Vec<Vec<CutState<M::State>>> {
     let mut machine = Machine::<M, W>::new(plan);
     let mut walk = Walk::new(&mut machine);
-    let mut middles = Vec::new();
+    let mut cut_states = Vec::new();
     for &event in events {
-        let widest = purse.budget.frontier_max;
-        let Walked::There = walk.until(event, widest, &mut machine, purse) else {
+        let widest = allowance.budget.frontier_max;
+        let WalkResult::Reached = walk.until(event, widest, &mut machine, allowance) else {
             break;
         };
-        let mut here: Vec<Middle<M::State>> = Vec::new();
+        let mut here: Vec<CutState<M::State>> = Vec::new();
         for configuration in walk.frontier.iter().take(8 * few) {
-            let done = configuration.done.iter();
-            let done = done.map(|slot| machine.pending[slot as usize]).collect();
-            let middle = (machine.states.get(configuration.state).clone(), done);
-            if !here.contains(&middle) {
-                here.push(middle);
+            let done = configuration
+                .done
+                .iter()
+                .map(|slot| machine.pending[slot as usize])
+                .collect();
+            let cut_state = (machine.states.get(configuration.state).clone(), done);
+            if !here.contains(&cut_state) {
+                here.push(cut_state);
             }
         }
         if here.len() > few || walk.frontier.len() > 8 * few {
             here.clear();
         }
-        middles.push(here);
+        cut_states.push(here);
     }
-    middles
+    cut_states
 }

@@ -2,29 +2,29 @@
 
 use std::sync::atomic::Ordering;
 
-use super::budget::{Budget, Purse};
-use super::machine::Found;
+use super::budget::{Allowance, Budget};
+use super::machine::SearchResult;
 use super::plan::{Event, Plan};
-use super::search::{middles, search};
+use super::search::{cut_states, search};
 use super::{Model, Operation, Options};
 
-/// A core of at most so many operations is not made smaller by cutting off what came before: it is
-/// a proof by itself, and a cut one only together with its starts.
-const WHOLE: usize = 12;
+/// A core up to this size is not shrunk further by cutting off the history's prefix. An uncut core is a
+/// self-contained proof, whereas a cut one also needs its start states.
+const UNCUT_CORE_MAX: usize = 12;
 
-/// A cut core of at most so many operations is small enough.
-const SMALL: usize = 5;
+/// Shrinking stops once a cut core is this small.
+const CUT_CORE_TARGET: usize = 5;
 
-/// Operations called between a cut and the operation without place.
+/// The cut points to try, as the number of calls between the cut and the failing operation.
 const CUTS: [usize; 4] = [0, 3, 12, 60];
 
-/// Ways to a cut, beyond which it explains nothing.
+/// A cut with more start states than this is not useful as an explanation.
 const STARTS_MAX: usize = 8;
 
-/// Operations beyond which the history as a whole is not made smaller.
-const WHOLE_MAX: usize = 2_500;
+/// A history with more operations than this is only shrunk after a cut.
+const UNCUT_HISTORY_MAX: usize = 2_500;
 
-/// Configurations that one attempt may cost: a multiple of what the first one did, and a few.
+/// The configuration budget of one attempt, as (multiple of the first attempt's cost, constant).
 const ATTEMPT: (u64, u64) = (4, 4_096);
 
 pub(super) struct Core<S, Op> {
@@ -33,7 +33,7 @@ pub(super) struct Core<S, Op> {
     pub(super) is_minimal: bool,
 }
 
-/// Finds a core of a part in which an operation has no place.
+/// Finds a core of a part in which `operation` cannot take effect.
 pub(super) fn shrink<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
@@ -63,19 +63,19 @@ pub(super) fn shrink<M: Model>(
     };
     shrinker.begin(called(shrinker.end));
     if shrinker.is_violated(&shrinker.kept.clone()) != Some(true) {
-        // A model with hindsight may owe the verdict to what came later.
+        // A model that uses hindsight may depend on later operations for the verdict.
         shrinker.end = u64::MAX;
         shrinker.begin(called(u64::MAX));
     }
     shrinker.attempt = attempt(options.core_max - shrinker.left);
     let best = shrinker.whole();
-    if best.is_minimal && best.operations.len() <= WHOLE {
+    if best.is_minimal && best.operations.len() <= UNCUT_CORE_MAX {
         return best;
     }
     shrinker.cut(part, operation, best)
 }
 
-/// What an attempt may cost, by what the first one did.
+/// The budget of an attempt, given the cost of the first.
 fn attempt(spent: u64) -> u64 {
     ATTEMPT.0 * spent + ATTEMPT.1
 }
@@ -84,15 +84,15 @@ struct Shrinker<'a, M: Model> {
     model: &'a M,
     history: &'a [Operation<M::Op>],
     options: &'a Options<'a>,
-    /// Configurations that may still be spent, and those that an attempt may.
+    /// The remaining configuration budget; `attempt` is the budget of a single attempt.
     left: u64,
     attempt: u64,
-    /// When the operation without place returned, or the end of time.
+    /// The return time of the failing operation, or `u64::MAX`.
     end: u64,
     starts: Vec<Start<M::State>>,
-    /// Operations called until then, by call.
+    /// The operations called up to `end`, in call order.
     called: Vec<usize>,
-    /// Those whose results count, by index into `called`.
+    /// Whether each operation in `called` keeps its result.
     kept: Vec<bool>,
 }
 
@@ -106,16 +106,16 @@ impl<M: Model> Shrinker<'_, M> {
         self.history[i].ret.is_some_and(|ret| ret <= self.end)
     }
 
-    /// The core of everything until the end, for a quarter of the budget.
+    /// Shrinks the uncut history, using a quarter of the budget.
     fn whole(&mut self) -> Core<M::State, M::Op> {
         let reserve = self.left / 4 * 3;
         self.left -= reserve;
-        let is_minimal = self.called.len() <= WHOLE_MAX && self.minimise();
+        let is_minimal = self.called.len() <= UNCUT_HISTORY_MAX && self.minimise();
         self.left += reserve;
         self.core(is_minimal)
     }
 
-    /// The smallest of a core and those that begin shortly before the operation without place.
+    /// Tries cuts shortly before the failing operation, and returns the smallest core, which may be `best`.
     fn cut(
         &mut self,
         part: &[usize],
@@ -136,18 +136,18 @@ impl<M: Model> Shrinker<'_, M> {
         let mut events: Vec<usize> = CUTS.iter().filter_map(|&k| calls.get(k).copied()).collect();
         events.reverse();
         let budget = Budget::new(self.options, self.left, 1);
-        let middles = middles(&plan, &events, STARTS_MAX, &mut Purse::new(&budget));
+        let cut_states = cut_states(&plan, &events, STARTS_MAX, &mut Allowance::new(&budget));
         self.left = budget.left();
-        for (&event, middle) in events.iter().zip(&middles).rev() {
-            if middle.is_empty() {
+        for (&event, cut_state) in events.iter().zip(&cut_states).rev() {
+            if cut_state.is_empty() {
                 continue;
             }
             let start = |(state, done): &(M::State, Vec<u32>)| Start {
                 state: state.clone(),
                 done: done.iter().map(|&n| plan.index[n as usize]).collect(),
             };
-            self.starts = middle.iter().map(start).collect();
-            // What had returned by then is behind every start.
+            self.starts = cut_state.iter().map(start).collect();
+            // Operations that returned before the cut are already part of every start state.
             let mut is_past = vec![false; plan.operations.len()];
             for event in &plan.events[..event] {
                 if let Event::Return(number) = *event {
@@ -171,7 +171,7 @@ impl<M: Model> Shrinker<'_, M> {
             if core.operations.len() < best.operations.len() {
                 best = core;
             }
-            if best.operations.len() <= SMALL {
+            if best.operations.len() <= CUT_CORE_TARGET {
                 break;
             }
         }
@@ -202,7 +202,7 @@ impl<M: Model> Shrinker<'_, M> {
         weakened
     }
 
-    /// Whether the rest is violated by itself, after every start; nothing, if that takes too long.
+    /// Whether the weakened history is violated from every start state; `None` if the budget is exhausted.
     fn is_violated(&mut self, kept: &[bool]) -> Option<bool> {
         let stop = self.options.stop;
         if stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
@@ -222,22 +222,22 @@ impl<M: Model> Shrinker<'_, M> {
                 .map(|core| core.operation.clone())
                 .collect();
             let part: Vec<_> = (0..operations.len()).collect();
-            let may = self.left.min(self.attempt);
-            let budget = Budget::new(self.options, may, 1);
+            let limit = self.left.min(self.attempt);
+            let budget = Budget::new(self.options, limit, 1);
             let plan = Plan::new(self.model, start.state.clone(), &operations, &part);
-            let found = search(&plan, &mut Purse::new(&budget));
-            self.left -= may - budget.left();
+            let found = search(&plan, &mut Allowance::new(&budget));
+            self.left -= limit - budget.left();
             match found? {
-                Found::Nowhere(_) => {}
-                Found::Order(_) => return Some(false),
-                Found::Exhausted { .. } => return None,
+                SearchResult::DeadEnd(_) => {}
+                SearchResult::Order(_) => return Some(false),
+                SearchResult::Exhausted { .. } => return None,
             }
         }
         Some(true)
     }
 
-    /// Delta debugging (Zeller & Hildebrandt 2002) over results; sound since weakening is
-    /// monotone. True if no single result can be spared.
+    /// Delta debugging (Zeller & Hildebrandt 2002) over results, which is sound because weakening is
+    /// monotone. Returns true if every remaining result is needed.
     fn minimise(&mut self) -> bool {
         let mut size = self.kept.iter().filter(|kept| **kept).count().div_ceil(2);
         loop {
@@ -274,7 +274,7 @@ impl<M: Model> Shrinker<'_, M> {
         }
     }
 
-    /// Whether some result is excluded for good from each start on, whatever else happens.
+    /// Whether, from each start state, some kept result is permanently impossible.
     fn is_dead(&self, kept: &[bool]) -> bool {
         self.starts.iter().all(|start| {
             let mut all = self.called.iter().zip(kept);
@@ -285,8 +285,7 @@ impl<M: Model> Shrinker<'_, M> {
         })
     }
 
-    /// What is left, without the unknown operations that nobody can have seen, or that are of no
-    /// use to anybody.
+    /// Builds the core, dropping unknown-result operations that are unobserved or irrelevant.
     fn core(&self, is_minimal: bool) -> Core<M::State, M::Op> {
         let mut operations = self.weakened(&self.kept);
         if self.is_dead(&self.kept) {
@@ -307,18 +306,18 @@ impl<M: Model> Shrinker<'_, M> {
     }
 }
 
-/// One way in which everything before a core can have gone.
+/// A state that the operations before a core can have led to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start<State> {
     pub state: State,
-    /// Operations that were pending then and had taken effect, by index into the history. Those
-    /// that are in the core are no part of it here.
+    /// The pending operations that had already taken effect, as indexes into the history. For this start,
+    /// they are excluded from the core.
     pub done: Vec<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreOperation<Op> {
-    /// Its index in the history.
+    /// The operation's index in the history.
     pub index: usize,
     /// The operation, weakened if it has no return.
     pub operation: Operation<Op>,

@@ -2,7 +2,7 @@
 
 use super::{Model, Operation};
 
-/// An object that is in some state before the first operation: for a window of a longer history.
+/// A model with a different initial state, for checking a window of a longer history.
 #[derive(Clone, Debug)]
 pub struct StartingAt<M: Model> {
     pub model: M,

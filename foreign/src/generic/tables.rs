@@ -1,4 +1,4 @@
-//! Interned states, sets of used unknown operations, and traces, which configurations name by number.
+//! Interned states, sets of used unknown-result operations, and traces. Configurations refer to them by index.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -6,23 +6,22 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use super::Model;
 use super::budget::{table_bytes, vec_bytes};
 
-/// A multiplicative hash; tables compare in full, so that a collision only costs time.
+/// A fast multiplicative hash. Tables compare whole keys, so a collision only costs time.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Multiply(u64);
+pub(super) struct FastHasher(u64);
 
-/// Builds [`Multiply`].
 #[derive(Clone, Copy, Default)]
-pub(super) struct Fast;
+pub(super) struct BuildFastHasher;
 
-impl BuildHasher for Fast {
-    type Hasher = Multiply;
+impl BuildHasher for BuildFastHasher {
+    type Hasher = FastHasher;
 
-    fn build_hasher(&self) -> Multiply {
-        Multiply(0)
+    fn build_hasher(&self) -> FastHasher {
+        FastHasher(0)
     }
 }
 
-impl Hasher for Multiply {
+impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
@@ -58,9 +57,8 @@ pub(super) struct States<S> {
     all: Vec<S>,
     /// The next state with the same hash.
     next: Vec<u32>,
-    heads: HashMap<u64, u32, Fast>,
-    /// Bytes behind the states' pointers.
-    inside: usize,
+    heads: HashMap<u64, u32, BuildFastHasher>,
+    heap_bytes: usize,
 }
 
 impl<S: Eq + Hash> States<S> {
@@ -69,12 +67,12 @@ impl<S: Eq + Hash> States<S> {
             all: Vec::new(),
             next: Vec::new(),
             heads: HashMap::default(),
-            inside: 0,
+            heap_bytes: 0,
         }
     }
 
     pub(super) fn intern(&mut self, state: S, bytes: impl Fn(&S) -> usize) -> u32 {
-        let hash = Fast.hash_one(&state);
+        let hash = BuildFastHasher.hash_one(&state);
         let head = self.heads.get(&hash).copied().unwrap_or(NONE);
         let mut at = head;
         while at != NONE {
@@ -84,7 +82,7 @@ impl<S: Eq + Hash> States<S> {
             at = self.next[at as usize];
         }
         let number = self.all.len() as u32;
-        self.inside += bytes(&state).saturating_sub(size_of::<S>());
+        self.heap_bytes += bytes(&state).saturating_sub(size_of::<S>());
         self.all.push(state);
         self.next.push(head);
         self.heads.insert(hash, number);
@@ -105,12 +103,12 @@ impl<S: Eq + Hash> States<S> {
 
     pub(super) fn bytes(&self) -> usize {
         let heads = table_bytes::<(u64, u32)>(self.heads.len(), self.heads.capacity());
-        self.inside + vec_bytes(&self.all) + vec_bytes(&self.next) + heads
+        self.heap_bytes + vec_bytes(&self.all) + vec_bytes(&self.next) + heads
     }
 }
 
 impl<S: Eq + Hash> States<S> {
-    /// Keeps only the states that are named, and renames them.
+    /// Keeps only the states that `named` refers to, and updates those indexes.
     pub(super) fn retain<'n, M: Model<State = S>>(
         &mut self,
         named: impl Iterator<Item = &'n mut u32>,
@@ -135,24 +133,23 @@ impl<S: Eq + Hash> States<S> {
         self.all.truncate(kept);
         self.next.clear();
         self.heads.clear();
-        self.inside = 0;
+        self.heap_bytes = 0;
         for (number, state) in (0..).zip(&self.all) {
-            let head = self.heads.insert(Fast.hash_one(state), number);
+            let head = self.heads.insert(BuildFastHasher.hash_one(state), number);
             self.next.push(head.unwrap_or(NONE));
-            self.inside += model.bytes(state).saturating_sub(size_of::<S>());
+            self.heap_bytes += model.bytes(state).saturating_sub(size_of::<S>());
         }
     }
 }
 
-/// How many of each class of unknown operations were used, as interned lists of class and count.
-pub(super) struct Used {
+/// Interned lists of (class, count): how many unknown-result operations of each class were used.
+pub(super) struct UsedCounts {
     all: Vec<Box<[(u32, u32)]>>,
-    numbers: HashMap<Box<[(u32, u32)]>, u32, Fast>,
-    /// Bytes behind the lists' pointers.
-    inside: usize,
+    numbers: HashMap<Box<[(u32, u32)]>, u32, BuildFastHasher>,
+    heap_bytes: usize,
 }
 
-impl Used {
+impl UsedCounts {
     /// Number 0 is the empty list.
     pub(super) fn new() -> Self {
         let mut numbers = HashMap::default();
@@ -160,7 +157,7 @@ impl Used {
         Self {
             all: vec![Box::default()],
             numbers,
-            inside: 0,
+            heap_bytes: 0,
         }
     }
 
@@ -183,7 +180,7 @@ impl Used {
             return number;
         }
         let number = self.all.len() as u32;
-        self.inside += 2 * size_of_val(&*list);
+        self.heap_bytes += 2 * size_of_val(&*list);
         self.all.push(list.clone());
         self.numbers.insert(list, number);
         number
@@ -204,20 +201,20 @@ impl Used {
     pub(super) fn bytes(&self) -> usize {
         let (len, capacity) = (self.numbers.len(), self.numbers.capacity());
         let numbers = table_bytes::<(Box<[(u32, u32)]>, u32)>(len, capacity);
-        self.inside + vec_bytes(&self.all) + numbers
+        self.heap_bytes + vec_bytes(&self.all) + numbers
     }
 }
 
-/// One operation that took effect, after which, and at which event.
+/// A trace node: an operation that took effect, its predecessor, and the event at which it did.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Placed {
+pub(super) struct TraceNode {
     pub(super) before: u32,
     pub(super) number: Number,
     pub(super) event: u32,
 }
 
 pub(super) struct Trace {
-    all: Vec<Placed>,
+    all: Vec<TraceNode>,
 }
 
 impl Trace {
@@ -225,7 +222,7 @@ impl Trace {
         Self { all: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, placed: Placed) -> u32 {
+    pub(super) fn push(&mut self, placed: TraceNode) -> u32 {
         self.all.push(placed);
         self.all.len() as u32 - 1
     }
@@ -238,8 +235,8 @@ impl Trace {
         vec_bytes(&self.all)
     }
 
-    /// The way to `end`, first operation first.
-    pub(super) fn path(&self, end: u32) -> Vec<Placed> {
+    /// The path from the root to `end`.
+    pub(super) fn path(&self, end: u32) -> Vec<TraceNode> {
         let mut path = Vec::new();
         let mut at = end;
         while at != NONE {
@@ -251,7 +248,7 @@ impl Trace {
         path
     }
 
-    /// Keeps only the ways to the ends that are named, and renames them.
+    /// Keeps only the paths to `ends`, and updates those indexes.
     pub(super) fn retain<'n>(&mut self, ends: impl Iterator<Item = &'n mut u32>) {
         let mut renamed = vec![NONE; self.all.len()];
         let mut ends: Vec<_> = ends.collect();
@@ -271,7 +268,7 @@ impl Trace {
                     NONE => NONE,
                     before => renamed[before as usize],
                 };
-                self.all[kept] = Placed { before, ..placed };
+                self.all[kept] = TraceNode { before, ..placed };
                 kept += 1;
             }
         }

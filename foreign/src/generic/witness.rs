@@ -3,46 +3,41 @@
 use super::shrink::{CoreOperation, Start, shrink};
 use super::{Model, Operation, Options, StartingAt};
 
-/// A proof that a history is not linearizable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Witness<State, Op> {
-    /// The operation, by index into the history, for which no order had a place: everything that
-    /// returned before it does have one. After a search in depth, the one of the longest order.
+    /// The history index of the operation that no order can include; everything that returned before it can
+    /// be ordered. After a depth-first search, this is the operation that ends the longest order.
     pub operation: usize,
-    /// States in which an order of everything before can be, the first few.
+    /// The first few states that are reachable just before that operation.
     pub survivors: Vec<Survivor<State>>,
-    /// Operations that are not linearizable by themselves, in the order of their calls: few with
-    /// their results, the others of unknown result. What is left out was weakened away: reads by
-    /// leaving them out, mutators by forgetting their results, which keeps any order that there
-    /// was; so the core proves the history wrong, and [`check`](super::check) rejects it alone.
+    /// Operations that are not linearizable on their own, in call order. A few keep their results; the other
+    /// writes have theirs erased, and the other reads are dropped. This preserves every legal order, so the
+    /// core proves the violation, and [`check`](super::check) rejects it by itself.
     pub core: Vec<CoreOperation<Op>>,
-    /// Where the core begins, never empty: before the whole history, or, where that makes the core
-    /// smaller, at a moment in its middle. Then these are all the ways in which the operations
-    /// before that moment can have gone, and the core is violated after each.
+    /// The core's start states; never empty. This is the initial state or, if that gives a smaller core, all
+    /// states reachable at some point in the history. The core is violated from each of them.
     pub starts: Vec<Start<State>>,
-    /// Whether each result in the core is needed. Otherwise the budget for it ran out.
+    /// Whether every result in the core is needed. False if the shrinking budget was exhausted.
     pub is_minimal: bool,
 }
 
-/// A state that survived until the operation without place.
+/// A state that was reachable just before the failing operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor<State> {
     pub state: State,
-    /// What was pending then, and what the model has against it; the operation without place
-    /// comes first.
+    /// The pending operations and the model's objection to each, starting with the failing operation.
     pub pending: Vec<Refused>,
 }
 
-/// A pending operation and why it does not help.
+/// A pending operation, and why it does not lead to a legal order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// The operation, by index into the history.
     pub operation: usize,
-    /// The model's refusal. Nothing, if it was possible but led nowhere.
+    /// The model's explanation, or `None` if the operation was legal but led to a dead end.
     pub refusal: Option<String>,
 }
 
-/// Pending operations shown for a state.
 const PENDING_MAX: usize = 32;
 
 impl<State: Clone, Op: Clone> Witness<State, Op> {
@@ -80,7 +75,7 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
         }
     }
 
-    /// The core as histories of their own, one for each start: none of them is linearizable.
+    /// The core as standalone histories, one per start state. None of them is linearizable.
     pub fn core_histories<M: Model<State = State, Op = Op>>(
         &self,
         model: &M,

@@ -9,17 +9,16 @@ use crate::generic::{Model, Operation};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CasRegister;
 
-/// An operation on a [`CasRegister`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CasRegisterOp {
     /// A read, and what it saw.
     Read(Value),
     Write(Value),
-    /// A write if the register holds something.
+    /// Writes `to` if the register holds `from`.
     Cas {
         from: Value,
         to: Value,
-        /// Whether it held it, if that is known.
+        /// Whether the comparison succeeded, if known.
         done: Option<bool>,
     },
 }
@@ -68,8 +67,8 @@ impl Model for CasRegister {
         }
     }
 
-    /// A write is seen by any operation that reads or expects its value; and a comparison that failed may
-    /// owe that to any write.
+    /// A write is observed by any operation that reads or expects its value. A failed comparison may have
+    /// observed any write.
     fn unobserved(&self, operations: &[&Operation<CasRegisterOp>]) -> Vec<usize> {
         let mut seen: HashSet<Value> = HashSet::new();
         for operation in operations {

@@ -6,16 +6,15 @@ use std::sync::Arc;
 use super::{by_key, unknown_where};
 use crate::generic::{Model, Operation};
 
-/// A store of strings by key, each empty at first.
+/// A map from keys to strings, all initially empty.
 #[derive(Clone, Debug, Default)]
 pub struct KeyValue {
-    /// By key and by value written to it: what some read shows before it.
+    /// For each (key, written value), the prefix that precedes the value in some read.
     before: Arc<HashMap<(String, String), String>>,
     /// Keys whose values only grow.
     appended: Arc<HashSet<String>>,
 }
 
-/// An operation on a [`KeyValue`] store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KeyValueOp {
     /// A read, and what it saw.
@@ -27,7 +26,6 @@ pub enum KeyValueOp {
         key: String,
         value: String,
     },
-    /// A write at the end of what is there.
     Append {
         key: String,
         value: String,
@@ -45,21 +43,21 @@ impl KeyValueOp {
 }
 
 impl KeyValue {
-    /// What has to be there when a value is written, as far as a read shows it.
-    fn place(&self, key: &str, value: &str) -> Option<&str> {
-        let place = (key.to_owned(), value.to_owned());
-        self.before.get(&place).map(String::as_str)
+    /// The content that the key must have when `value` is written, if a read reveals it.
+    fn required_prefix(&self, key: &str, value: &str) -> Option<&str> {
+        let write = (key.to_owned(), value.to_owned());
+        self.before.get(&write).map(String::as_str)
     }
 }
 
 #[derive(Default)]
-struct Written<'a> {
+struct WrittenValues<'a> {
     first: Option<char>,
     is_ambiguous: bool,
     times: HashMap<&'a str, u32>,
 }
 
-impl<'a> Written<'a> {
+impl<'a> WrittenValues<'a> {
     fn add(&mut self, value: &'a str) {
         let first = value.chars().next();
         let is_new = self.times.is_empty();
@@ -95,10 +93,11 @@ impl Model for KeyValue {
         match op {
             Get { key, value } => state.get(key).map_or("", String::as_str) == value,
             Put { .. } | Append { .. } if self.before.is_empty() => true,
-            Put { key, value } => self.place(key, value).is_none_or(str::is_empty),
+            Put { key, value } => self.required_prefix(key, value).is_none_or(str::is_empty),
             Append { key, value } => {
                 let held = state.get(key).map_or("", String::as_str);
-                self.place(key, value).is_none_or(|before| before == held)
+                self.required_prefix(key, value)
+                    .is_none_or(|before| before == held)
             }
         }
     }
@@ -107,8 +106,8 @@ impl Model for KeyValue {
         matches!(op, Get { .. })
     }
 
-    /// What is written stays part of the value until the next put: if no read shows it, nothing
-    /// was read until then.
+    /// A written string stays part of the value until the next put. If no read contains it, there was no
+    /// read in that period.
     fn unobserved(&self, operations: &[&Operation<KeyValueOp>]) -> Vec<usize> {
         let mut seen: HashMap<&str, Vec<&str>> = HashMap::new();
         for operation in operations.iter().filter(|o| o.ret.is_some()) {
@@ -124,10 +123,9 @@ impl Model for KeyValue {
         })
     }
 
-    /// A read that shows a value shows what was there when it was written, as nothing but a put
-    /// takes anything away. Used where nothing was there at first, each value was written once and
-    /// reads can be taken apart: every value begins with a character that it does not have again,
-    /// the same for all.
+    /// Only a put removes content, so a read that contains a value reveals what preceded it when it was
+    /// written. This applies if the store starts empty, the value was written once, and reads can be split
+    /// into values: all values begin with the same character, which occurs nowhere else in them.
     fn study(&self, start: &Self::State, operations: &[&Operation<KeyValueOp>]) -> Self {
         let mut appended = HashSet::new();
         for operation in operations {
@@ -147,7 +145,7 @@ impl Model for KeyValue {
                 appended,
             };
         }
-        let mut keys: HashMap<&str, Written> = HashMap::new();
+        let mut keys: HashMap<&str, WrittenValues> = HashMap::new();
         for operation in operations {
             if let Put { key, value } | Append { key, value } = &operation.op {
                 keys.entry(key).or_default().add(value);
@@ -158,7 +156,7 @@ impl Model for KeyValue {
             let Get { key, value } = &operation.op else {
                 continue;
             };
-            let Some(Written {
+            let Some(WrittenValues {
                 first: Some(first),
                 times,
                 ..
@@ -185,7 +183,7 @@ impl Model for KeyValue {
         }
     }
 
-    /// What is only appended to keeps its beginning.
+    /// A key that is only appended to keeps its prefix.
     fn dead(&self, state: &Self::State, op: &KeyValueOp) -> bool {
         match op {
             Get { key, value } if self.appended.contains(key) => {
@@ -213,7 +211,7 @@ impl Model for KeyValue {
             Get { .. } => format!("{op:?}, but the value is {held:?}"),
             Put { .. } => format!("{op:?}, but a read shows it at the end of another value"),
             Append { key, value } => {
-                let before = self.place(key, value).unwrap_or_default();
+                let before = self.required_prefix(key, value).unwrap_or_default();
                 format!("{op:?}, but the value is {held:?}, and a read shows it after {before:?}")
             }
         }

@@ -22,10 +22,9 @@ use std::collections::BTreeMap;
 
 use crate::generic::Operation;
 
-/// A register's content; nothing before the first write.
+/// A register's content; `None` before the first write.
 pub type Value = Option<i64>;
 
-/// A part for each key.
 fn by_key<Op, K: Ord>(operations: &[Operation<Op>], key: impl Fn(&Op) -> K) -> Vec<Vec<usize>> {
     let mut parts: BTreeMap<K, Vec<usize>> = BTreeMap::new();
     for (i, operation) in operations.iter().enumerate() {
@@ -34,7 +33,7 @@ fn by_key<Op, K: Ord>(operations: &[Operation<Op>], key: impl Fn(&Op) -> K) -> V
     parts.into_values().collect()
 }
 
-/// Positions of the operations with unknown result that a predicate accepts.
+/// The indexes of the unknown-result operations that match a predicate.
 fn unknown_where<Op>(operations: &[&Operation<Op>], accept: impl Fn(&Op) -> bool) -> Vec<usize> {
     let accepted = |(_, o): &(usize, &&Operation<Op>)| o.ret.is_none() && accept(&o.op);
     operations

@@ -2,16 +2,14 @@
 
 use crate::generic::Model;
 
-/// A mutex that starts free. It does not know who holds it.
+/// A mutex that starts free and does not track its owner.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mutex;
 
 /// An operation on a [`Mutex`] that succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MutexOp {
-    /// It was free, and is held now.
     Acquire,
-    /// It was held, and is free now.
     Release,
 }
 

@@ -9,16 +9,14 @@ use crate::generic::{Model, Operation};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Queue;
 
-/// An operation on a [`Queue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueueOp {
-    /// A value is put at the end.
     Enqueue(i64),
-    /// The first value is taken.
+    /// A dequeue that returned this value.
     Dequeue(i64),
-    /// Nothing was there to be taken.
+    /// A dequeue that found the queue empty.
     DequeueEmpty,
-    /// The first value is taken if there is one; what it was is unknown.
+    /// A dequeue with an unknown result. Removes the first value, if there is one.
     DequeueUnknown,
 }
 
@@ -64,7 +62,7 @@ impl Model for Queue {
         }
     }
 
-    /// A value that nobody is known to have taken only stands in the way.
+    /// An enqueue whose value is never known to be dequeued can be left out.
     fn unobserved(&self, operations: &[&Operation<QueueOp>]) -> Vec<usize> {
         let taken: HashSet<i64> = operations
             .iter()
@@ -85,7 +83,10 @@ impl Model for Queue {
 
     fn refusal(&self, state: &VecDeque<i64>, op: &QueueOp) -> String {
         match state.front() {
-            Some(first) => format!("{op:?}, but {first} is first of {}", state.len()),
+            Some(first) => format!(
+                "{op:?}, but {first} is at the front of a queue of {}",
+                state.len()
+            ),
             None => format!("{op:?}, but the queue is empty"),
         }
     }

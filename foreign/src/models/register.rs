@@ -9,7 +9,6 @@ use crate::generic::{Model, Operation};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Register;
 
-/// An operation on a [`Register`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RegisterOp {
     /// A read, and what it saw.

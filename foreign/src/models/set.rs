@@ -8,18 +8,15 @@ use crate::generic::{Model, Operation};
 /// A set that starts empty.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Set {
-    /// Whether nothing is ever removed, as far as is known.
+    /// Whether the history is known to have no removals.
     only_grows: bool,
 }
 
-/// An operation on a [`Set`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SetOp {
-    /// An element is in it from now on.
     Add(i64),
-    /// An element is not in it from now on.
     Remove(i64),
-    /// Whether an element was in it.
+    /// A membership test and its result.
     Contains(i64, bool),
     Read(BTreeSet<i64>),
 }
@@ -59,7 +56,7 @@ impl Model for Set {
         matches!(op, Contains(..) | Read(_))
     }
 
-    /// Where nothing is removed, what is in the set stays in it.
+    /// If the history has no removals, the set only grows.
     fn study(&self, _: &BTreeSet<i64>, operations: &[&Operation<SetOp>]) -> Self {
         Self {
             only_grows: !operations.iter().any(|o| matches!(o.op, Remove(_))),
@@ -75,8 +72,8 @@ impl Model for Set {
             }
     }
 
-    /// An element that is never seen in the set need not be added, and one that is never seen out
-    /// of it need not be removed.
+    /// An add can be left out if its element is never observed present, and a remove if its element is
+    /// never observed absent.
     fn unobserved(&self, operations: &[&Operation<SetOp>]) -> Vec<usize> {
         let (mut seen, mut missed) = (HashSet::new(), HashSet::new());
         let mut is_read = false;
@@ -98,7 +95,7 @@ impl Model for Set {
         })
     }
 
-    /// By element, unless the whole set is read.
+    /// Partitions by element, unless some operation reads the whole set.
     fn partition(&self, operations: &[Operation<SetOp>]) -> Vec<Vec<usize>> {
         if operations.iter().any(|o| matches!(o.op, Read(_))) {
             return vec![(0..operations.len()).collect()];
@@ -118,9 +115,12 @@ impl Model for Set {
             Read(elements) => {
                 let missing: Vec<_> = state.difference(elements).take(3).collect();
                 let extra: Vec<_> = elements.difference(state).take(3).collect();
-                format!("the read misses {missing:?}, and has {extra:?} that are not in the set")
+                format!("the read lacks {missing:?} and has the unexpected {extra:?}")
             }
-            other => format!("{other:?} is not so in a set of {}", state.len()),
+            other => format!(
+                "{other:?} is not possible in this set of {} elements",
+                state.len()
+            ),
         }
     }
 }

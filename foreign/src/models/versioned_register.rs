@@ -3,24 +3,23 @@
 use super::{CasRegisterOp, Value};
 use crate::generic::Model;
 
-/// A register with compare-and-set that starts empty, as version 0: each write makes the next one.
+/// A register with compare-and-set that starts empty at version 0. Each write increments the version.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct VersionedRegister;
 
-/// An operation on a [`VersionedRegister`], with the version that it saw or made, if that is known.
+/// An operation on a [`VersionedRegister`], with the version that it read or created, if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum VersionedOp {
-    /// A read, and what it saw; where it names a version alone, any value.
+    /// A read and its result. A read with a version but no value matches any value.
     Read(Option<i64>, Value),
     Write(Option<i64>, Value),
-    /// A write if the register holds something.
+    /// Writes `to` if the register holds `from`.
     Cas {
-        /// The version that it made.
+        /// The version that it created.
         version: Option<i64>,
-        /// What the register must hold.
         from: Value,
         to: Value,
-        /// Whether it held it, if that is known.
+        /// Whether the comparison succeeded, if known.
         done: Option<bool>,
     },
 }
@@ -28,7 +27,7 @@ pub enum VersionedOp {
 use VersionedOp::{Cas, Read, Write};
 
 impl VersionedOp {
-    /// The version, and the same operation on a register without versions.
+    /// Splits this into its version and the equivalent unversioned operation.
     pub(crate) fn parts(self) -> (Option<i64>, CasRegisterOp) {
         match self {
             Read(version, seen) => (version, CasRegisterOp::Read(seen)),

@@ -1,4 +1,4 @@
-//! Histories written out, budgets and refusals.
+//! Small fixed histories, budgets and explanations.
 
 use std::sync::atomic::AtomicBool;
 
@@ -16,7 +16,7 @@ fn op(op: RegisterOp, call: u64, ret: impl Into<Option<u64>>) -> Operation<Regis
     }
 }
 
-/// Twelve writes at once, and a read of what none wrote.
+/// Twelve concurrent writes, and a read of a value that was never written.
 fn hard() -> Vec<Operation<RegisterOp>> {
     let mut history: Vec<_> = (0..12)
         .map(|i| op(Write(Some(i)), 0, 10 + i as u64))
@@ -153,7 +153,7 @@ fn many_operations_may_be_pending() {
     assert_eq!((order.len(), order[0]), (301, 300));
 }
 
-/// With so many clients there is no quiet moment: the core begins in the middle all the same.
+/// With this many clients some operation is always pending, but the core can still start mid-history.
 #[test]
 fn one_stale_read_among_many_is_a_small_core() {
     let mut history = lean::history(3_000, 128, false);

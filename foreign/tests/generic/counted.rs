@@ -11,7 +11,7 @@ thread_local! {
 }
 
 fn count(bytes: isize) {
-    // A thread that is ending has no counters any more.
+    // A thread that is exiting may have dropped its counters.
     let _ = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         let _ = PEAK.try_with(|peak| peak.set(peak.get().max(held.get())));
@@ -22,8 +22,7 @@ fn signed(size: usize) -> isize {
     isize::try_from(size).unwrap_or(isize::MAX)
 }
 
-// SAFETY: everything is the system allocator's, called with what was given; counting allocates
-// nothing.
+// SAFETY: every call is forwarded unchanged to the system allocator, and counting does not allocate.
 unsafe impl GlobalAlloc for Counted {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(signed(layout.size()));
@@ -41,8 +40,7 @@ unsafe impl GlobalAlloc for Counted {
     }
 }
 
-/// What a function returns, and the most bytes that this thread held more than before while it
-/// ran.
+/// Runs `f`, and returns its result and the peak additional memory that this thread used.
 pub(crate) fn peak<T>(f: impl FnOnce() -> T) -> (T, usize) {
     let before = HELD.get();
     PEAK.set(before);

@@ -1,5 +1,5 @@
-//! Small random histories: legal ones, half of them with one answer changed; ties in time, unknown
-//! results, few values.
+//! Small random histories, half of them with one response corrupted. They have tied times, unknown
+//! results and few distinct values.
 
 use foreign::generic::{CoreOperation, Model, Operation, Options, Verdict, check, replay};
 use foreign::models::*;
@@ -15,7 +15,7 @@ struct Draw {
     b: i64,
     early: u64,
     late: u64,
-    /// 0: no answer, and no effect; 1: no answer.
+    /// 0: no response and no effect; 1: no response.
     luck: u8,
 }
 
@@ -36,7 +36,7 @@ fn draws() -> impl Strategy<Value = (Vec<Draw>, Option<(usize, i64)>)> {
     )
 }
 
-/// Lets a correct object serve the draws one after the other, and stretches them in time.
+/// Runs the generated operations sequentially on a correct object, then widens their time intervals.
 fn history<M: Subject>(draws: &[Draw], spoilt: Option<(usize, i64)>) -> Vec<Operation<M::Op>> {
     let model = M::default();
     let mut state = model.initial();
@@ -126,7 +126,7 @@ fn agree<M: Subject>(draws: &[Draw], spoilt: Option<(usize, i64)>) -> Result<(),
     Ok(())
 }
 
-/// A core together with all that it leaves out: if it is sound, that is of no help.
+/// A core plus all the writes that it omits. A sound core stays violated.
 fn with_all_mutators<M: Model>(
     model: &M,
     core: &[CoreOperation<M::Op>],

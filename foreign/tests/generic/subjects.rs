@@ -1,15 +1,15 @@
-//! What the models' clients do in random histories.
+//! Operation generators for each model.
 
 use foreign::generic::Model;
 use foreign::models::*;
 
-/// A model whose operations can be drawn.
+/// A model whose operations can be generated.
 pub(crate) trait Subject: Model + Default {
-    /// Whether it can be as at first again once it was not.
+    /// Whether the object can return to its initial state.
     const RETURNS: bool;
-    /// A request with the answer that a correct object gives.
+    /// Generates a request with the result that a correct object returns.
     fn act(state: &Self::State, kind: u8, a: i64, b: i64) -> Self::Op;
-    /// The operation with another answer or argument.
+    /// Corrupts the operation's result or argument.
     fn spoil(op: &Self::Op, a: i64) -> Self::Op;
 }
 

@@ -8,12 +8,12 @@ use checker::model::{Refusal, Store};
 use foreign::generic::{Model, Operation, Options, StartingAt, Verdict, check, replay};
 use proptest::prelude::*;
 
-use crate::etcd_model::{Etcd, EtcdOp, EtcdState, etcd_history};
-use crate::judges::is_linearizable;
-use crate::mutate::{Mutation, mutate};
-use crate::simulate::{Dice, History, Shape, response, simulate};
+use super::etcd_model::{Etcd, EtcdOp, EtcdState, etcd_history};
+use super::judges::is_linearizable;
+use super::mutate::{Mutation, mutate};
+use super::simulate::{Dice, History, Shape, response, simulate};
 
-/// A store that keeps what the answers need, and knows nothing else of the history.
+/// The model with only the past states that responses need, and no other hindsight.
 fn naive<'a>(operations: &[Operation<EtcdOp<'a>>]) -> Etcd<'a> {
     let mut answered = operations.to_vec();
     for operation in &mut answered {
@@ -25,8 +25,8 @@ fn naive<'a>(operations: &[Operation<EtcdOp<'a>>]) -> Etcd<'a> {
     )
 }
 
-/// Renewals, and a lease that is granted again, are beyond a state without time: the revision
-/// order may reject what the model accepts.
+/// Whether the history has renewals or re-granted leases. The model has no clock, so the revision-order
+/// engine may reject such a history although the model accepts it.
 fn has_time(history: &History) -> bool {
     let mut leases = BTreeSet::new();
     history.ops.iter().any(|op| match op.request {
@@ -36,7 +36,7 @@ fn has_time(history: &History) -> bool {
     })
 }
 
-/// Of a compaction's answer, as in reports of etcd's own test.
+/// Erases the revision from a compaction's response, as reports of etcd's own test do.
 fn forget_revision(record: &mut Record) {
     if let Record::Return(end) = record
         && let Outcome::Ok {
@@ -48,7 +48,7 @@ fn forget_revision(record: &mut Record) {
 }
 
 fn agree(mut history: History, bare_compactions: bool) -> Result<(), TestCaseError> {
-    // An unanswered operation costs the oracles dearly.
+    // Operations without a response are expensive for the oracles.
     let mut unknown = 0;
     history.ops.retain(|op| {
         unknown += usize::from(op.outcome.is_none());
@@ -95,8 +95,7 @@ fn agree(mut history: History, bare_compactions: bool) -> Result<(), TestCaseErr
     Ok(())
 }
 
-/// Requests one after the other, with the answers of the other implementation of the store, and
-/// what that one was after each.
+/// Runs requests sequentially on the checker's store, and returns each response and resulting state.
 fn one_by_one(requests: &[Request]) -> Vec<(&Request, Result<Response, Refusal>, Store)> {
     let mut store = Store::with_past();
     let mut all = Vec::new();
@@ -202,7 +201,7 @@ fn both_verdicts_come_up() {
 }
 
 proptest! {
-    #![proptest_config(crate::config(300))]
+    #![proptest_config(super::config(300))]
 
     #[test]
     fn etcd(seed: u64, operations in 1_usize..=12, change in prop::option::weighted(0.5, any::<u64>()), bare_compactions: bool) {

@@ -39,7 +39,7 @@ impl<M: Model> SequentialSpec for Object<M> {
     }
 }
 
-/// An operation belongs to any thread that is free; one without result to a thread of its own.
+/// Runs stateright's tester. An operation goes to any idle thread, or to its own if it has no result.
 fn stateright<M: Model>(model: &M, operations: &[Operation<M::Op>]) -> bool {
     let mut events = Vec::new();
     for (i, operation) in operations.iter().enumerate() {

@@ -1,6 +1,6 @@
 //! The generic engine on every simple model: at most 12 operations of at most six clients, up to
-//! three of them without result, few values, ties in time, and in half of the histories one answer
-//! that is not the object's.
+//! three of them without a result, few values, tied times, and one corrupted response in half of the
+//! histories.
 
 use foreign::generic::{Operation, Options, Verdict, check, replay};
 use foreign::models::*;
@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
-use crate::judges::is_linearizable;
-use crate::subjects::Subject;
+use super::judges::is_linearizable;
+use crate::generic::subjects::Subject;
 
 const CLIENTS: usize = 6;
 const UNKNOWN_MAX: usize = 3;
@@ -22,7 +22,7 @@ struct Draw {
     b: i64,
     early: u64,
     late: u64,
-    /// 0: no answer, and no effect; 1: no answer.
+    /// 0: no response and no effect; 1: no response.
     luck: u8,
 }
 
@@ -47,8 +47,8 @@ fn draws() -> impl Strategy<Value = (Vec<Draw>, Spoilt)> {
     )
 }
 
-/// Lets a correct object serve the draws one after the other, and stretches them in time as far as
-/// their clients have nothing else to do.
+/// Runs the generated operations sequentially on a correct object, then widens their time intervals as
+/// far as each client is idle.
 fn history<M: Subject>(draws: &[Draw], spoilt: Spoilt) -> Vec<Operation<M::Op>> {
     let model = M::default();
     let mut state = model.initial();
@@ -114,7 +114,7 @@ fn agree<M: Subject>(draws: &[Draw], spoilt: Spoilt) -> Result<(), TestCaseError
 }
 
 proptest! {
-    #![proptest_config(crate::config(200))]
+    #![proptest_config(super::config(200))]
 
     #[test]
     fn register((draws, spoilt) in draws()) {

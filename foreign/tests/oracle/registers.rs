@@ -7,7 +7,7 @@ use foreign::generic::{Operation, Options, Verdict, check};
 use foreign::models::{Register, RegisterOp};
 use proptest::prelude::*;
 
-use crate::judges::is_linearizable;
+use super::judges::is_linearizable;
 
 type Op = zones::Operation<u8, i64>;
 
@@ -61,7 +61,7 @@ fn of_key(operations: &[Op], key: u8) -> Vec<Operation<RegisterOp>> {
 }
 
 proptest! {
-    #![proptest_config(crate::config(500))]
+    #![proptest_config(super::config(500))]
 
     #[test]
     fn zones(operations in operations()) {

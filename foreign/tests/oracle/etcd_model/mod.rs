@@ -23,26 +23,25 @@ use state::Change;
 /// compactions, leases, with the revisions of every answer. With
 /// [`StartingAt`](foreign::generic::StartingAt) it judges a window of a longer history.
 ///
-/// What the store does is written down a second time here, independently of
-/// [`checker::model::Store`](checker::model::Store), on states that are copied at no cost; tests hold
-/// the two against each other. [`etcd_history`] makes operations of recorded requests.
+/// This reimplements the store independently of [`checker::model::Store`](checker::model::Store), with
+/// cheaply cloned states; tests compare the two. [`etcd_history`] converts recorded requests to operations.
 ///
-/// A state knows no time: an expiry is an operation of its own, and a renewal is none. Serializable
-/// ranges are compared with the state at their revision, which must have come by their return.
-/// Ranges pinned to a revision before the state that the history starts from are not judged.
+/// A state has no clock: an expiry is a separate operation, and renewals are ignored. A serializable range
+/// is compared with the state at its revision, which must exist by the time it returns. Ranges at a
+/// revision before the initial state are not checked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Etcd<'a> {
     hindsight: Arc<Hindsight<'a>>,
 }
 
-/// What a whole history shows.
+/// Facts derived from the whole history.
 #[derive(Debug, Default)]
 struct Hindsight<'a> {
-    /// Revisions whose keys some answer shows later.
+    /// Revisions whose keys appear in a later response.
     pins: BTreeSet<i64>,
     /// Revisions that known operations made.
     claimed: HashSet<i64>,
-    /// Key and value that another one wrote, as far as an answer shows them.
+    /// The key and value written at other revisions, as far as responses reveal them.
     shown: HashMap<i64, (&'a Bytes, &'a Bytes)>,
     /// The revision of a value that was written once.
     place: HashMap<(&'a Bytes, &'a Bytes), i64>,
@@ -55,7 +54,7 @@ enum Objection {
     Refused(Refusal),
     NotRefused,
     Differs(Difference),
-    /// Another revision than answered.
+    /// The resulting revision differs from the response's.
     After(i64),
     /// Another operation made the revision.
     Hindsight,
@@ -137,7 +136,7 @@ impl<'a> Etcd<'a> {
         Ok(next)
     }
 
-    /// Objects if a later answer shows that the revision was made by something else.
+    /// Rejects a step if a later response shows that another operation created the revision.
     fn excludes(
         &self,
         state: &EtcdState,

@@ -1,4 +1,4 @@
-//! Operations on the store, with what was heard of them.
+//! Operations on the store, with their responses.
 
 use std::hash::{Hash, Hasher};
 
@@ -8,11 +8,11 @@ use checker::history::{
 };
 use checker::model::{Refusal, is_serializable};
 
-/// A request to etcd with what was heard of it, or something that happens without a request.
+/// A request with its response, or an event that happens without a request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct EtcdOp<'a> {
     pub(super) what: What<'a>,
-    /// Revisions at which the store can be just before, the lowest and the highest.
+    /// The lowest and highest revision that the store can have just before the operation.
     pub(super) turn: (i64, i64),
     pub(super) is_read_only: bool,
 }
@@ -25,7 +25,7 @@ pub(super) enum What<'a> {
         /// After it, where that is known.
         revision: Option<i64>,
     },
-    /// Answered from a member's own state at this revision.
+    /// A serializable read at this revision.
     Local {
         request: &'a Request,
         response: &'a Response,
@@ -47,7 +47,7 @@ pub(super) enum What<'a> {
 }
 
 impl<'a> EtcdOp<'a> {
-    /// A request that was answered.
+    /// A request with a successful response.
     #[must_use]
     pub(crate) fn answered(request: &'a Request, response: &'a Response) -> Self {
         let revision = response.header().map_or(0, |header| header.revision);
@@ -96,7 +96,7 @@ impl<'a> EtcdOp<'a> {
         }
     }
 
-    /// A request that was refused, and so had no effect.
+    /// A rejected request, which had no effect.
     #[must_use]
     pub(crate) fn refused(request: &'a Request, refusal: Refusal) -> Self {
         let pin = match request {
@@ -115,7 +115,7 @@ impl<'a> EtcdOp<'a> {
         }
     }
 
-    /// A request that may have been applied, answered or refused: of unknown result.
+    /// A request with an unknown result.
     #[must_use]
     pub(crate) fn unknown(request: &'a Request) -> Self {
         let lease = match request {
@@ -142,8 +142,8 @@ impl<'a> EtcdOp<'a> {
         }
     }
 
-    /// The end of a lease's time: the lease and its keys go. It belongs into a history as an
-    /// operation without return that is called when the time can have passed.
+    /// A lease's expiry, which deletes it and its keys. In a history, this is an operation without a return,
+    /// called at the earliest time that the TTL can have passed.
     #[must_use]
     pub(crate) fn expiry(lease: i64) -> Self {
         Self {
@@ -153,7 +153,7 @@ impl<'a> EtcdOp<'a> {
         }
     }
 
-    /// The knowledge that the store had come to a revision, as a compaction's header gives it.
+    /// The fact that the store had reached a revision, as a compaction's header shows.
     #[must_use]
     pub(crate) fn reached(revision: i64) -> Self {
         Self {
@@ -195,8 +195,7 @@ impl<'a> EtcdOp<'a> {
         }
     }
 
-    /// Every key-value in the answer, with its value unless that is empty: it may have been left
-    /// out then.
+    /// Calls `f` with every key-value in the response. An empty value may have been omitted by the server.
     pub(super) fn each_shown(&self, f: &mut impl FnMut(&'a KeyValue)) {
         if let What::Answered { response, .. } | What::Local { response, .. } = self.what {
             match response {

@@ -14,8 +14,8 @@ const NANOS: u64 = 1_000_000_000;
 
 /// The operations of a recorded history, or of a prefix of one, on the key-value and lease API.
 ///
-/// Errors that are definite and say nothing of the store's revisions are left out, and so are
-/// renewals: an expiry may come once the time has passed that was granted first.
+/// Renewals, and definite errors that reveal nothing about revisions, are left out. A lease may
+/// therefore expire as soon as its original TTL has passed.
 #[must_use]
 pub(crate) fn etcd_history(records: &[Record]) -> Vec<Operation<EtcdOp<'_>>> {
     let mut returns: HashMap<u64, (u64, &Outcome)> = HashMap::new();

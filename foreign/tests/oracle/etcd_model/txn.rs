@@ -49,8 +49,7 @@ impl Change<'_> {
         })?;
         branch.each(&mut |op| match op {
             TxnOp::Range(range) if range.revision != 0 => {
-                // Not as on its own: a negative revision is none there, and below the compacted
-                // one here.
+                // Unlike in a standalone range, a negative revision here counts as compacted.
                 if range.revision > self.state.revision {
                     Err(Refusal::FutureRevision)
                 } else if range.revision < self.state.compacted {

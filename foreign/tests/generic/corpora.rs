@@ -9,30 +9,22 @@ use foreign::generic::{CoreOperation, Model, Operation, Options, Verdict, check,
 use foreign::import::{jepsen_log, porcupine_kv};
 use foreign::models::{CasRegister, KeyValue};
 
-fn corpus() -> Option<PathBuf> {
-    let given = std::env::var_os("GAUNTLET_CORPUS").map(PathBuf::from);
-    let beside = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpus");
-    let corpus = given.unwrap_or_else(beside).join("porcupine");
-    if corpus.is_dir() {
-        return Some(corpus);
-    }
-    println!(
-        "SKIPPED: no corpus in {}; set GAUNTLET_CORPUS",
-        corpus.display()
-    );
-    None
+fn corpus() -> PathBuf {
+    let corpus = std::env::var_os("GAUNTLET_CORPUS").expect("GAUNTLET_CORPUS must be set");
+    PathBuf::from(corpus).join("porcupine")
 }
 
-/// Name and whether it is linearizable, of the files in one folder.
+/// The files in one folder of the corpus, and whether each is linearizable.
 fn verdicts(corpus: &Path, folder: &str) -> Vec<(String, bool)> {
-    let table = std::fs::read_to_string(corpus.join("verdicts.tsv")).expect("a table");
+    let table = std::fs::read_to_string(corpus.join("verdicts.tsv"))
+        .expect("GAUNTLET_CORPUS has porcupine/verdicts.tsv");
     table
         .lines()
         .filter(|line| line.starts_with(folder))
         .map(|line| match line.split_once('\t') {
             Some((file, "holds")) => (file.to_owned(), true),
             Some((file, "violated")) => (file.to_owned(), false),
-            _ => panic!("{line:?} is no row"),
+            _ => panic!("invalid row {line:?}"),
         })
         .collect()
 }
@@ -41,7 +33,7 @@ fn open(corpus: &Path, file: &str) -> BufReader<File> {
     BufReader::new(File::open(corpus.join(file)).expect("a file"))
 }
 
-/// Checks one history, holds the proof to account, and tells how long the verdict took.
+/// Checks one history, verifies the proof, and returns the time that the verdict took.
 fn judge<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
@@ -89,8 +81,9 @@ fn judge<M: Model>(
 }
 
 #[test]
+#[ignore = "needs Porcupine's histories in GAUNTLET_CORPUS"]
 fn jepsen_logs() {
-    let Some(corpus) = corpus() else { return };
+    let corpus = corpus();
     let verdicts = verdicts(&corpus, "jepsen/");
     let mut slowest = (Duration::ZERO, "");
     let mut total = Duration::ZERO;
@@ -108,8 +101,9 @@ fn jepsen_logs() {
 }
 
 #[test]
+#[ignore = "needs Porcupine's histories in GAUNTLET_CORPUS"]
 fn key_value() {
-    let Some(corpus) = corpus() else { return };
+    let corpus = corpus();
     let verdicts = verdicts(&corpus, "kv/");
     for (file, expected) in &verdicts {
         let history = porcupine_kv(open(&corpus, file))

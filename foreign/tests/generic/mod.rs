@@ -2,15 +2,13 @@
 
 mod budgets;
 mod by_hand;
+mod corpora;
 mod counted;
 #[path = "../../benches/support/lean.rs"]
 mod lean;
 mod oracle;
 mod random;
-mod subjects;
-#[path = "../../../checker/benches/support/wgl.rs"]
-#[expect(dead_code, reason = "shared with benches")]
-mod wgl;
+pub(crate) mod subjects;
 
 #[global_allocator]
 static COUNTED: counted::Counted = counted::Counted;

@@ -10,11 +10,6 @@ mod history;
 mod mutate;
 #[path = "../../../checker/tests/linearizable/simulate.rs"]
 mod simulate;
-#[path = "../generic/subjects.rs"]
-#[expect(dead_code, reason = "shared with tests")]
-mod subjects;
-#[path = "../../../checker/benches/support/wgl.rs"]
-mod wgl;
 
 mod etcd;
 mod etcd_model;

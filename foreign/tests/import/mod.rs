@@ -1,4 +1,4 @@
-//! Other tools' histories: what is read, judged and written again.
+//! Importing, checking and exporting other tools' histories.
 
 mod by_hand;
 mod etcd;

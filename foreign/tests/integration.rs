@@ -1,0 +1,7 @@
+//! All integration tests of this crate, in one executable.
+
+mod generic;
+mod import;
+mod oracle;
+#[path = "../../checker/benches/support/wgl.rs"]
+mod wgl;
