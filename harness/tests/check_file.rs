@@ -93,14 +93,14 @@ fn verdicts_and_exit_codes() {
     let usage = [
         (
             vec!["wrong.edn"],
-            "wrong.edn: line 2, column 2: no type :begin",
+            "wrong.edn: line 2, column 2: unknown type :begin",
         ),
         (vec!["notes.txt"], "--format"),
         (vec!["missing.edn"], "missing.edn is not there"),
-        (vec!["fresh.edn", "--model", "queue"], "leave --model out"),
+        (vec!["fresh.edn", "--model", "queue"], "omit --model"),
         (
             vec!["fresh.edn", "--format", "jepsen"],
-            "there are history-jsonl",
+            "expected one of history-jsonl",
         ),
         (vec!["fresh.edn", "--write"], "run directories"),
         (vec![".", "--threads", "2"], "--threads"),

@@ -1,7 +1,7 @@
-//! Loads puts and gets of an etcd-like store from a file into a compact form.
+//! Loads the puts and gets of an etcd-like store into a compact form.
 //!
-//! The format is `compact-jsonl`, with revisions and one object a line. Whatever else a file holds
-//! is left to the reader that keeps records, and says what is wrong where.
+//! The input is `compact-jsonl` with revisions, one object per line. Any other input is left to the full
+//! reader, which keeps records and reports errors with their position.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -45,9 +45,9 @@ enum Scalar<'a> {
 
 impl<'de: 'a, 'a> Deserialize<'de> for Scalar<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Either;
+        struct ScalarVisitor;
 
-        impl<'de> Visitor<'de> for Either {
+        impl<'de> Visitor<'de> for ScalarVisitor {
             type Value = Scalar<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -73,7 +73,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Scalar<'a> {
             }
         }
 
-        deserializer.deserialize_any(Either)
+        deserializer.deserialize_any(ScalarVisitor)
     }
 }
 
@@ -90,8 +90,7 @@ impl Scalar<'_> {
     }
 }
 
-/// Reads a file of puts and gets with revisions; none where it is something else, or malformed, or
-/// cut short.
+/// Reads a file of puts and gets with revisions. Returns `None` for any other, malformed or truncated file.
 pub fn bare(mut input: impl BufRead) -> io::Result<Option<Dense>> {
     let mut dense = Dense::default();
     let mut line = Vec::new();

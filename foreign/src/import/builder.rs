@@ -3,43 +3,43 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::{Atom, ImportError, Objects, Origin, Place};
+use super::{Atom, ImportError, Objects, Origin, Position};
 use crate::generic::Operation;
 
-/// What the end of an operation says.
-pub(super) enum End<Op> {
-    /// It happened before it returned.
+/// The outcome of an operation, according to its completion event.
+pub(super) enum Completion<Op> {
+    /// The operation took effect before it returned.
     Known(Op),
-    /// All of these happened before it returned, in any order.
+    /// All of these took effect before the return, in any order.
     All(Vec<Op>),
     Unknown(Op),
-    /// It may happen any number of times.
+    /// The operation may take effect any number of times.
     Repeated(Op),
-    /// It did not happen, or says nothing.
+    /// The operation did not take effect, or carries no information.
     Nothing,
 }
 
-struct Pending<Asked> {
+struct Pending<Request> {
     position: usize,
     call: u64,
-    asked: Asked,
+    request: Request,
 }
 
 /// Pairs each completion with its process's invocation.
-pub(super) struct Builder<Op, Asked> {
+pub(super) struct Builder<Op, Request> {
     operations: Vec<Option<Operation<Op>>>,
-    /// Further ones, each with the position of the one that it came with.
+    /// Additional operations, each with the position of the invocation that it belongs to.
     more: Vec<(usize, Operation<Op>)>,
     repeated: Vec<(usize, Operation<Op>)>,
     origins: Vec<Origin>,
     objects: Vec<u32>,
     names: Vec<Option<Atom>>,
     numbers: HashMap<Option<Atom>, u32>,
-    pending: HashMap<u64, Pending<Asked>>,
+    pending: HashMap<u64, Pending<Request>>,
     events: u64,
 }
 
-impl<Op: Clone, Asked> Builder<Op, Asked> {
+impl<Op: Clone, Request> Builder<Op, Request> {
     pub(super) fn new() -> Self {
         Self {
             operations: Vec::new(),
@@ -54,8 +54,12 @@ impl<Op: Clone, Asked> Builder<Op, Asked> {
         }
     }
 
-    /// The number of an object; nothing names the only one of a history.
-    pub(super) fn object(&mut self, name: Option<Atom>, place: Place) -> Result<u32, ImportError> {
+    /// Returns the index of the named object. The name is `None` if the history has a single object.
+    pub(super) fn object(
+        &mut self,
+        name: Option<Atom>,
+        place: Position,
+    ) -> Result<u32, ImportError> {
         let number = u32::try_from(self.names.len()).unwrap_or(u32::MAX);
         let mixed = self
             .names
@@ -80,16 +84,17 @@ impl<Op: Clone, Asked> Builder<Op, Asked> {
         &mut self,
         process: u64,
         object: u32,
-        asked: Asked,
-        place: Place,
+        request: Request,
+        place: Position,
     ) -> Result<(), ImportError> {
         let pending = Pending {
             position: self.operations.len(),
             call: self.events,
-            asked,
+            request,
         };
         if self.pending.insert(process, pending).is_some() {
-            let what = format!("process {process} invokes before its last operation completed");
+            let what =
+                format!("process {process} invokes an operation before its previous one completed");
             return Err(place.error(what));
         }
         self.operations.push(None);
@@ -106,57 +111,61 @@ impl<Op: Clone, Asked> Builder<Op, Asked> {
     pub(super) fn complete(
         &mut self,
         process: u64,
-        place: Place,
-        end: impl FnOnce(Asked) -> Result<End<Op>, ImportError>,
+        place: Position,
+        end: impl FnOnce(Request) -> Result<Completion<Op>, ImportError>,
     ) -> Result<(), ImportError> {
         let Some(Pending {
             position,
             call,
-            asked,
+            request,
         }) = self.pending.remove(&process)
         else {
             return Err(place.error(format!(
-                "process {process} completes what it did not invoke"
+                "process {process} completes an operation that it did not invoke"
             )));
         };
         let ret = self.events;
         self.events += 1;
-        let end = end(asked)?;
-        if !matches!(end, End::Nothing) {
+        let end = end(request)?;
+        if !matches!(end, Completion::Nothing) {
             self.origins[position].ret = Some(place.line);
         }
         self.place(position, call, Some(ret), end);
         Ok(())
     }
 
-    fn place(&mut self, position: usize, call: u64, ret: Option<u64>, end: End<Op>) {
+    fn place(&mut self, position: usize, call: u64, ret: Option<u64>, end: Completion<Op>) {
         let operation = |op, ret| Operation { op, call, ret };
         match end {
-            End::Known(op) => self.operations[position] = Some(operation(op, ret)),
-            End::Unknown(op) => self.operations[position] = Some(operation(op, None)),
-            End::All(all) => {
+            Completion::Known(op) => self.operations[position] = Some(operation(op, ret)),
+            Completion::Unknown(op) => self.operations[position] = Some(operation(op, None)),
+            Completion::All(all) => {
                 let all = all.into_iter().map(|op| (position, operation(op, ret)));
                 self.more.extend(all);
             }
-            End::Repeated(op) => self.repeated.push((position, operation(op, None))),
-            End::Nothing => {}
+            Completion::Repeated(op) => self.repeated.push((position, operation(op, None))),
+            Completion::Nothing => {}
         }
     }
 
-    /// The history; what is still pending is of unknown result.
+    /// Builds the history. Operations that are still pending have an unknown result.
     pub(super) fn finish(
         mut self,
-        unknown: impl Fn(Asked) -> End<Op>,
+        unknown: impl Fn(Request) -> Completion<Op>,
         cut: Option<ImportError>,
     ) -> Objects<Op> {
         for pending in std::mem::take(&mut self.pending).into_values() {
-            let end = unknown(pending.asked);
+            let end = unknown(pending.request);
             self.place(pending.position, pending.call, None, end);
         }
         for (position, operation) in self.repeated {
-            // Once for each operation on the object is as good as without end.
+            // One copy per operation on the object is equivalent to an unbounded number.
             let object = self.objects[position];
-            let times = self.objects.iter().filter(|one| **one == object).count();
+            let times = self
+                .objects
+                .iter()
+                .filter(|other| **other == object)
+                .count();
             let copies = std::iter::repeat_n((position, operation), times);
             self.more.extend(copies);
         }

@@ -1,19 +1,19 @@
-//! Puts and gets, one JSON object an operation: a form for benches and small tools.
+//! Puts and gets, one JSON object per operation: a format for benchmarks and small tools.
 //!
 //! `{"c":client,"call":ns,"ret":ns|null,"op":"put"|"get","k":key,"v":value|null,"mod":n|null,"rev":n|null}`
 //!
-//! `ret` is null where the result is unknown, `v` null where a get found nothing. `mod` is the
-//! revision of the value that a get saw, `rev` that of the store in the answer; a file without them
-//! is about plain registers. Keys are strings or integers, values integers or strings.
+//! `ret` is null if the result is unknown, and `v` is null if a get found nothing. `mod` is the revision
+//! of the value that a get returned, and `rev` is the store's revision in the response. A file without
+//! them describes plain registers. Keys and values are strings or integers.
 
 use std::io::BufRead;
 
 use serde::{Deserialize, Deserializer};
 
 use super::etcd_report::{EtcdHistory, Lines};
-use super::history::LEAST;
+use super::history::SMALLEST_INT;
 use super::json;
-use super::{Atom, History, ImportError, Objects, Origin, Place, Values};
+use super::{Atom, History, ImportError, Objects, Origin, Position, Values};
 use crate::generic::Operation;
 use crate::models::CasRegisterOp;
 use checker::history::{
@@ -76,11 +76,11 @@ impl Scalar {
     }
 }
 
-/// Reads a file whose operations carry revisions as one of etcd, others as registers by key.
+/// Reads a file as an etcd history if its operations have revisions, and otherwise as one register per key.
 pub fn compact_jsonl(input: impl BufRead) -> Result<History, ImportError> {
     let mut objects = json::Objects::new(input);
     let mut cut = None;
-    let mut lines: Vec<(Place, Line)> = Vec::new();
+    let mut lines: Vec<(Position, Line)> = Vec::new();
     let mut revisions: Option<bool> = None;
     while let Some((place, line)) = objects.next_until_cut::<Line>(&mut cut)? {
         if line.ret().is_some_and(|ret| ret < line.call) {
@@ -97,13 +97,13 @@ pub fn compact_jsonl(input: impl BufRead) -> Result<History, ImportError> {
         if line.ret().is_some() {
             let has = line.rev.is_some();
             if *revisions.get_or_insert(has) != has {
-                let what = "some answers have a revision rev and some have none: give all of \
-                            them, or none";
+                let what =
+                    "some responses have a revision rev and some do not: set it on all or none";
                 return Err(place.error(what));
             }
             let lacks_mod = line.op == Kind::Get && line.v.is_some() && line.mod_revision.is_none();
             if has && lacks_mod {
-                return Err(place.error("a get that saw a value needs its revision mod"));
+                return Err(place.error("a get that returned a value needs its revision mod"));
             }
         }
         lines.push((place, line));
@@ -116,7 +116,7 @@ pub fn compact_jsonl(input: impl BufRead) -> Result<History, ImportError> {
 }
 
 fn registers(
-    lines: Vec<(Place, Line)>,
+    lines: Vec<(Position, Line)>,
     cut: Option<ImportError>,
 ) -> Result<Objects<CasRegisterOp>, ImportError> {
     let mut all = Objects {
@@ -141,8 +141,10 @@ fn registers(
         });
         let value = match line.v.map(Scalar::atom) {
             None => None,
-            Some(Atom::Int(number)) if number < LEAST => {
-                return Err(place.error(format!("{number} is too low a number")));
+            Some(Atom::Int(number)) if number < SMALLEST_INT => {
+                return Err(
+                    place.error(format!("{number} is below the smallest supported integer"))
+                );
             }
             Some(Atom::Int(number)) => Some(number),
             Some(atom) => Some(all.values.intern(atom)),
@@ -165,7 +167,7 @@ fn registers(
     Ok(all)
 }
 
-fn etcd(lines: Vec<(Place, Line)>, cut: Option<ImportError>) -> EtcdHistory {
+fn etcd(lines: Vec<(Position, Line)>, cut: Option<ImportError>) -> EtcdHistory {
     let mut history = EtcdHistory {
         is_partial: true,
         cut,
@@ -192,11 +194,11 @@ fn etcd(lines: Vec<(Place, Line)>, cut: Option<ImportError>) -> EtcdHistory {
                     value: line.v.map_or_else(Bytes::default, Scalar::bytes),
                     ..PutRequest::default()
                 };
-                let answer = PutResponse {
+                let response = PutResponse {
                     header,
                     prev_kv: None,
                 };
-                (Request::Put(put), Response::Put(answer))
+                (Request::Put(put), Response::Put(response))
             }
             Kind::Get => {
                 let kvs: Vec<_> = line
@@ -209,7 +211,7 @@ fn etcd(lines: Vec<(Place, Line)>, cut: Option<ImportError>) -> EtcdHistory {
                     })
                     .into_iter()
                     .collect();
-                let answer = RangeResponse {
+                let response = RangeResponse {
                     header,
                     count: i64::from(!kvs.is_empty()),
                     kvs,
@@ -219,7 +221,7 @@ fn etcd(lines: Vec<(Place, Line)>, cut: Option<ImportError>) -> EtcdHistory {
                     key,
                     ..RangeRequest::default()
                 };
-                (Request::Range(range), Response::Range(answer))
+                (Request::Range(range), Response::Range(response))
             }
         };
         history.record(Record::Invoke(Invoke {

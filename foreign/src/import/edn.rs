@@ -2,9 +2,9 @@
 
 use std::io::BufRead;
 
-use super::{FORM_MAX, ImportError, Place};
+use super::{FORM_MAX, ImportError, Position};
 
-/// A value. Numbers that are no 64-bit integers, characters and symbols are kept as text.
+/// An EDN value. Characters, symbols and numbers other than 64-bit integers are kept as text.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Form {
     /// `nil`.
@@ -22,7 +22,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// What a map holds under a keyword, or a string of that name.
+    /// Looks up a map's entry by a keyword, or by a string with the same name.
     pub fn get(&self, keyword: &str) -> Option<&Form> {
         let Self::Map(entries) = self else {
             return None;
@@ -31,7 +31,7 @@ impl Form {
         entries.iter().find(is_it).map(|(_, value)| value)
     }
 
-    /// A keyword's name; JSON has strings for keywords.
+    /// The name of a keyword, or of a string, which is how JSON represents keywords.
     pub fn word(&self) -> Option<&str> {
         match self {
             Self::Keyword(name) | Self::String(name) => Some(name),
@@ -40,24 +40,24 @@ impl Form {
     }
 }
 
-/// Forms within each other, at most.
+/// The maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
 pub(super) struct Reader<R> {
     input: R,
-    place: Place,
-    /// Bytes left to the present form.
+    place: Position,
+    /// The number of bytes that the current form may still use.
     left: usize,
     /// Whether the file is one vector of forms.
     in_vector: bool,
     started: bool,
-    /// Whether it is JSON, which is EDN but for its colons and its null.
+    /// Whether the input is JSON, which parses as EDN apart from its colons and `null`.
     is_json: bool,
 }
 
 impl<R: BufRead> Reader<R> {
     pub(super) fn new(input: R) -> Self {
-        Self::at(input, Place { line: 1, column: 1 })
+        Self::at(input, Position { line: 1, column: 1 })
     }
 
     pub(super) fn of_json(input: R) -> Self {
@@ -67,8 +67,8 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// For a part of a file, which begins at this place.
-    pub(super) fn at(input: R, place: Place) -> Self {
+    /// Creates a reader for a fragment of a file that starts at `place`.
+    pub(super) fn at(input: R, place: Position) -> Self {
         Self {
             input,
             place,
@@ -79,19 +79,21 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// The next form of a part that has to hold it whole, or nothing at its end.
-    pub(super) fn one(&mut self) -> Result<Option<Form>, ImportError> {
+    /// Reads the next form of a fragment, or `None` at its end. An incomplete form is an error, not a truncation.
+    pub(super) fn next_in_fragment(&mut self) -> Result<Option<Form>, ImportError> {
         if self.skip_blank()?.is_none() {
             return Ok(None);
         }
-        self.due(0).map(Some).map_err(|error| ImportError {
-            is_cut: false,
-            ..error
-        })
+        self.required_form(0)
+            .map(Some)
+            .map_err(|error| ImportError {
+                is_cut: false,
+                ..error
+            })
     }
 
-    /// The next form, with its place. A file that is one vector or list is read as its elements.
-    pub(super) fn next_form(&mut self) -> Result<Option<(Place, Form)>, ImportError> {
+    /// The next form and its position. A file that is one vector or list is read as its elements.
+    pub(super) fn next_form(&mut self) -> Result<Option<(Position, Form)>, ImportError> {
         loop {
             self.left = FORM_MAX;
             let mut first = self.skip_blank()?;
@@ -120,11 +122,11 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// As [`Reader::next_form`], but a file that ends within a form only ends: `cut` says where.
+    /// Like [`Reader::next_form`], but on truncation returns `None` and stores the error in `cut`.
     pub(super) fn next_until_cut(
         &mut self,
         cut: &mut Option<ImportError>,
-    ) -> Result<Option<(Place, Form)>, ImportError> {
+    ) -> Result<Option<(Position, Form)>, ImportError> {
         match self.next_form() {
             Err(error) if error.is_cut => {
                 *cut = Some(error);
@@ -151,7 +153,7 @@ impl<R: BufRead> Reader<R> {
         };
         self.left = self.left.checked_sub(1).ok_or_else(|| {
             self.place
-                .error(format!("a form of more than {FORM_MAX} bytes"))
+                .error(format!("a form is longer than {FORM_MAX} bytes"))
         })?;
         self.input.consume(1);
         if byte == b'\n' {
@@ -179,13 +181,13 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// A form that must be there; what is discarded by `#_` is none.
-    fn due(&mut self, depth: usize) -> Result<Form, ImportError> {
+    /// Reads a required form, skipping any that `#_` discards.
+    fn required_form(&mut self, depth: usize) -> Result<Form, ImportError> {
         let place = self.place;
         loop {
             match self.skip_blank()? {
-                Some(byte @ (b']' | b')' | b'}')) => return Err(self.closes_nothing(byte)),
-                None => return Err(place.cut("the file ends where a form is due")),
+                Some(byte @ (b']' | b')' | b'}')) => return Err(self.unmatched(byte)),
+                None => return Err(place.cut("the file ends where a form is expected")),
                 Some(_) => {}
             }
             if let Some(form) = self.form(depth)? {
@@ -194,21 +196,21 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    fn closes_nothing(&self, byte: u8) -> ImportError {
+    fn unmatched(&self, byte: u8) -> ImportError {
         self.place
-            .error(format!("{:?} closes nothing", char::from(byte)))
+            .error(format!("unmatched {:?}", char::from(byte)))
     }
 
-    /// The form that begins here, or nothing where one is discarded.
+    /// Reads one form. Returns `None` if `#_` discards it.
     fn form(&mut self, depth: usize) -> Result<Option<Form>, ImportError> {
         if depth == DEPTH_MAX {
             return Err(self
                 .place
-                .error(format!("more than {DEPTH_MAX} forms within each other")));
+                .error(format!("forms are nested more than {DEPTH_MAX} deep")));
         }
         let place = self.place;
         Ok(Some(match self.skip_blank()? {
-            None => return Err(place.cut("the file ends where a form is due")),
+            None => return Err(place.cut("the file ends where a form is expected")),
             Some(b'"') => self.string()?,
             Some(b'[') => Form::Vector(self.until(b']', depth)?),
             Some(b'(') => Form::Vector(self.until(b')', depth)?),
@@ -219,28 +221,28 @@ impl<R: BufRead> Reader<R> {
                     Some(b'{') => Form::Set(self.until(b'}', depth)?),
                     Some(b'_') => {
                         self.take()?;
-                        self.due(depth + 1)?;
+                        self.required_form(depth + 1)?;
                         return Ok(None);
                     }
-                    // `##Inf` and its like.
+                    // `##Inf` and similar.
                     Some(b'#') => {
                         self.take()?;
                         Form::Symbol(self.atom()?)
                     }
-                    // A tag: what it makes of its form does not matter.
+                    // A tagged form: the tag is ignored.
                     _ => {
                         self.atom()?;
-                        self.due(depth + 1)?
+                        self.required_form(depth + 1)?
                     }
                 }
             }
             Some(b'^') => {
                 self.take()?;
-                self.due(depth + 1)?;
-                self.due(depth + 1)?
+                self.required_form(depth + 1)?;
+                self.required_form(depth + 1)?
             }
             Some(b'\\') => Form::Symbol(self.character()?),
-            Some(byte @ (b']' | b')' | b'}')) => return Err(self.closes_nothing(byte)),
+            Some(byte @ (b']' | b')' | b'}')) => return Err(self.unmatched(byte)),
             Some(_) => classify(self.atom()?),
         }))
     }
@@ -252,7 +254,7 @@ impl<R: BufRead> Reader<R> {
         while let Some(key) = all.next() {
             let value = all
                 .next()
-                .ok_or_else(|| place.error("a key without value"))?;
+                .ok_or_else(|| place.error("a map key has no value"))?;
             entries.push((key, value));
         }
         Ok(entries)
@@ -281,7 +283,7 @@ impl<R: BufRead> Reader<R> {
                     return Ok(all);
                 }
                 None => {
-                    return Err(place.cut("the file ends before what opens here is closed"));
+                    return Err(place.cut("the file ends before this bracket is closed"));
                 }
                 Some(_) => all.extend(self.form(depth + 1)?),
             }
@@ -293,8 +295,8 @@ impl<R: BufRead> Reader<R> {
         let bytes = self.atom_bytes()?;
         if bytes.is_empty() {
             return Err(match self.take()? {
-                None => place.cut("the file ends where a form is due"),
-                Some(_) => place.error("a form is due here"),
+                None => place.cut("the file ends where a form is expected"),
+                Some(_) => place.error("expected a form"),
             });
         }
         String::from_utf8(bytes).map_err(|_| place.error("not UTF-8"))
@@ -324,13 +326,12 @@ impl<R: BufRead> Reader<R> {
                 Some(byte) => bytes.push(byte),
             }
         }
-        let text =
-            String::from_utf8(bytes).map_err(|_| place.error("a string that is not UTF-8"))?;
+        let text = String::from_utf8(bytes).map_err(|_| place.error("the string is not UTF-8"))?;
         Ok(Form::String(text))
     }
 
     /// The four digits of `\u0000`.
-    fn unit(&mut self, place: Place) -> Result<u16, ImportError> {
+    fn utf16_unit(&mut self, place: Position) -> Result<u16, ImportError> {
         let mut code = 0;
         for _ in 0..4 {
             let byte = self
@@ -339,7 +340,8 @@ impl<R: BufRead> Reader<R> {
             let digit = char::from(byte)
                 .to_digit(16)
                 .and_then(|digit| u16::try_from(digit).ok());
-            code = code * 16 + digit.ok_or_else(|| place.error("four digits are due"))?;
+            code =
+                code * 16 + digit.ok_or_else(|| place.error("expected four hexadecimal digits"))?;
         }
         Ok(code)
     }
@@ -354,13 +356,13 @@ impl<R: BufRead> Reader<R> {
             Some(b'f') => '\u{c}',
             Some(byte @ (b'"' | b'\\' | b'/')) => char::from(byte),
             Some(b'u') => {
-                let first = self.unit(place)?;
+                let first = self.utf16_unit(place)?;
                 let mut units = vec![first];
                 if (0xd800..0xdc00).contains(&first) {
                     if (self.take()?, self.take()?) != (Some(b'\\'), Some(b'u')) {
-                        return Err(place.error("half of a character: its other half is due next"));
+                        return Err(place.error("expected the second half of a surrogate pair"));
                     }
-                    units.push(self.unit(place)?);
+                    units.push(self.utf16_unit(place)?);
                 }
                 let mut all = char::decode_utf16(units);
                 match all.next() {
@@ -369,7 +371,7 @@ impl<R: BufRead> Reader<R> {
                 }
             }
             None => return Err(place.cut("the file ends within a string")),
-            Some(_) => return Err(place.error("an unknown escape")),
+            Some(_) => return Err(place.error("unknown escape sequence")),
         })
     }
 }

@@ -1,10 +1,10 @@
-//! The events of clients, in each of the ways that Jepsen and its relatives write them.
+//! Parses client events in the formats of Jepsen and related tools.
 
 use std::io::BufRead;
 
 use super::edn::{Form, Reader};
 use super::log::{self, LogLines};
-use super::{Format, ImportError, Place};
+use super::{Format, ImportError, Position};
 
 /// The values of `:f` in the workloads that can be checked.
 pub(super) const CLIENT_FUNCTIONS: [&str; 10] = [
@@ -17,7 +17,7 @@ pub(super) fn is_nemesis(process: &str) -> bool {
 
 /// One event of a client.
 pub(super) struct Event {
-    pub place: Place,
+    pub place: Position,
     pub process: u64,
     pub kind: Kind,
     pub f: String,
@@ -41,7 +41,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn of(name: &str, place: Place) -> Result<Self, ImportError> {
+    pub(super) fn of(name: &str, place: Position) -> Result<Self, ImportError> {
         Ok(match name {
             "invoke" => Self::Invoke,
             "ok" => Self::Ok,
@@ -49,7 +49,7 @@ impl Kind {
             "info" => Self::Info,
             other => {
                 return Err(place.error(format!(
-                    "no type :{other} is known: :invoke, :ok, :fail or :info is due here"
+                    "unknown type :{other}: expected :invoke, :ok, :fail or :info"
                 )));
             }
         })
@@ -77,11 +77,11 @@ fn maps(
     let mut cut = None;
     while let Some((place, form)) = reader.next_until_cut(&mut cut)? {
         let Form::Map(_) = form else {
-            return Err(place.error("an event is due here: a map with :process, :type and :f"));
+            return Err(place.error("expected an event: a map with :process, :type and :f"));
         };
         let process = match form.get("process") {
             Some(&Form::Int(process)) => u64::try_from(process).ok(),
-            // Some write JSON whose numbers are text.
+            // Some tools write JSON numbers as strings.
             Some(Form::String(name)) if name.parse::<u64>().is_ok() => name.parse().ok(),
             Some(Form::Keyword(name) | Form::String(name)) => {
                 if is_nemesis(name) || !is_client_event(&form) {
@@ -96,17 +96,17 @@ fn maps(
         let process = process
             .ok_or_else(|| place.error("an event needs a :process, a number or a keyword"))?;
         let word = |name: &str| form.get(name).and_then(Form::word);
-        let due = |name: &str| place.error(format!("an event needs a keyword :{name}"));
+        let require = |name: &str| place.error(format!("an event needs a keyword :{name}"));
         let value = form.get("value").cloned().unwrap_or(Form::Nil);
         let event = Event {
             place,
             process,
-            kind: Kind::of(word("type").ok_or_else(|| due("type"))?, place)?,
+            kind: Kind::of(word("type").ok_or_else(|| require("type"))?, place)?,
             f: match word("f") {
                 Some(f) => f.to_owned(),
-                // Elle does not ask for it.
+                // Elle does not require `:f`.
                 None if is_transaction(&value) => "txn".to_owned(),
-                None => return Err(due("f")),
+                None => return Err(require("f")),
             },
             value,
             error: form.get("error").filter(|e| **e != Form::Nil).cloned(),

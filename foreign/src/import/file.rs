@@ -8,15 +8,15 @@ use checker::history::{self, ObservationRecord, StreamRecord as _, is_tar, read_
 use super::compact_jsonl::compact_jsonl;
 use super::log::has_event;
 use super::{
-    Format, History, ImportError, Place, etcd_report, jepsen, own_jsonl, porcupine_kv, unreadable,
-    workload, wrong,
+    Format, History, ImportError, Position, etcd_report, jepsen, own_jsonl, porcupine_kv,
+    unreadable, workload, wrong,
 };
 use crate::Error;
 
-/// The histories in a run directory of Jepsen, the best first.
+/// The history files in a Jepsen run directory, in order of preference.
 pub const OF_JEPSEN: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"];
 
-/// The history in a run directory of Jepsen, if it is one.
+/// Finds the history file, if `dir` is a Jepsen run directory.
 pub fn of_jepsen(dir: &Path) -> Option<PathBuf> {
     let mut files = OF_JEPSEN
         .into_iter()
@@ -24,8 +24,8 @@ pub fn of_jepsen(dir: &Path) -> Option<PathBuf> {
     files.find(|path| path.is_file())
 }
 
-/// Reads a file, or the directory of a report, in the format given or recognised by content. Beside a
-/// `history.jsonl`, an `observations.jsonl` is read too.
+/// Reads a file or report directory, detecting the format unless one is passed. An `observations.jsonl`
+/// next to a `history.jsonl` is also read.
 pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History), Error> {
     let recorded = of_jepsen(path);
     let path = recorded.as_deref().unwrap_or(path);
@@ -47,7 +47,7 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
     Ok((format, history))
 }
 
-/// Reads the text that `open` begins anew each time. `path` is what it is called.
+/// Reads a history from `open`, which must return the input from its start on each call. `path` is for messages.
 pub fn read_from<R: BufRead>(
     path: &Path,
     open: impl Fn() -> io::Result<R>,
@@ -65,14 +65,14 @@ pub fn read_from<R: BufRead>(
         }
     };
     let again = || {
-        let start = Place { line: 1, column: 1 };
+        let start = Position { line: 1, column: 1 };
         open().map_err(|error| start.error(error.to_string()))
     };
     let history = read(again, format).map_err(|error| wrong(path, error))?;
     Ok((format, history))
 }
 
-/// Reads bytes in any format; for those who have no file, such as fuzzers.
+/// Reads a history from memory, for callers such as fuzzers.
 pub fn read_bytes(bytes: &[u8], format: Format) -> Result<History, ImportError> {
     read(|| Ok(bytes), format)
 }
@@ -81,7 +81,7 @@ pub fn read_bytes(bytes: &[u8], format: Format) -> Result<History, ImportError> 
 pub const PREFIX_BYTES: usize = 64 << 10;
 
 /// Detects the format of a file by its first [`PREFIX_BYTES`].
-/// The error: why it is not recognised, and what to do.
+/// The error says why it is not recognised, and what to do.
 pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
     let text = String::from_utf8_lossy(&prefix[..prefix.len().min(PREFIX_BYTES)]);
     let start = text.trim_start();
@@ -89,17 +89,17 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
     let not_it = match start {
         "" => "it is empty",
         _ if start.starts_with('<') => {
-            "it is a page, not the records: give the directory that it is in"
+            "it is an HTML page, not a history: pass the directory that contains it"
         }
         _ if is_tar(prefix) => "it is an archive: unpack it first",
         _ if start.starts_with("JEPSEN") => {
-            "it is Jepsen's binary form: give the history.edn or history.txt beside it"
+            "it is Jepsen's binary format: pass the history.edn or history.txt next to it"
         }
         _ if start.starts_with("{:")
             && start.contains(":valid?")
             && !start.contains(":process") =>
         {
-            "it is Jepsen's verdict: give the history.edn beside it"
+            "it is Jepsen's verdict: pass the history.edn next to it"
         }
         _ => "",
     };
@@ -124,13 +124,15 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
         if has("process") && has("type") {
             return Ok(Format::JepsenJson);
         }
-        return Err(unrecognised(
-            "it is JSON, but none of the kinds that are known",
-        ));
+        return Err(unrecognised("it is JSON, but not in a known format"));
     }
     let is_edn = start.starts_with(['{', '[', '(', '#', ';']);
-    if is_edn && [":process", ":invoke"].iter().any(|one| text.contains(one)) {
-        // Only Porcupine's events name their key beside the value.
+    if is_edn
+        && [":process", ":invoke"]
+            .iter()
+            .any(|keyword| text.contains(keyword))
+    {
+        // Only Porcupine's events have a separate `:key`.
         let first = start.find('}').map_or(start, |end| &start[..end]);
         return Ok(
             if first.contains(":key ") && !first.contains(":type :invoke, :f :txn") {
@@ -144,16 +146,15 @@ pub fn recognise(prefix: &[u8]) -> Result<Format, String> {
     if text.lines().any(|line| is_logged(line) || has_event(line)) {
         return Ok(Format::JepsenLog);
     }
-    Err(unrecognised("its beginning is of no kind that is known"))
+    Err(unrecognised("it does not start like any known format"))
 }
 
 fn unrecognised(what: &str) -> String {
     let names = Format::ALL.map(Format::name).join(", ");
-    format!("{what}: say which it is with --format, one of {names}")
+    format!("{what}: pass --format with one of {names}")
 }
 
-/// Reads a file's history. `open` begins it anew: Jepsen's are read twice, since their first operations
-/// tell what they are about.
+/// Reads a history. `open` restarts the input: a Jepsen history is read twice, first to detect its workload.
 pub(super) fn read<R: BufRead>(
     open: impl Fn() -> Result<R, ImportError>,
     format: Format,

@@ -1,4 +1,4 @@
-//! The formats of histories, by name.
+//! The supported history formats and their names.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ pub enum Format {
     JepsenLog,
     JepsenJson,
     PorcupineKv,
-    /// Puts and gets, one JSON object an operation.
+    /// Puts and gets, one JSON object per operation.
     CompactJsonl,
     /// A report of etcd's `tests/robustness`: the directory, or one client's `operations.json`.
     EtcdRobustness,
@@ -30,7 +30,7 @@ impl Format {
         Self::EtcdRobustness,
     ];
 
-    /// The name, as in flags.
+    /// The name used in command-line flags.
     pub fn name(self) -> &'static str {
         match self {
             Self::HistoryJsonl => "history-jsonl",
@@ -59,7 +59,7 @@ impl FromStr for Format {
             .find(|format| format.name() == text)
             .ok_or_else(|| {
                 let names = Self::ALL.map(Self::name).join(", ");
-                format!("no format {text:?}; there are {names}")
+                format!("unknown format {text:?}; expected one of {names}")
             })
     }
 }

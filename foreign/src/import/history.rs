@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::fmt;
 
 use super::edn::Form;
-use super::{EtcdHistory, ImportError, Place};
+use super::{EtcdHistory, ImportError, Position};
 use crate::generic::Operation;
 use crate::models::{Access, CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
-/// A history, by the kind of object that it is about.
+/// An imported history, by type of object.
 #[derive(Clone, Debug, PartialEq)]
 pub enum History {
     /// Registers: reads, writes, compare-and-set.
@@ -29,23 +29,23 @@ pub enum History {
 /// A history of one or more objects of one kind, which are independent of each other.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Objects<Op> {
-    /// The operations, by call. Times are the ranks of events in the file.
+    /// The operations, in call order. Times are the ranks of events in the file.
     pub operations: Vec<Operation<Op>>,
-    /// Where each of them stands in the file.
+    /// Each operation's location in the file.
     pub origins: Vec<Origin>,
-    /// Which object each of them is about, as an index into `names`.
+    /// Each operation's object, as an index into `names`.
     pub objects: Vec<u32>,
     /// The objects' names, by first appearance; the only object of a history may have none.
     pub names: Vec<Option<Atom>>,
     /// Values that are not integers.
     pub values: Values,
-    /// Operations left out, because they failed or say nothing.
+    /// The number of operations left out because they failed or carry no information.
     pub left_out: u64,
-    /// Set if the file ends where more is due: then this is a prefix of a history.
+    /// Set if the file is truncated, which makes this a prefix of a history.
     pub cut: Option<ImportError>,
 }
 
-/// Where an operation stands in its file.
+/// An operation's location in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub process: u64,
@@ -64,26 +64,26 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A scalar, as keys and elements are.
+/// A scalar key or element.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Atom {
     Int(i64),
     Text(String),
     /// A keyword, without its colon.
     Keyword(String),
-    /// Any other atom, as it is written: numbers that are no 64-bit integers, symbols.
+    /// Any other atom, verbatim: a symbol, or a number that is not a 64-bit integer.
     Symbol(String),
 }
 
 impl Atom {
-    pub(super) fn of(form: &Form, place: Place) -> Result<Self, ImportError> {
+    pub(super) fn of(form: &Form, place: Position) -> Result<Self, ImportError> {
         match form {
             Form::Int(number) => Ok(Self::Int(*number)),
             Form::String(text) => Ok(Self::Text(text.clone())),
             Form::Keyword(name) => Ok(Self::Keyword(name.clone())),
             Form::Symbol(text) => Ok(Self::Symbol(text.clone())),
             Form::Bool(value) => Ok(Self::Symbol(value.to_string())),
-            _ => Err(place.error("a number, string or keyword is due here")),
+            _ => Err(place.error("expected a number, string or keyword")),
         }
     }
 }
@@ -111,30 +111,30 @@ impl fmt::Display for Atom {
     }
 }
 
-/// Numbers for values that are not integers: models know integers only. They begin at the least of
-/// 64 bits.
+/// Maps non-integer values to integers, since models only handle integers. The assigned numbers count up
+/// from `i64::MIN`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Values {
     atoms: Vec<Atom>,
     numbers: HashMap<Atom, i64>,
 }
 
-/// The least integer that is taken for itself: lower ones stand for other values, 2^32 at most.
-pub(super) const LEAST: i64 = i64::MIN + (1 << 32);
+/// The smallest integer that represents itself. The 2^32 below it are reserved for non-integer values.
+pub(super) const SMALLEST_INT: i64 = i64::MIN + (1 << 32);
 
 impl Values {
-    /// The number that stands for a value.
-    pub(super) fn number(&mut self, form: &Form, place: Place) -> Result<i64, ImportError> {
+    /// Maps a value to its number.
+    pub(super) fn number(&mut self, form: &Form, place: Position) -> Result<i64, ImportError> {
         match Atom::of(form, place)? {
-            Atom::Int(number) if number < LEAST => {
-                Err(place.error(format!("{number} is too low a number")))
+            Atom::Int(number) if number < SMALLEST_INT => {
+                Err(place.error(format!("{number} is below the smallest supported integer")))
             }
             Atom::Int(number) => Ok(number),
             atom => Ok(self.intern(atom)),
         }
     }
 
-    /// The number that stands for a value that is not an integer.
+    /// Maps a non-integer value to its number.
     pub(super) fn intern(&mut self, atom: Atom) -> i64 {
         if let Some(number) = self.numbers.get(&atom) {
             return *number;
@@ -145,7 +145,7 @@ impl Values {
         number
     }
 
-    /// The value that a number stands for.
+    /// Maps a number back to its value.
     pub fn atom(&self, number: i64) -> Atom {
         usize::try_from(number.wrapping_sub(i64::MIN).cast_unsigned())
             .ok()
@@ -156,7 +156,7 @@ impl Values {
 }
 
 impl History {
-    /// The kind, as in tables and `--model`.
+    /// The name of the object type, as used by `--model`.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Registers(_) => "cas-register",
@@ -171,7 +171,7 @@ impl History {
         }
     }
 
-    /// How many operations there are.
+    /// The number of operations.
     pub fn len(&self) -> usize {
         match self {
             Self::Registers(all) => all.operations.len(),
@@ -186,12 +186,11 @@ impl History {
         }
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Where and how the file was cut short, if it was.
+    /// The truncation error, if the file is truncated.
     pub fn cut(&self) -> Option<&ImportError> {
         match self {
             Self::Registers(all) => all.cut.as_ref(),
@@ -211,12 +210,12 @@ impl History {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub process: u64,
-    /// When it was invoked, as a rank among the events of the file.
+    /// The invocation time, as a rank among the file's events.
     pub call: u64,
-    /// When it completed, likewise; nothing if it never did.
+    /// The completion time, as a rank; `None` if it never completed.
     pub ret: Option<u64>,
     pub outcome: TransactionOutcome,
-    /// What it did. Reads of one that did not succeed are without values.
+    /// The transaction's operations. Reads have values only if it succeeded.
     pub ops: Vec<MicroOp>,
 }
 
@@ -235,17 +234,17 @@ pub enum MicroOp {
     Append { key: Atom, value: Atom },
     Read {
         key: Atom,
-        /// Its elements. Nothing if they are not known: a list that is not there reads as empty.
+        /// The list's elements, or `None` if unknown. A missing list reads as empty.
         values: Option<Vec<Atom>>,
     },
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transactions {
-    /// The transactions, by call.
+    /// The transactions, in call order.
     pub transactions: Vec<Transaction>,
-    /// Where each of them stands in the file.
+    /// Each transaction's location in the file.
     pub origins: Vec<Origin>,
-    /// Set if the file ends where more is due: then this is a prefix of a history.
+    /// Set if the file is truncated, which makes this a prefix of a history.
     pub cut: Option<ImportError>,
 }

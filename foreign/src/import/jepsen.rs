@@ -2,12 +2,12 @@
 
 use std::io::BufRead;
 
-use super::builder::{Builder, End};
+use super::builder::{Builder, Completion};
 use super::edn::Form;
 use super::events::{Event, Kind, events};
 use super::transactions::list_append;
 use super::workload::{access, keyed, tuple, untupled};
-use super::{Atom, Format, History, ImportError, Objects, Place, Values, Workload};
+use super::{Atom, Format, History, ImportError, Objects, Position, Values, Workload};
 use crate::models::{Access, CasRegisterOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
 /// Reads a history of one workload: events such as
@@ -39,147 +39,154 @@ pub fn jepsen_log(input: impl BufRead) -> Result<Objects<CasRegisterOp>, ImportE
     objects(input, Format::JepsenLog, "register")
 }
 
-/// A key, if there is one, and what is asked under it.
-type Keyed<'a, Asked> = (Option<&'a Form>, Asked);
+/// A request, with its key if it has one.
+type Keyed<'a, Request> = (Option<&'a Form>, Request);
 
-/// An object's operations in Jepsen's words.
-trait Jepsen: Clone {
-    /// A request, without its answer.
-    type Asked;
+/// An operation type that can be parsed from Jepsen events.
+trait FromJepsen: Clone {
+    /// A request, without its result.
+    type Request;
 
-    /// The request, and the key that it names.
-    fn asked<'a>(
+    /// Parses an invocation into a request and its key. Returns `None` if `f` is not an operation of this type.
+    fn request<'a>(
         f: &str,
         value: &'a Form,
         values: &mut Values,
-        place: Place,
-    ) -> Result<Option<Keyed<'a, Self::Asked>>, ImportError>;
+        place: Position,
+    ) -> Result<Option<Keyed<'a, Self::Request>>, ImportError>;
 
-    /// What its end says. The value is that of one object.
+    /// Interprets an `:ok` or `:fail` completion. `value` is the event's value without the key.
     fn end(
-        asked: Self::Asked,
+        request: Self::Request,
         event: &Event,
         value: &Form,
         values: &mut Values,
-    ) -> Result<End<Self>, ImportError>;
+    ) -> Result<Completion<Self>, ImportError>;
 
-    /// What a request with unknown result says.
-    fn unknown(asked: Self::Asked) -> End<Self>;
+    /// Interprets a request with an unknown result.
+    fn unknown(request: Self::Request) -> Completion<Self>;
 }
 
-fn objects<Op: Jepsen>(
+fn objects<Op: FromJepsen>(
     input: impl BufRead,
     format: Format,
     what: &str,
 ) -> Result<Objects<Op>, ImportError> {
-    let mut builder: Builder<Op, (bool, Op::Asked)> = Builder::new();
+    let mut builder: Builder<Op, (bool, Op::Request)> = Builder::new();
     let mut values = Values::default();
     let cut = events(input, format, |event| {
         let place = event.place;
         if event.kind == Kind::Invoke {
-            let Some((key, asked)) = Op::asked(&event.f, &event.value, &mut values, place)? else {
+            let Some((key, request)) = Op::request(&event.f, &event.value, &mut values, place)?
+            else {
                 return Err(place.error(format!(
-                    "no operation :{} of a {what} is known: the file's first operations are of \
-                     a {what}, and a file holds one workload",
+                    "unknown operation :{} for a {what}: the file starts with operations on \
+                     a {what}, and must contain only one workload",
                     event.f
                 )));
             };
             let key = key.map(|key| Atom::of(key, place)).transpose()?;
             let has_key = key.is_some();
             let object = builder.object(key, place)?;
-            builder.invoke(event.process, object, (has_key, asked), place)?;
+            builder.invoke(event.process, object, (has_key, request), place)?;
             return Ok(true);
         }
-        builder.complete(event.process, place, |(has_key, asked)| {
+        builder.complete(event.process, place, |(has_key, request)| {
             if event.kind == Kind::Info {
-                return Ok(Op::unknown(asked));
+                return Ok(Op::unknown(request));
             }
             let value = if has_key {
                 untupled(&event.value)
             } else {
                 &event.value
             };
-            Op::end(asked, &event, value, &mut values)
+            Op::end(request, &event, value, &mut values)
         })?;
         Ok(true)
     })?;
-    let mut all = builder.finish(|(_, asked)| Op::unknown(asked), cut);
+    let mut all = builder.finish(|(_, request)| Op::unknown(request), cut);
     all.values = values;
     Ok(all)
 }
 
 /// A value that may be nil.
-fn maybe(form: &Form, values: &mut Values, place: Place) -> Result<Option<i64>, ImportError> {
+fn optional_value(
+    form: &Form,
+    values: &mut Values,
+    place: Position,
+) -> Result<Option<i64>, ImportError> {
     match form {
         Form::Nil => Ok(None),
         other => values.number(other, place).map(Some),
     }
 }
 
-/// The `:error` of a compare-and-set that failed because it saw another value, as Jepsen's test of
-/// etcd names it. A failure alone says that nothing was written, and not why.
+/// The `:error` that Jepsen's etcd test sets on a compare-and-set whose comparison failed. A `:fail`
+/// without it only means that nothing was written.
 pub(crate) const OTHER_VALUE: &str = "did-not-succeed";
 
-/// What is asked of a register.
-enum OfRegister {
+enum RegisterRequest {
     Read,
     Write(Option<i64>),
     Cas(Option<i64>, Option<i64>),
 }
 
-impl Jepsen for CasRegisterOp {
-    type Asked = OfRegister;
+impl FromJepsen for CasRegisterOp {
+    type Request = RegisterRequest;
 
-    fn asked<'a>(
+    fn request<'a>(
         f: &str,
         value: &'a Form,
         values: &mut Values,
-        place: Place,
-    ) -> Result<Option<Keyed<'a, OfRegister>>, ImportError> {
+        place: Position,
+    ) -> Result<Option<Keyed<'a, RegisterRequest>>, ImportError> {
         let (key, value) = match (f, tuple(value)) {
             ("read" | "write", Some((key, value))) => (Some(key), value),
             ("cas", Some((key, value))) if tuple(value).is_some() => (Some(key), value),
             _ => (None, value),
         };
-        let asked = match f {
-            "read" => OfRegister::Read,
-            "write" => OfRegister::Write(maybe(value, values, place)?),
+        let request = match f {
+            "read" => RegisterRequest::Read,
+            "write" => RegisterRequest::Write(optional_value(value, values, place)?),
             "cas" => {
                 let Some((from, to)) = tuple(value) else {
                     return Err(place.error("a :cas needs a pair of values, [old new]"));
                 };
-                OfRegister::Cas(maybe(from, values, place)?, maybe(to, values, place)?)
+                RegisterRequest::Cas(
+                    optional_value(from, values, place)?,
+                    optional_value(to, values, place)?,
+                )
             }
             _ => return Ok(None),
         };
-        Ok(Some((key, asked)))
+        Ok(Some((key, request)))
     }
 
     fn end(
-        asked: OfRegister,
+        request: RegisterRequest,
         event: &Event,
         value: &Form,
         values: &mut Values,
-    ) -> Result<End<Self>, ImportError> {
-        let cas = |from, to, done| End::Known(Self::Cas { from, to, done });
-        Ok(match (event.kind, asked) {
-            (Kind::Ok, OfRegister::Read) => {
-                End::Known(Self::Read(maybe(value, values, event.place)?))
+    ) -> Result<Completion<Self>, ImportError> {
+        let cas = |from, to, done| Completion::Known(Self::Cas { from, to, done });
+        Ok(match (event.kind, request) {
+            (Kind::Ok, RegisterRequest::Read) => {
+                Completion::Known(Self::Read(optional_value(value, values, event.place)?))
             }
-            (Kind::Ok, OfRegister::Write(value)) => End::Known(Self::Write(value)),
-            (Kind::Ok, OfRegister::Cas(from, to)) => cas(from, to, Some(true)),
-            (_, OfRegister::Cas(from, to)) if event.is_error(OTHER_VALUE) => {
+            (Kind::Ok, RegisterRequest::Write(value)) => Completion::Known(Self::Write(value)),
+            (Kind::Ok, RegisterRequest::Cas(from, to)) => cas(from, to, Some(true)),
+            (_, RegisterRequest::Cas(from, to)) if event.is_error(OTHER_VALUE) => {
                 cas(from, to, Some(false))
             }
-            _ => End::Nothing,
+            _ => Completion::Nothing,
         })
     }
 
-    fn unknown(asked: OfRegister) -> End<Self> {
-        match asked {
-            OfRegister::Read => End::Nothing,
-            OfRegister::Write(value) => End::Unknown(Self::Write(value)),
-            OfRegister::Cas(from, to) => End::Unknown(Self::Cas {
+    fn unknown(request: RegisterRequest) -> Completion<Self> {
+        match request {
+            RegisterRequest::Read => Completion::Nothing,
+            RegisterRequest::Write(value) => Completion::Unknown(Self::Write(value)),
+            RegisterRequest::Cas(from, to) => Completion::Unknown(Self::Cas {
                 from,
                 to,
                 done: None,
@@ -188,57 +195,59 @@ impl Jepsen for CasRegisterOp {
     }
 }
 
-/// A version and what stands beside it.
-fn versioned(value: &Form, place: Place) -> Result<(Option<i64>, &Form), ImportError> {
+/// Splits `[version value]`.
+fn versioned(value: &Form, place: Position) -> Result<(Option<i64>, &Form), ImportError> {
     match tuple(value) {
         Some((&Form::Int(version), value)) => Ok((Some(version), value)),
         Some((Form::Nil, value)) => Ok((None, value)),
-        _ => Err(place.error("[version value] is due here, as in the operations before")),
+        _ => Err(place.error("expected [version value], as in the earlier operations")),
     }
 }
 
-impl Jepsen for VersionedOp {
-    type Asked = OfRegister;
+impl FromJepsen for VersionedOp {
+    type Request = RegisterRequest;
 
-    fn asked<'a>(
+    fn request<'a>(
         f: &str,
         value: &'a Form,
         values: &mut Values,
-        place: Place,
-    ) -> Result<Option<Keyed<'a, OfRegister>>, ImportError> {
+        place: Position,
+    ) -> Result<Option<Keyed<'a, RegisterRequest>>, ImportError> {
         let (key, value) = keyed(value);
         let (_, value) = versioned(value, place)?;
-        // Without a key and a version, it is asked like any register.
-        let asked = CasRegisterOp::asked(f, value, values, place)?;
-        Ok(asked.map(|(_, asked)| (key, asked)))
+        // Without its key and version, this is an ordinary register request.
+        let request = CasRegisterOp::request(f, value, values, place)?;
+        Ok(request.map(|(_, request)| (key, request)))
     }
 
     fn end(
-        asked: OfRegister,
+        request: RegisterRequest,
         event: &Event,
         value: &Form,
         values: &mut Values,
-    ) -> Result<End<Self>, ImportError> {
+    ) -> Result<Completion<Self>, ImportError> {
         if event.kind != Kind::Ok {
-            return Ok(match asked {
-                OfRegister::Cas(from, to) if event.is_error(OTHER_VALUE) => End::Known(Self::Cas {
-                    version: None,
-                    from,
-                    to,
-                    done: Some(false),
-                }),
-                _ => End::Nothing,
+            return Ok(match request {
+                RegisterRequest::Cas(from, to) if event.is_error(OTHER_VALUE) => {
+                    Completion::Known(Self::Cas {
+                        version: None,
+                        from,
+                        to,
+                        done: Some(false),
+                    })
+                }
+                _ => Completion::Nothing,
             });
         }
         let (version, seen) = versioned(value, event.place)?;
-        Ok(End::Known(match asked {
-            OfRegister::Read => match (version, maybe(seen, values, event.place)?) {
-                // A key that is not there has no version.
+        Ok(Completion::Known(match request {
+            RegisterRequest::Read => match (version, optional_value(seen, values, event.place)?) {
+                // A missing key has no version.
                 (None, None) => Self::Read(Some(0), None),
                 (version, seen) => Self::Read(version, seen),
             },
-            OfRegister::Write(value) => Self::Write(version, value),
-            OfRegister::Cas(from, to) => Self::Cas {
+            RegisterRequest::Write(value) => Self::Write(version, value),
+            RegisterRequest::Cas(from, to) => Self::Cas {
                 version,
                 from,
                 to,
@@ -247,11 +256,11 @@ impl Jepsen for VersionedOp {
         }))
     }
 
-    fn unknown(asked: OfRegister) -> End<Self> {
-        match asked {
-            OfRegister::Read => End::Nothing,
-            OfRegister::Write(value) => End::Unknown(Self::Write(None, value)),
-            OfRegister::Cas(from, to) => End::Unknown(Self::Cas {
+    fn unknown(request: RegisterRequest) -> Completion<Self> {
+        match request {
+            RegisterRequest::Read => Completion::Nothing,
+            RegisterRequest::Write(value) => Completion::Unknown(Self::Write(None, value)),
+            RegisterRequest::Cas(from, to) => Completion::Unknown(Self::Cas {
                 version: None,
                 from,
                 to,
@@ -261,15 +270,15 @@ impl Jepsen for VersionedOp {
     }
 }
 
-impl Jepsen for SetOp {
-    /// The element to add, or a read.
-    type Asked = Option<i64>;
+impl FromJepsen for SetOp {
+    /// The element to add, or `None` for a read.
+    type Request = Option<i64>;
 
-    fn asked<'a>(
+    fn request<'a>(
         f: &str,
         value: &'a Form,
         values: &mut Values,
-        place: Place,
+        place: Position,
     ) -> Result<Option<Keyed<'a, Option<i64>>>, ImportError> {
         let (key, value) = match tuple(value) {
             Some((key, value)) => (Some(key), value),
@@ -283,82 +292,83 @@ impl Jepsen for SetOp {
     }
 
     fn end(
-        asked: Option<i64>,
+        request: Option<i64>,
         event: &Event,
         value: &Form,
         values: &mut Values,
-    ) -> Result<End<Self>, ImportError> {
-        Ok(match (event.kind, asked) {
-            (Kind::Ok, Some(element)) => End::Known(Self::Add(element)),
+    ) -> Result<Completion<Self>, ImportError> {
+        Ok(match (event.kind, request) {
+            (Kind::Ok, Some(element)) => Completion::Known(Self::Add(element)),
             (Kind::Ok, None) => {
                 let elements = match value {
                     Form::Set(elements) | Form::Vector(elements) => elements.as_slice(),
-                    // Nobody has made it yet.
+                    // The set has not been created yet.
                     Form::Nil => &[],
                     _ => {
                         let what = "a :read of a set needs its elements, as #{1 2} or [1 2]; a \
-                                    counter cannot be judged";
+                                     counter cannot be checked";
                         return Err(event.place.error(what));
                     }
                 };
                 let elements = elements.iter().map(|e| values.number(e, event.place));
-                End::Known(Self::Read(elements.collect::<Result<_, _>>()?))
+                Completion::Known(Self::Read(elements.collect::<Result<_, _>>()?))
             }
-            _ => End::Nothing,
+            _ => Completion::Nothing,
         })
     }
 
-    fn unknown(asked: Option<i64>) -> End<Self> {
-        asked.map_or(End::Nothing, |element| End::Unknown(Self::Add(element)))
+    fn unknown(request: Option<i64>) -> Completion<Self> {
+        request.map_or(Completion::Nothing, |element| {
+            Completion::Unknown(Self::Add(element))
+        })
     }
 }
 
-/// What is asked of a queue.
-enum OfQueue {
+enum QueueRequest {
     Enqueue(i64),
     Dequeue,
     Drain,
 }
 
-impl Jepsen for QueueOp {
-    type Asked = OfQueue;
+impl FromJepsen for QueueOp {
+    type Request = QueueRequest;
 
-    fn asked<'a>(
+    fn request<'a>(
         f: &str,
         value: &'a Form,
         values: &mut Values,
-        place: Place,
-    ) -> Result<Option<Keyed<'a, OfQueue>>, ImportError> {
+        place: Position,
+    ) -> Result<Option<Keyed<'a, QueueRequest>>, ImportError> {
         let (key, value) = match tuple(value) {
             Some((key, value)) => (Some(key), value),
             None => (None, value),
         };
         Ok(match f {
-            "enqueue" => Some((key, OfQueue::Enqueue(values.number(value, place)?))),
-            "dequeue" => Some((key, OfQueue::Dequeue)),
-            "drain" => Some((key, OfQueue::Drain)),
+            "enqueue" => Some((key, QueueRequest::Enqueue(values.number(value, place)?))),
+            "dequeue" => Some((key, QueueRequest::Dequeue)),
+            "drain" => Some((key, QueueRequest::Drain)),
             _ => None,
         })
     }
 
     fn end(
-        asked: OfQueue,
+        request: QueueRequest,
         event: &Event,
         value: &Form,
         values: &mut Values,
-    ) -> Result<End<Self>, ImportError> {
-        Ok(match (event.kind, asked) {
-            (Kind::Ok, OfQueue::Enqueue(value)) => End::Known(Self::Enqueue(value)),
-            (Kind::Ok, OfQueue::Dequeue) => {
-                let value = maybe(value, values, event.place)?;
-                End::Known(value.map_or(Self::DequeueEmpty, Self::Dequeue))
+    ) -> Result<Completion<Self>, ImportError> {
+        Ok(match (event.kind, request) {
+            (Kind::Ok, QueueRequest::Enqueue(value)) => Completion::Known(Self::Enqueue(value)),
+            (Kind::Ok, QueueRequest::Dequeue) => {
+                let value = optional_value(value, values, event.place)?;
+                Completion::Known(value.map_or(Self::DequeueEmpty, Self::Dequeue))
             }
-            (Kind::Ok, OfQueue::Drain) => {
+            (Kind::Ok, QueueRequest::Drain) => {
                 let taken = match value {
                     Form::Vector(taken) | Form::Set(taken) => taken.as_slice(),
                     Form::Nil => &[],
                     _ => {
-                        let what = "a :drain needs all that it took, as [1 2]";
+                        let what = "a :drain needs the dequeued values, as [1 2]";
                         return Err(event.place.error(what));
                     }
                 };
@@ -366,32 +376,34 @@ impl Jepsen for QueueOp {
                 let mut all: Vec<_> = taken
                     .map(|taken| taken.map(Self::Dequeue))
                     .collect::<Result<_, _>>()?;
-                // It ends when nothing is left.
+                // A drain ends when the queue is empty.
                 all.push(Self::DequeueEmpty);
-                End::All(all)
+                Completion::All(all)
             }
-            (_, OfQueue::Dequeue) if event.is_error("empty") => End::Known(Self::DequeueEmpty),
-            _ => End::Nothing,
+            (_, QueueRequest::Dequeue) if event.is_error("empty") => {
+                Completion::Known(Self::DequeueEmpty)
+            }
+            _ => Completion::Nothing,
         })
     }
 
-    fn unknown(asked: OfQueue) -> End<Self> {
-        match asked {
-            OfQueue::Enqueue(value) => End::Unknown(Self::Enqueue(value)),
-            OfQueue::Dequeue => End::Unknown(Self::DequeueUnknown),
-            OfQueue::Drain => End::Repeated(Self::DequeueUnknown),
+    fn unknown(request: QueueRequest) -> Completion<Self> {
+        match request {
+            QueueRequest::Enqueue(value) => Completion::Unknown(Self::Enqueue(value)),
+            QueueRequest::Dequeue => Completion::Unknown(Self::DequeueUnknown),
+            QueueRequest::Drain => Completion::Repeated(Self::DequeueUnknown),
         }
     }
 }
 
-impl Jepsen for MutexOp {
-    type Asked = Self;
+impl FromJepsen for MutexOp {
+    type Request = Self;
 
-    fn asked<'a>(
+    fn request<'a>(
         f: &str,
         value: &'a Form,
         _: &mut Values,
-        _: Place,
+        _: Position,
     ) -> Result<Option<Keyed<'a, Self>>, ImportError> {
         let key = tuple(value).map(|(key, _)| key);
         Ok(match f {
@@ -401,70 +413,80 @@ impl Jepsen for MutexOp {
         })
     }
 
-    fn end(asked: Self, event: &Event, _: &Form, _: &mut Values) -> Result<End<Self>, ImportError> {
+    fn end(
+        request: Self,
+        event: &Event,
+        _: &Form,
+        _: &mut Values,
+    ) -> Result<Completion<Self>, ImportError> {
         Ok(match event.kind {
-            Kind::Ok => End::Known(asked),
-            _ => End::Nothing,
+            Kind::Ok => Completion::Known(request),
+            _ => Completion::Nothing,
         })
     }
 
-    fn unknown(asked: Self) -> End<Self> {
-        End::Unknown(asked)
+    fn unknown(request: Self) -> Completion<Self> {
+        Completion::Unknown(request)
     }
 }
 
-fn accesses(value: &Form, values: &mut Values, place: Place) -> Result<Vec<Access>, ImportError> {
+fn accesses(
+    value: &Form,
+    values: &mut Values,
+    place: Position,
+) -> Result<Vec<Access>, ImportError> {
     let wrong = || place.error("expected a vector of [:read key value] and [:write key value]");
     let Form::Vector(ops) = value else {
         return Err(wrong());
     };
-    let one = |op| {
+    let parse = |op| {
         let (is_write, key, value) = access(op).ok_or_else(wrong)?;
         Ok(Access {
             is_write,
             key: values.number(key, place)?,
-            value: maybe(value, values, place)?,
+            value: optional_value(value, values, place)?,
         })
     };
-    ops.iter().map(one).collect()
+    ops.iter().map(parse).collect()
 }
 
-impl Jepsen for Vec<Access> {
-    type Asked = Self;
+impl FromJepsen for Vec<Access> {
+    type Request = Self;
 
-    fn asked<'a>(
+    fn request<'a>(
         _: &str,
         value: &'a Form,
         values: &mut Values,
-        place: Place,
+        place: Position,
     ) -> Result<Option<Keyed<'a, Self>>, ImportError> {
         Ok(Some((None, accesses(value, values, place)?)))
     }
 
     fn end(
-        asked: Self,
+        request: Self,
         event: &Event,
         value: &Form,
         values: &mut Values,
-    ) -> Result<End<Self>, ImportError> {
+    ) -> Result<Completion<Self>, ImportError> {
         if event.kind != Kind::Ok {
-            return Ok(End::Nothing);
+            return Ok(Completion::Nothing);
         }
-        let answered = accesses(value, values, event.place)?;
-        let request = |one: &Access| (one.key, one.is_write.then_some(one.value));
-        if !asked.iter().map(request).eq(answered.iter().map(request)) {
+        let completed = accesses(value, values, event.place)?;
+        let shape = |access: &Access| (access.key, access.is_write.then_some(access.value));
+        if !request.iter().map(shape).eq(completed.iter().map(shape)) {
             return Err(event
                 .place
                 .error("this transaction differs from its invocation"));
         }
-        Ok(End::Known(answered))
+        Ok(Completion::Known(completed))
     }
 
-    fn unknown(mut asked: Self) -> End<Self> {
-        asked.retain(|access| access.is_write);
-        match asked.is_empty() {
-            true => End::Nothing,
-            false => End::Unknown(asked),
+    fn unknown(mut request: Self) -> Completion<Self> {
+        request.retain(|access| access.is_write);
+        if request.is_empty() {
+            Completion::Nothing
+        } else {
+            Completion::Unknown(request)
         }
     }
 }

@@ -4,13 +4,12 @@ use std::io::BufRead;
 
 use serde::de::DeserializeOwned;
 
-use super::{FORM_MAX, ImportError, Place};
+use super::{FORM_MAX, ImportError, Position};
 
-/// Splits an input into the JSON objects that stand in it one after the other, on lines of their
-/// own or over several.
+/// Splits the input into consecutive JSON objects, each of which may span several lines.
 pub(super) struct Objects<R> {
     input: R,
-    place: Place,
+    place: Position,
     bytes_max: usize,
     bytes: Vec<u8>,
 }
@@ -20,18 +19,20 @@ impl<R: BufRead> Objects<R> {
         Self::with_limit(input, FORM_MAX)
     }
 
-    /// With another limit on the bytes of an object than [`FORM_MAX`].
+    /// Like [`Objects::new`], with a size limit per object other than [`FORM_MAX`].
     pub(super) fn with_limit(input: R, bytes_max: usize) -> Self {
         Self {
             input,
-            place: Place { line: 1, column: 1 },
+            place: Position { line: 1, column: 1 },
             bytes_max,
             bytes: Vec::new(),
         }
     }
 
-    /// The next object and the place where it begins.
-    pub(super) fn next<T: DeserializeOwned>(&mut self) -> Result<Option<(Place, T)>, ImportError> {
+    /// The next object and its start position.
+    pub(super) fn next<T: DeserializeOwned>(
+        &mut self,
+    ) -> Result<Option<(Position, T)>, ImportError> {
         let Some(start) = self.split()? else {
             return Ok(None);
         };
@@ -40,7 +41,7 @@ impl<R: BufRead> Objects<R> {
             .map_err(|error| {
                 let line = error.line().max(1) as u64 - 1;
                 let column = error.column().max(1) as u64;
-                let place = Place {
+                let place = Position {
                     line: start.line + line,
                     column: if line == 0 {
                         start.column + column - 1
@@ -54,11 +55,11 @@ impl<R: BufRead> Objects<R> {
             })
     }
 
-    /// As [`Objects::next`], but a file that ends within an object only ends: `cut` says where.
+    /// Like [`Objects::next`], but on truncation returns `None` and stores the error in `cut`.
     pub(super) fn next_until_cut<T: DeserializeOwned>(
         &mut self,
         cut: &mut Option<ImportError>,
-    ) -> Result<Option<(Place, T)>, ImportError> {
+    ) -> Result<Option<(Position, T)>, ImportError> {
         match self.next() {
             Err(error) if error.is_cut => {
                 *cut = Some(error);
@@ -68,8 +69,8 @@ impl<R: BufRead> Objects<R> {
         }
     }
 
-    /// Puts the bytes of the next object into `bytes`: up to the brace that closes the first.
-    fn split(&mut self) -> Result<Option<Place>, ImportError> {
+    /// Copies the next object, up to its matching closing brace, into `bytes`.
+    fn split(&mut self) -> Result<Option<Position>, ImportError> {
         self.bytes.clear();
         let mut start = None;
         let (mut depth, mut in_string, mut is_escaped) = (0_u32, false, false);
@@ -83,7 +84,7 @@ impl<R: BufRead> Objects<R> {
             if buffered.is_empty() {
                 return match start {
                     None => Ok(None),
-                    Some(start) => Err(Place::cut(start, "the file ends within this object")),
+                    Some(start) => Err(Position::cut(start, "the file ends within this object")),
                 };
             }
             let mut from = 0;
@@ -93,7 +94,7 @@ impl<R: BufRead> Objects<R> {
                 self.place = self.place.after(&buffered[..from]);
                 match buffered.get(from) {
                     Some(b'{') => start = Some(self.place),
-                    Some(_) => return Err(self.place.error("a JSON object is due here")),
+                    Some(_) => return Err(self.place.error("expected a JSON object")),
                     None => {
                         self.input.consume(from);
                         continue;
@@ -116,7 +117,7 @@ impl<R: BufRead> Objects<R> {
             self.place = self.place.after(&buffered[from..used]);
             self.input.consume(used);
             if self.bytes.len() > self.bytes_max {
-                let what = format!("an object of more than {} bytes", self.bytes_max);
+                let what = format!("an object is longer than {} bytes", self.bytes_max);
                 return Err(start.unwrap_or(here).error(what));
             }
             if end.is_some() {
@@ -126,7 +127,7 @@ impl<R: BufRead> Objects<R> {
     }
 }
 
-impl Place {
+impl Position {
     fn after(self, bytes: &[u8]) -> Self {
         let ends = bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
         let rest = bytes

@@ -8,7 +8,7 @@ use std::io::{BufRead, Read as _};
 
 use super::edn::{Form, Reader};
 use super::events::{CLIENT_FUNCTIONS, Event, Kind, is_nemesis};
-use super::{FORM_MAX, ImportError, Place};
+use super::{FORM_MAX, ImportError, Position};
 
 /// The loggers that old and current versions of Jepsen log events with.
 const LOGGERS: [&str; 2] = ["jepsen.util", "jepsen.print"];
@@ -40,19 +40,19 @@ pub(super) fn read(
     let mut bytes = Vec::new();
     loop {
         let line = lines.total + 1;
-        let start = Place { line, column: 1 };
+        let start = Position { line, column: 1 };
         bytes.clear();
         let mut limited = (&mut input).take(FORM_MAX as u64 + 1);
         let read = limited.read_until(b'\n', &mut bytes);
         match read.map_err(|error| start.error(format!("cannot be read: {error}")))? {
             0 => return Ok(None),
             read if read > FORM_MAX => {
-                return Err(start.error(format!("a line of more than {FORM_MAX} bytes")));
+                return Err(start.error(format!("a line is longer than {FORM_MAX} bytes")));
             }
             _ => lines.total = line,
         }
         if !bytes.ends_with(b"\n") {
-            let what = "the last line has no end: if nothing is missing, add a line break";
+            let what = "the last line is unterminated: if nothing is missing, add a line break";
             return Ok(Some(start.cut(what)));
         }
         let decoded = String::from_utf8_lossy(&bytes);
@@ -62,7 +62,7 @@ pub(super) fn read(
         reject_hidden_event(ignored, start)?;
         let Some(message) = message else { continue };
         let column = ignored.len() as u64 + 1;
-        let place = Place { line, column };
+        let place = Position { line, column };
         if let Cow::Owned(_) = decoded {
             return Err(place.error("not UTF-8"));
         }
@@ -129,7 +129,7 @@ fn event_text(line: &str) -> Option<&str> {
     is_event.then_some(message)
 }
 
-fn reject_hidden_event(text: &str, place: Place) -> Result<(), ImportError> {
+fn reject_hidden_event(text: &str, place: Position) -> Result<(), ImportError> {
     if !resembles_event(text) {
         return Ok(());
     }
@@ -177,11 +177,11 @@ fn are_event_words(text: &str, process: &str, kind: &str, function: &str) -> boo
     signs.into_iter().filter(|sign| *sign).count() >= 2
 }
 
-fn parse_event(message: &str, place: Place) -> Result<Event, ImportError> {
+fn parse_event(message: &str, place: Position) -> Result<Event, ImportError> {
     let mut reader = Reader::at(message.as_bytes(), place);
     let mut expect = |what: &str| {
-        let form = reader.one()?;
-        form.ok_or_else(|| place.error(format!("{what} is due in this line")))
+        let form = reader.next_in_fragment()?;
+        form.ok_or_else(|| place.error(format!("expected {what} in this line")))
     };
     let (process, kind, f) = (
         expect("a process")?,
@@ -192,7 +192,7 @@ fn parse_event(message: &str, place: Place) -> Result<Event, ImportError> {
         return Err(place.error("the process number is too large"));
     };
     let kind = Kind::of(kind, place)?;
-    let mut value = reader.one()?.unwrap_or(Form::Nil);
+    let mut value = reader.next_in_fragment()?.unwrap_or(Form::Nil);
     let rest = String::from_utf8_lossy(reader.rest().trim_ascii());
     // A lost line break joins two events.
     reject_hidden_event(&rest, place)?;
@@ -202,7 +202,7 @@ fn parse_event(message: &str, place: Place) -> Result<Event, ImportError> {
         None => Some(Form::String(rest.into_owned())),
     };
     if let (Kind::Fail | Kind::Info, None, Form::Keyword(_)) = (kind, &error, &value) {
-        // Old logs have the cause in the place of the value.
+        // Old logs have the error in place of the value.
         error = Some(std::mem::replace(&mut value, Form::Nil));
     }
     Ok(Event {

@@ -1,4 +1,4 @@
-//! Other tools' histories, and how they are recognised.
+//! Reads other tools' histories, and detects their format.
 //!
 //! | format | what | engine |
 //! | --- | --- | --- |
@@ -7,23 +7,21 @@
 //! | `jepsen-log` | a `jepsen.log` or `history.txt` | the same |
 //! | `jepsen-json` | the same events in JSON | the same |
 //! | `porcupine-kv` | the key-value text of Porcupine's test data ([`porcupine_kv`]) | generic |
-//! | `compact-jsonl` | puts and gets, one JSON object an operation ([`compact_jsonl`]) | revision order, or generic without revisions |
+//! | `compact-jsonl` | puts and gets, one JSON object per operation ([`compact_jsonl`]) | revision order, or generic without revisions |
 //! | `etcd-robustness` | a report directory of etcd's `tests/robustness` ([`etcd_report`]) | revision order |
 //!
 //! [`recognise`] finds the format by content, [`read_path`], [`read_bytes`] and [`etcd_report::read_dir`] read it, and
 //! [`judge()`] gives the verdict.
 //!
-//! Readers are streaming: besides the operations they hold one line, or one form, of at most
-//! [`FORM_MAX`] bytes. Times are the ranks of events where a file gives events: what it says first
-//! happened first.
+//! Readers stream their input: besides the operations, they hold one line or form of at most
+//! [`FORM_MAX`] bytes. In event-based formats, an event's time is its position in the file.
 //!
-//! An operation that failed did not happen and is left out, unless the file says why, and that shows
-//! of the object: a compare-and-set that saw another value. One whose result is unknown (`:info`, or no
-//! completion at all) may take effect at any time after its call; a read of that kind says nothing
-//! and is left out.
+//! A failed operation did not take effect and is left out, unless its error reveals the object's state,
+//! as a compare-and-set that saw another value does. An operation with an unknown result (`:info`, or no
+//! completion) may take effect at any time after its call. A read with an unknown result is left out.
 //!
-//! A file that ends where more is due was cut short: what is there is a prefix of a history, since
-//! every tool writes an event when it happens. A prefix can be violated; it never holds.
+//! A truncated file is a prefix of a history, since every tool writes events as they happen. A prefix
+//! can be violated, but never holds.
 
 mod bare;
 mod builder;
@@ -66,10 +64,10 @@ use std::path::Path;
 
 use crate::Error;
 
-/// Bytes of a line or form, at most.
+/// The maximum size of a line or form, in bytes.
 pub const FORM_MAX: usize = 1 << 20;
 
-/// What is wrong with a file, and where.
+/// A parse error and its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {what}")]
 pub struct ImportError {
@@ -78,17 +76,17 @@ pub struct ImportError {
     /// The column, from 1, in bytes.
     pub column: u64,
     pub what: String,
-    /// Whether the file ends where more is due.
+    /// Whether the error is that the file is truncated.
     pub is_cut: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct Position {
     line: u64,
     column: u64,
 }
 
-impl Place {
+impl Position {
     fn error(self, what: impl Into<String>) -> ImportError {
         ImportError {
             line: self.line,
@@ -106,12 +104,12 @@ impl Place {
     }
 }
 
-/// What is wrong with a file.
+/// Builds an error about a file's content.
 pub(super) fn wrong(path: &Path, why: impl Display) -> Error {
     Error::Unfit(format!("{}: {why}", path.display()))
 }
 
-/// Why a file cannot be opened or read.
+/// Builds an error for a file that cannot be opened or read.
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error::Unfit(format!("cannot read {}: {error}", path.display()))
 }

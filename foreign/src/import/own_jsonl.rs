@@ -4,14 +4,13 @@ use std::collections::HashMap;
 use std::io::BufRead;
 
 use super::etcd_report::{EtcdHistory, Lines};
-use super::{Format, ImportError, Place};
+use super::{Format, ImportError, Position};
 use checker::history::{ReadError, Reader, Record};
 
-/// Builds that begin so have written a file that holds every request that was made: those that
-/// `gauntlet history convert` wrote.
+/// The `build` prefix with which `gauntlet history convert` marks a file that has every request.
 pub(crate) const WHOLE: &str = "converted from ";
 
-/// Reads a `history.jsonl` by itself. What the harness asked on its own account is not in it.
+/// Reads a `history.jsonl` on its own, without the harness's observations.
 pub fn own_jsonl(input: impl BufRead) -> Result<EtcdHistory, ImportError> {
     let mut reader = match Reader::<_, Record>::new(input) {
         Ok(reader) => reader,
@@ -53,7 +52,7 @@ pub fn own_jsonl(input: impl BufRead) -> Result<EtcdHistory, ImportError> {
     }
     history.lines.sort_by_key(|lines| lines.id);
     if !reader.is_complete() {
-        let place = Place {
+        let place = Position {
             line: reader.line(),
             column: 1,
         };
@@ -69,11 +68,11 @@ fn place_of(error: &ReadError, line: u64) -> ImportError {
             column,
             message,
             ..
-        } => Place {
+        } => Position {
             line: *line as u64,
             column: (*column).max(1) as u64,
         }
         .error(message.clone()),
-        other => Place { line, column: 1 }.error(other.to_string()),
+        other => Position { line, column: 1 }.error(other.to_string()),
     }
 }

@@ -1,13 +1,13 @@
-//! Porcupine's test data of a key-value store: one EDN map an event.
+//! Reads Porcupine's key-value test data: one EDN map per event.
 
 use std::io::BufRead;
 
-use super::builder::{Builder, End};
+use super::builder::{Builder, Completion};
 use super::edn::{Form, Reader};
-use super::{ImportError, Objects, Place};
+use super::{ImportError, Objects, Position};
 use crate::models::KeyValueOp;
 
-/// What `:f` asks for.
+/// The value of `:f`.
 #[derive(Clone, Copy)]
 enum Function {
     Get,
@@ -37,7 +37,7 @@ pub fn porcupine_kv(input: impl BufRead) -> Result<Objects<KeyValueOp>, ImportEr
             "append" => Function::Append,
             other => {
                 return Err(place.error(format!(
-                    "no operation :{other} is known: :get, :put or :append is due here"
+                    "unknown operation :{other}: expected :get, :put or :append"
                 )));
             }
         };
@@ -55,26 +55,26 @@ pub fn porcupine_kv(input: impl BufRead) -> Result<Objects<KeyValueOp>, ImportEr
         }
         builder.complete(process, place, |(asked, key, asked_value)| {
             Ok(match (kind, asked) {
-                ("ok", Function::Get) => End::Known(KeyValueOp::Get {
+                ("ok", Function::Get) => Completion::Known(KeyValueOp::Get {
                     key,
                     value: value()?,
                 }),
-                ("ok", _) => End::Known(write(asked, key, asked_value)),
+                ("ok", _) => Completion::Known(write(asked, key, asked_value)),
                 ("info", Function::Put | Function::Append) => {
-                    End::Unknown(write(asked, key, asked_value))
+                    Completion::Unknown(write(asked, key, asked_value))
                 }
-                ("info" | "fail", _) => End::Nothing,
+                ("info" | "fail", _) => Completion::Nothing,
                 (other, _) => {
                     return Err(place.error(format!(
-                        "no type :{other} is known: :invoke, :ok, :fail or :info is due here"
+                        "unknown type :{other}: expected :invoke, :ok, :fail or :info"
                     )));
                 }
             })
         })?;
     }
     let unknown = |(function, key, value)| match function {
-        Function::Get => End::Nothing,
-        _ => End::Unknown(write(function, key, value)),
+        Function::Get => Completion::Nothing,
+        _ => Completion::Unknown(write(function, key, value)),
     };
     Ok(builder.finish(unknown, cut))
 }
@@ -86,7 +86,7 @@ fn write(function: Function, key: String, value: String) -> KeyValueOp {
     }
 }
 
-fn text(form: &Form, name: &str, place: Place) -> Result<String, ImportError> {
+fn text(form: &Form, name: &str, place: Position) -> Result<String, ImportError> {
     match form.get(name) {
         Some(Form::String(text)) => Ok(text.clone()),
         _ => Err(place.error(format!("an event needs a string :{name}"))),

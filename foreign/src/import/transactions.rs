@@ -1,4 +1,4 @@
-//! Transactions of a list-append test, as Elle takes them.
+//! Reads the transactions of a list-append test, in Elle's format.
 
 use std::collections::HashMap;
 use std::io::BufRead;
@@ -6,7 +6,7 @@ use std::io::BufRead;
 use super::edn::Form;
 use super::events::{Event, Kind, events};
 use super::history::{MicroOp, Transaction, TransactionOutcome, Transactions};
-use super::{Atom, Format, ImportError, Origin, Place};
+use super::{Atom, Format, ImportError, Origin, Position};
 
 /// Reads events such as `{:process 0, :type :ok, :f :txn, :value [[:append 3 1] [:r 4 [1 2]]]}`.
 pub fn list_append(input: impl BufRead, format: Format) -> Result<Transactions, ImportError> {
@@ -24,7 +24,9 @@ pub fn list_append(input: impl BufRead, format: Format) -> Result<Transactions, 
         rank += 1;
         if kind == Kind::Invoke {
             if pending.insert(process, all.transactions.len()).is_some() {
-                let what = format!("process {process} invokes before its last one completed");
+                let what = format!(
+                    "process {process} invokes a transaction before its previous one completed"
+                );
                 return Err(place.error(what));
             }
             all.transactions.push(Transaction {
@@ -43,7 +45,7 @@ pub fn list_append(input: impl BufRead, format: Format) -> Result<Transactions, 
         }
         let index = pending.remove(&process).ok_or_else(|| {
             place.error(format!(
-                "process {process} completes what it did not invoke"
+                "process {process} completes an operation that it did not invoke"
             ))
         })?;
         let transaction = &mut all.transactions[index];
@@ -57,8 +59,7 @@ pub fn list_append(input: impl BufRead, format: Format) -> Result<Transactions, 
         if kind == Kind::Ok {
             let ops = micro_ops(&event.value, true, place)?;
             if !same_requests(&transaction.ops, &ops) {
-                let what = "the transaction completes with other operations than it was invoked \
-                            with";
+                let what = "this transaction differs from its invocation";
                 return Err(place.error(what));
             }
             transaction.ops = ops;
@@ -69,32 +70,36 @@ pub fn list_append(input: impl BufRead, format: Format) -> Result<Transactions, 
     Ok(all)
 }
 
-fn same_requests(asked: &[MicroOp], answered: &[MicroOp]) -> bool {
-    asked.len() == answered.len()
-        && asked.iter().zip(answered).all(|pair| match pair {
+fn same_requests(asked: &[MicroOp], completed: &[MicroOp]) -> bool {
+    asked.len() == completed.len()
+        && asked.iter().zip(completed).all(|pair| match pair {
             (MicroOp::Read { key, .. }, MicroOp::Read { key: other, .. }) => key == other,
-            (one, other) => one == other,
+            (first, second) => first == second,
         })
 }
 
-fn micro_ops(value: &Form, is_answer: bool, place: Place) -> Result<Vec<MicroOp>, ImportError> {
+fn micro_ops(
+    value: &Form,
+    is_completion: bool,
+    place: Position,
+) -> Result<Vec<MicroOp>, ImportError> {
     let Form::Vector(ops) = value else {
         return Err(place.error("a transaction needs a vector of operations, [[:append k v] …]"));
     };
     ops.iter()
-        .map(|op| micro_op(op, is_answer, place))
+        .map(|op| micro_op(op, is_completion, place))
         .collect()
 }
 
-fn micro_op(op: &Form, is_answer: bool, place: Place) -> Result<MicroOp, ImportError> {
-    let wrong = || place.error("[:append key value] or [:r key values] is due in a transaction");
+fn micro_op(op: &Form, is_completion: bool, place: Position) -> Result<MicroOp, ImportError> {
+    let wrong = || place.error("expected [:append key value] or [:r key values] in a transaction");
     let Form::Vector(parts) = op else {
         return Err(wrong());
     };
     let (name, key, value) = match parts.as_slice() {
         [name, key, value] => (name, key, value),
-        // Jepsen's documentation asks so.
-        [name, key] if name.word() == Some("r") && !is_answer => (name, key, &Form::Nil),
+        // Jepsen's documentation uses this form for invocations.
+        [name, key] if name.word() == Some("r") && !is_completion => (name, key, &Form::Nil),
         _ => return Err(wrong()),
     };
     let key = Atom::of(key, place)?;
@@ -105,9 +110,9 @@ fn micro_op(op: &Form, is_answer: bool, place: Place) -> Result<MicroOp, ImportE
         }),
         ("r", Form::Nil) => Ok(MicroOp::Read {
             key,
-            values: is_answer.then(Vec::new),
+            values: is_completion.then(Vec::new),
         }),
-        ("r", Form::Vector(_)) if !is_answer => Ok(MicroOp::Read { key, values: None }),
+        ("r", Form::Vector(_)) if !is_completion => Ok(MicroOp::Read { key, values: None }),
         ("r", Form::Vector(values)) => {
             let values = values.iter().map(|value| Atom::of(value, place));
             Ok(MicroOp::Read {
@@ -116,8 +121,8 @@ fn micro_op(op: &Form, is_answer: bool, place: Place) -> Result<MicroOp, ImportE
             })
         }
         ("w" | "r" | "write" | "read", _) => Err(place.error(
-            "this is a transaction of registers ([:w k v]); only those of lists ([:append k v]) \
-             can be judged",
+            "this is a register transaction ([:w k v]); only list transactions ([:append k v]) \
+             can be checked",
         )),
         _ => Err(wrong()),
     }

@@ -6,12 +6,12 @@ use super::edn::Form;
 use super::events::{Event, Kind, events, is_transaction};
 use super::{Format, ImportError};
 
-/// What a Jepsen test is about, as its operations (`:f`) show.
+/// The workload of a Jepsen test, identified by its operations (`:f`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     /// `:read`, `:write`, `:cas`.
     Register,
-    /// The same, where each value stands beside its version: `[version value]`.
+    /// Like `Register`, with values of the form `[version value]`.
     VersionedRegister,
     /// `:add`, `:read` of the whole set.
     Set,
@@ -21,17 +21,17 @@ pub enum Workload {
     Mutex,
     /// `:txn` of `[:append k v]` and `[:r k vs]`.
     ListAppend,
-    /// `:txn` of `[:write k v]` and `[:read k v]`, as Knossos has them. Elle's `[:w k v]` are refused: their stores
-    /// often guarantee less than linearizability.
+    /// `:txn` of `[:write k v]` and `[:read k v]`, as in Knossos. Elle's `[:w k v]` is rejected, because such
+    /// stores often guarantee less than linearizability.
     MultiRegister,
 }
 
-const KNOWN: &str = "there are :read, :write and :cas of a register, :add and :read of a set, \
+const KNOWN: &str = "supported are :read, :write and :cas of a register, :add and :read of a set, \
                      :enqueue, :dequeue and :drain of a queue, :acquire and :release of a mutex, \
                      and :txn of appends to lists, or of :read and :write";
 
-/// What a file is about: the first operation that only one workload has decides.
-/// The error: what cannot be read or judged until then, and where.
+/// Detects the workload from the first operation that is unique to one.
+/// Fails if an earlier event is malformed or unsupported.
 pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportError> {
     let mut found = None;
     events(input, format, |event| {
@@ -48,8 +48,8 @@ pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportE
                 Form::Set(_) => Some(Workload::Set),
                 Form::Map(_) => {
                     return Err(event.place.error(format!(
-                        "this :read saw a map, such as a bank's accounts: no such object can be \
-                         judged; {KNOWN}"
+                        "this :read returned a map, such as a bank's accounts, which cannot be \
+                         checked; {KNOWN}"
                     )));
                 }
                 _ => None,
@@ -62,7 +62,7 @@ pub fn workload(input: impl BufRead, format: Format) -> Result<Workload, ImportE
                 };
                 return Err(event
                     .place
-                    .error(format!("no operation :{other}{of} is known; {KNOWN}")));
+                    .error(format!("unknown operation :{other}{of}; {KNOWN}")));
             }
         };
         Ok(found.is_none())
@@ -74,7 +74,7 @@ fn is_of_registers(value: &Form) -> bool {
     matches!(value, Form::Vector(ops) if ops.first().and_then(access).is_some())
 }
 
-/// Of `[:write k v]` or `[:read k v]`: whether it writes, the key and the value.
+/// Parses `[:write k v]` or `[:read k v]` into (is write, key, value).
 pub(super) fn access(op: &Form) -> Option<(bool, &Form, &Form)> {
     let Form::Vector(parts) = op else { return None };
     let [name, key, value] = parts.as_slice() else {
@@ -86,7 +86,7 @@ pub(super) fn access(op: &Form) -> Option<(bool, &Form, &Form)> {
         .then_some((name == "write", key, value))
 }
 
-/// Whether a register's operation names a version beside its value, as Jepsen's test of etcd does.
+/// Whether a register operation has a version with its value, as in Jepsen's etcd test.
 fn is_versioned(event: &Event) -> bool {
     let pair = tuple(keyed(&event.value).1);
     match event.f.as_str() {
@@ -96,7 +96,7 @@ fn is_versioned(event: &Event) -> bool {
     }
 }
 
-/// The key, if there is one, and the rest. Nothing is no key, but an unknown version.
+/// Splits off the key, if there is one. A leading `nil` is an unknown version, not a key.
 pub(super) fn keyed(value: &Form) -> (Option<&Form>, &Form) {
     match tuple(value) {
         Some((key, rest)) if *key != Form::Nil => (Some(key), rest),

@@ -217,8 +217,8 @@ fn what_cannot_be_judged_is_named() {
             ":transfer (of a bank)",
         ),
         ("read", "{0 10, 1 90}", "a bank's accounts"),
-        ("lock", "nil", "no operation :lock is known"),
-        ("txn", "[[:w 1 2]]", "a transaction of registers"),
+        ("lock", "nil", "unknown operation :lock"),
+        ("txn", "[[:w 1 2]]", "a register transaction"),
         (
             "txn",
             "[[:read :x nil] [:append :x 1]]",
@@ -231,7 +231,7 @@ fn what_cannot_be_judged_is_named() {
     let nobody = refused("[{:type :invoke, :f :read}]");
     assert!(nobody.contains("needs a :process"), "{nobody}");
     for (text, named) in [
-        ("<!DOCTYPE html>", "a page"),
+        ("<!DOCTYPE html>", "an HTML page"),
         ("{:valid? true}", "verdict"),
         ("JEPSEN\0\0", "binary"),
     ] {

@@ -90,7 +90,7 @@ fn a_register_may_hold_something_at_first() {
     let history = read_bytes(text.as_bytes(), Format::JepsenEdn).expect("a history");
     let reported = judged(&history).report.findings[0].explanation.join("\n");
     assert!(
-        reported.contains("Nobody wrote 7") && reported.contains("--initial '7'"),
+        reported.contains("No operation wrote 7") && reported.contains("--initial '7'"),
         "{reported}"
     );
     let first = |initial| {
@@ -150,7 +150,7 @@ fn the_proof_names_lines() {
   lines 2 and 3: process 0 wrote 1
   lines 4 and 5: process 0 wrote 2
   lines 6 and 7: process 1 read 1
-Where everything before has its place, the register holds 2: process 1 read 1 (lines 6 and 7) does not fit."
+After all earlier operations, the register holds 2: process 1 read 1 (lines 6 and 7) does not fit."
     );
     let checked = ("registers cross-checked by zones".to_owned(), 1);
     assert!(judged.report.figures.contains(&checked));
@@ -258,7 +258,7 @@ fn nothing_and_what_cannot_be_judged() {
     };
     let history = read_bytes(STALE.as_bytes(), Format::JepsenEdn).expect("a history");
     let wrong = judge(&history, &options).expect_err("another object");
-    assert!(wrong.to_string().contains("the model queue cannot judge"));
+    assert!(wrong.to_string().contains("the model queue cannot check"));
     let lists = "{:process 0, :type :invoke, :f :txn, :value [[:append 1 1]]}";
     let lists = read_bytes(lists.as_bytes(), Format::JepsenEdn).expect("transactions");
     let mut bytes = Vec::new();

@@ -1,8 +1,8 @@
-//! Turns operations of etcd's robustness test into recorded requests and answers.
+//! Converts the operations of etcd's robustness test to recorded requests and responses.
 
 use super::shapes::{Input, Operation, Output, Put, Range, Txn, TxnOperation, ValueOrHash, Watch};
 use super::{EtcdHistory, Lines, nanoseconds};
-use crate::import::{ImportError, Place};
+use crate::import::{ImportError, Position};
 use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, DeleteResponse, ErrorOrigin,
     Event, EventKind, Invoke, KeyValue, Outcome, PutRequest, PutResponse, RangeRequest,
@@ -10,10 +10,10 @@ use checker::history::{
     TxnRequest, TxnResponse, WatchDelivery, WatchRequest, WatchResponse,
 };
 
-/// What the test's traffic asks for (`DefaultLeaseTTL`), in seconds.
+/// The lease TTL that the test's traffic requests (`DefaultLeaseTTL`), in seconds.
 const LEASE_TTL: i64 = 7200;
 
-/// Values of so many bytes and more are hashed (`ToValueOrHash`).
+/// Values of at least this many bytes are hashed (`ToValueOrHash`).
 const HASHED_FROM: usize = 20;
 
 /// Collects the requests of all clients.
@@ -40,7 +40,7 @@ impl Converter {
         self.history
     }
 
-    fn number(&mut self) -> u64 {
+    fn next_id(&mut self) -> u64 {
         self.next += 1;
         self.next - 1
     }
@@ -49,7 +49,7 @@ impl Converter {
         &mut self,
         operation: Operation,
         file: usize,
-        place: Place,
+        place: Position,
     ) -> Result<(), ImportError> {
         let Operation {
             client_id: client,
@@ -70,8 +70,8 @@ impl Converter {
             return Err(place.error("the operation returns before it is called: Return < Call"));
         }
         let request = request(input, place)?;
-        let id = self.number();
-        self.stands(id, client, file, place);
+        let id = self.next_id();
+        self.record_lines(id, client, file, place);
         let member = output.member.clone().unwrap_or_default();
         if output.persisted {
             self.history.persisted.push(id);
@@ -94,7 +94,7 @@ impl Converter {
         Ok(())
     }
 
-    fn stands(&mut self, id: u64, client: u32, file: usize, place: Place) {
+    fn record_lines(&mut self, id: u64, client: u32, file: usize, place: Position) {
         self.history.lines.push(Lines {
             id,
             file,
@@ -109,10 +109,10 @@ impl Converter {
         watch: Watch,
         client: u32,
         file: usize,
-        place: Place,
+        place: Position,
     ) -> Result<(), ImportError> {
-        let id = self.number();
-        self.stands(id, client, file, place);
+        let id = self.next_id();
+        self.record_lines(id, client, file, place);
         let key = Bytes::from(watch.request.key);
         let mut start = None;
         let mut deliveries = Vec::new();
@@ -130,10 +130,10 @@ impl Converter {
                 let kind = match event.r#type.as_str() {
                     "put-operation" => EventKind::Put,
                     "delete-operation" => EventKind::Delete,
-                    other => return Err(place.error(format!("no event {other:?} is known"))),
+                    other => return Err(place.error(format!("unknown event type {other:?}"))),
                 };
-                // All that is known of the version is whether it is the first.
-                let made = kind == EventKind::Put && event.is_create;
+                // The report only records whether this is the key's first version.
+                let created = kind == EventKind::Put && event.is_create;
                 let key = Bytes::from(event.key);
                 let prev_kv = event.prev_value.map(|before| KeyValue {
                     key: key.clone(),
@@ -148,7 +148,7 @@ impl Converter {
                         key,
                         value: value(event.value),
                         mod_revision: event.revision,
-                        version: i64::from(made),
+                        version: i64::from(created),
                         ..KeyValue::default()
                     },
                     prev_kv,
@@ -198,7 +198,7 @@ fn header(revision: i64) -> ResponseHeader {
     }
 }
 
-/// A value, or what stands for it: longer than any value that is written out.
+/// Returns the value or, if it is hashed, a placeholder that is longer than any unhashed value.
 fn value(value: ValueOrHash) -> Bytes {
     let hash = match value.hash {
         0 if value.value.len() < HASHED_FROM => return Bytes::from(value.value),
@@ -208,14 +208,14 @@ fn value(value: ValueOrHash) -> Bytes {
     Bytes::from(format!("a value whose hash is {hash:08x}"))
 }
 
-/// FNV-1a of 32 bits.
+/// 32-bit FNV-1a.
 fn fnv1a(bytes: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     bytes.iter().fold(0x811c_9dc5, step)
 }
 
-fn request(input: Input, place: Place) -> Result<Request, ImportError> {
-    let lacks = |what: &str| place.error(format!("a {what:?} request without its {what}"));
+fn request(input: Input, place: Position) -> Result<Request, ImportError> {
+    let lacks = |what: &str| place.error(format!("a {what:?} request lacks its {what} field"));
     Ok(match input.r#type.as_str() {
         "range" => Request::Range(range(input.range.ok_or_else(|| lacks("Range"))?)),
         "txn" => {
@@ -243,7 +243,7 @@ fn request(input: Input, place: Place) -> Result<Request, ImportError> {
             revision: input.compact.ok_or_else(|| lacks("Compact"))?.revision,
             physical: false,
         },
-        other => return Err(place.error(format!("no request of type {other:?} is known"))),
+        other => return Err(place.error(format!("unknown request type {other:?}"))),
     })
 }
 
@@ -267,7 +267,7 @@ fn put(put: Put) -> PutRequest {
     }
 }
 
-fn txn(txn: Txn, place: Place) -> Result<TxnRequest, ImportError> {
+fn txn(txn: Txn, place: Position) -> Result<TxnRequest, ImportError> {
     let compare = txn
         .conditions
         .into_iter()
@@ -293,7 +293,7 @@ fn txn(txn: Txn, place: Place) -> Result<TxnRequest, ImportError> {
                         ..DeleteRequest::default()
                     }),
                     other => {
-                        let what = format!("no operation of type {other:?} is known in a txn");
+                        let what = format!("unknown operation type {other:?} in a txn");
                         return Err(place.error(what));
                     }
                 })
@@ -308,14 +308,14 @@ fn txn(txn: Txn, place: Place) -> Result<TxnRequest, ImportError> {
     })
 }
 
-fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, ImportError> {
+fn outcome(request: &Request, output: Output, place: Position) -> Result<Outcome, ImportError> {
     let error = |code, message: String, origin| Outcome::Error {
         code,
         message,
         origin,
     };
     if !output.client_error.is_empty() {
-        // The test cuts the server's prefix off.
+        // The test strips the server's prefix.
         let message = format!("etcdserver: {}", output.client_error);
         return Ok(error(11, message, ErrorOrigin::Server));
     }
@@ -327,11 +327,11 @@ fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, I
         return Ok(error(2, message, ErrorOrigin::Client));
     }
     let header = header(output.revision);
-    let lacks = |what: &str| place.error(format!("neither an error nor a {what} answer"));
+    let lacks = |what: &str| place.error(format!("expected an error or a {what} response"));
     let response = match request {
         Request::Range(_) => {
-            let answer = output.range.ok_or_else(|| lacks("Range"))?;
-            Response::Range(range_response(header, answer.kvs, answer.count))
+            let response = output.range.ok_or_else(|| lacks("Range"))?;
+            Response::Range(range_response(header, response.kvs, response.count))
         }
         Request::Put(_) => {
             output.txn.ok_or_else(|| lacks("Txn"))?;
@@ -341,8 +341,8 @@ fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, I
             })
         }
         Request::Delete(_) => {
-            let answer = output.txn.ok_or_else(|| lacks("Txn"))?;
-            let deleted = answer.results.first().map_or(0, |result| result.deleted);
+            let response = output.txn.ok_or_else(|| lacks("Txn"))?;
+            let deleted = response.results.first().map_or(0, |result| result.deleted);
             Response::Delete(DeleteResponse {
                 header,
                 deleted,
@@ -350,21 +350,21 @@ fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, I
             })
         }
         Request::Txn(txn) => {
-            let answer = output.txn.ok_or_else(|| lacks("Txn"))?;
-            let branch = if answer.failure {
+            let response = output.txn.ok_or_else(|| lacks("Txn"))?;
+            let branch = if response.failure {
                 &txn.failure
             } else {
                 &txn.success
             };
-            if branch.len() != answer.results.len() {
+            if branch.len() != response.results.len() {
                 let what = format!(
-                    "a txn of {} operations is answered with {} results",
+                    "a txn of {} operations has {} results",
                     branch.len(),
-                    answer.results.len()
+                    response.results.len()
                 );
                 return Err(place.error(what));
             }
-            let pairs = branch.iter().zip(answer.results);
+            let pairs = branch.iter().zip(response.results);
             let responses = pairs.map(|(op, result)| match op {
                 TxnOp::Delete(_) => TxnOpResponse::Delete(DeleteResponse {
                     deleted: result.deleted,
@@ -378,7 +378,7 @@ fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, I
             });
             Response::Txn(TxnResponse {
                 header,
-                succeeded: !answer.failure,
+                succeeded: !response.failure,
                 responses: responses.collect(),
             })
         }
@@ -396,7 +396,7 @@ fn outcome(request: &Request, output: Output, place: Place) -> Result<Outcome, I
         }
         _ => {
             output.compact.ok_or_else(|| lacks("Compact"))?;
-            // The test writes -1 for the revision, which it does not keep.
+            // The test does not record this revision, and writes -1 instead.
             Response::Compact { header }
         }
     };

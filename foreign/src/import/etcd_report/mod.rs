@@ -2,18 +2,18 @@
 //! `client-N/watch.json`, as `report.persistClientReports` writes it (read at etcd's commit
 //! c34dc7ee0 of 2026-08-20).
 //!
-//! What the report does not record:
+//! The report does not record:
 //!
-//! * the create revision and lease of a key-value, and values of 20 bytes and more (their hash
-//!   stands for them): answers are judged by everything else;
-//! * the revision of a compaction's answer: its place is known by its times alone;
-//! * a lease's time to live: it is the 7200 s that the test's traffic asks for;
-//! * status codes: a request that ended in an error is of unknown result, but for a compaction's
+//! * the create revision and lease of a key-value, or values of 20 bytes and more, which are replaced by
+//!   their hash. Responses are checked on all other fields;
+//! * the revision in a compaction's response, so a compaction is ordered by its times alone;
+//! * a lease's TTL, which is taken to be the 7200 s that the test's traffic requests;
+//! * status codes, so a failed request has an unknown result. The exception is a compaction's
 //!   `ClientError`, which is definite.
 //!
-//! Defragmentations are passed over. A request that is marked as `Persisted` is of unknown result
-//! that must be used: an order without it proves nothing. The test begins with an empty store; a
-//! report whose answers begin later lacks requests, and then only an order is a proof.
+//! Defragmentations are skipped. A request marked `Persisted` has an unknown result but must be part of
+//! the order. The test starts with an empty store, so a report whose revisions start later is missing
+//! requests. It can then still be shown to hold, but a contradiction may be inconclusive.
 
 mod convert;
 mod shapes;
@@ -25,11 +25,11 @@ use checker::history::{Record, open_lines};
 use checker::run::Recorded;
 
 use super::json::Objects;
-use super::{ImportError, Place, unreadable, wrong};
+use super::{ImportError, Position, unreadable, wrong};
 use crate::Error;
 use convert::Converter;
 
-/// Bytes of one watch with all that it delivered, at most.
+/// The maximum size of one watch with all its responses, in bytes.
 const WATCH_BYTES_MAX: usize = 64 << 20;
 
 const CLIENT_FILES: [&str; 2] = ["operations.json", "watch.json"];
@@ -37,22 +37,22 @@ const CLIENT_FILES: [&str; 2] = ["operations.json", "watch.json"];
 /// A history of etcd's key-value API.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EtcdHistory {
-    /// Requests of clients and their answers, and what the harness asked on its own account.
+    /// The clients' requests and responses, and the harness's own observations.
     pub recorded: Box<Recorded>,
-    /// Where each operation stands, by its number.
+    /// The source location of each operation, sorted by ID.
     pub lines: Vec<Lines>,
-    /// The files that `lines` speaks of.
+    /// The files that `lines` refers to.
     pub files: Vec<String>,
-    /// Whether key-values lack their create revision, their lease, and perhaps their version, and
-    /// compactions the revision of their answer.
+    /// Whether key-values lack their create revision, lease and possibly version, and compaction responses
+    /// lack their revision.
     pub is_partial: bool,
-    /// Whether every request since the store was empty is here.
+    /// Whether the history has every request since the store was empty.
     pub is_whole: bool,
-    /// Operations that are known to have taken effect, though nobody got an answer.
+    /// Operations that are known to have taken effect, although they got no response.
     pub persisted: Vec<u64>,
-    /// Requests that are not judged.
+    /// The number of requests that are not checked.
     pub left_out: u64,
-    /// Set if a file ends where more is due: then this is a prefix of a history.
+    /// Set if a file is truncated, which makes this a prefix of a history.
     pub cut: Option<ImportError>,
 }
 
@@ -62,14 +62,14 @@ pub struct Lines {
     /// An index into [`EtcdHistory::files`].
     pub file: usize,
     pub client: u64,
-    /// The line where it begins, from 1.
+    /// The line on which the operation starts, counted from 1.
     pub call: u64,
-    /// The line of its return, where that is a line of its own.
+    /// The line of its return, if that is a separate line.
     pub ret: Option<u64>,
 }
 
 impl EtcdHistory {
-    /// Nothing yet, from one file.
+    /// Creates an empty history for one file.
     pub(super) fn new(file: String) -> Self {
         Self {
             recorded: Box::default(),
@@ -83,7 +83,7 @@ impl EtcdHistory {
         }
     }
 
-    /// Requests of clients and their answers.
+    /// The clients' requests and responses.
     pub fn records(&self) -> &[Record] {
         &self.recorded.history.list
     }
@@ -92,12 +92,12 @@ impl EtcdHistory {
         self.recorded.history.list.push(record);
     }
 
-    /// Puts the records in the order of time; of those at the same time, calls come first.
+    /// Sorts the records by time. At equal times, calls come first.
     pub(super) fn sort(&mut self) {
         self.recorded.history.list.sort_by_key(time);
     }
 
-    /// Where an operation stands, in words.
+    /// Describes an operation's source location.
     pub fn place(&self, id: u64) -> Option<String> {
         let found = self.lines.binary_search_by_key(&id, |lines| lines.id);
         let lines = self.lines[found.ok()?];
@@ -112,7 +112,7 @@ impl EtcdHistory {
     }
 }
 
-/// When a record was made, and whether it is of an answer.
+/// A record's sort key: its time, and whether it is a response.
 pub(crate) fn time(record: &Record) -> (u64, bool) {
     match record {
         Record::Invoke(invoke) => (invoke.at, false),
@@ -129,13 +129,12 @@ pub fn read_operations(input: impl BufRead) -> Result<EtcdHistory, ImportError> 
     operations(input, "", &mut converter, &mut cut)?;
     let mut history = converter.finish();
     history.cut = cut;
-    // The others' requests are missing.
+    // The other clients' requests are missing.
     history.is_whole = false;
     Ok(history)
 }
 
-/// Reads one client's `watch.json`. Its events say what is likely to the order's search, and are judged
-/// where an order was found.
+/// Reads one client's `watch.json`. Its events guide the search for an order, and are checked if one is found.
 pub fn read_watches(input: impl BufRead) -> Result<EtcdHistory, ImportError> {
     let mut converter = Converter::new();
     let mut cut = None;
@@ -226,8 +225,8 @@ pub fn read_dir(dir: &Path) -> Result<EtcdHistory, Error> {
     }
     if !has_operations {
         return Err(Error::Unfit(format!(
-            "{} is no report of etcd's robustness test: it has no client-N/operations.json. Give \
-             the directory that holds client-1, client-2 and so on",
+            "{} is not a report of etcd's robustness test: it has no client-N/operations.json. Pass \
+             the directory that contains client-1, client-2 and so on",
             dir.display()
         )));
     }
@@ -265,10 +264,10 @@ fn watches(
     Ok(())
 }
 
-fn nanoseconds(nanos: i64, what: &str, place: Place) -> Result<u64, ImportError> {
+fn nanoseconds(nanos: i64, what: &str, place: Position) -> Result<u64, ImportError> {
     u64::try_from(nanos).map_err(|_| {
         place.error(format!(
-            "{what} is {nanos}: a time since the test's start is due"
+            "{what} is {nanos}: expected a time since the test's start"
         ))
     })
 }

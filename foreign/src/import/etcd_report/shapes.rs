@@ -67,7 +67,7 @@ pub(super) struct Txn {
     pub operations_on_failure: Vec<TxnOperation>,
 }
 
-/// Equal, of the version if that is given, else of the mod revision.
+/// An equality test: on the version if one is set, and otherwise on the mod revision.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Condition {
@@ -111,7 +111,7 @@ pub(super) struct ValueOrHash {
     pub hash: u32,
 }
 
-/// `MaybeEtcdResponse`: an answer, an error, or only the knowledge that it was persisted.
+/// `MaybeEtcdResponse`: a response, an error, or only the fact that the request was persisted.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Output {
@@ -166,17 +166,17 @@ pub(super) struct KeyValue {
     pub key: String,
     pub value: ValueOrHash,
     pub mod_revision: i64,
-    /// 0 where it was not recorded.
+    /// 0 if not recorded.
     pub version: i64,
 }
 
-/// What a key held before an event.
+/// A key's value before an event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct PreviousValue {
     pub value: ValueOrHash,
     pub mod_revision: i64,
-    /// 0 where it was not recorded.
+    /// 0 if not recorded.
     pub version: i64,
 }
 

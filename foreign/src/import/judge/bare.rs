@@ -8,9 +8,8 @@ use checker::linearizable::{self, ENGINE};
 use checker::verdict::Verdict;
 use checker::zones;
 
-/// Judges a `compact-jsonl` file of an etcd history in little memory, with how many operations it
-/// has. None where it is something else, or where it does not plainly hold: then it takes the
-/// records to say why.
+/// Checks a `compact-jsonl` etcd history in little memory, and also returns its number of operations.
+/// Returns `None` for any other input, or unless the history clearly holds; the full check is then needed.
 pub fn judge_bare(
     input: impl BufRead,
     options: &Options<'_>,

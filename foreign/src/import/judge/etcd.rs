@@ -1,8 +1,8 @@
-//! Histories of etcd's key-value API: by revision order, cross-checked by zones; and its watches.
+//! Checks an etcd history by revision order, cross-checks it by zones, and checks its watches.
 
 use std::collections::HashSet;
 
-use super::{Judged, Options, regardless, withhold};
+use super::{Judged, Options, make_inconclusive, regardless};
 use crate::import::EtcdHistory;
 use checker::checks;
 use checker::linearizable::{self, LeftOut, OperationId, OrderStep};
@@ -15,7 +15,7 @@ pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
     let bounds = linearizable::Options {
         steps_max: options.configurations_max.unwrap_or(defaults.steps_max),
         bytes_max: options.bytes_max,
-        // A file does not say how the store was started, a report does.
+        // A plain file does not say whether the store compacts by itself; a robustness report does.
         foreign_compactions: !history.is_partial,
         stop: options.stop,
         partial: history.is_partial,
@@ -67,8 +67,8 @@ pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
     }
 }
 
-/// Judges the watches, if any delivered something, by the answers that are not left out. The file may
-/// lack what compacted the store.
+/// Checks the watches, if any delivered something, against the responses that are not left out. The file
+/// may lack the requests that compacted the store.
 fn watches(history: &EtcdHistory, left_out: LeftOut) -> Option<CheckReport> {
     let about = About {
         foreign_compactions: true,
@@ -81,12 +81,12 @@ fn watches(history: &EtcdHistory, left_out: LeftOut) -> Option<CheckReport> {
     (report.verdict != Verdict::NotRun).then_some(report)
 }
 
-/// What was persisted must be in the order.
+/// Checks that every persisted request is in the order.
 fn persisted(history: &EtcdHistory, bounds: &linearizable::Options<'_>, report: &mut CheckReport) {
     let observations = &history.recorded.observations.list;
     let outcome = linearizable::check(history.records(), observations, bounds);
     let linearizable::Outcome::Holds { order } = outcome else {
-        return withhold(report, "the order found was not found again".to_owned());
+        return make_inconclusive(report, "a second search did not find an order".to_owned());
     };
     let placed: HashSet<u64> = order
         .iter()
@@ -100,14 +100,14 @@ fn persisted(history: &EtcdHistory, bounds: &linearizable::Options<'_>, report: 
     if let Some(first) = missing.first() {
         let why = format!(
             "{} requests that are marked as persisted are not in the order found, the first at \
-             {first}: another order may have them",
+              {first}: another order may include them",
             missing.len()
         );
-        withhold(report, why);
+        make_inconclusive(report, why);
     }
 }
 
-/// Without the requests that the file lacks, what is missing may explain a contradiction.
+/// Makes a violation inconclusive if requests that are missing from the file could explain it.
 fn may_lack_writes(report: &mut CheckReport) {
     let gaps = report.figures.iter().find(|(name, _)| name == "gaps");
     let gaps = gaps.map_or(0, |(_, gaps)| *gaps);
@@ -118,8 +118,8 @@ fn may_lack_writes(report: &mut CheckReport) {
     report.verdict = Verdict::Inconclusive;
     report.summary = format!(
         "{gaps} revisions were made by requests that are not acknowledged in this file, and the \
-         file may lack requests: give the run directory or report directory, or vouch with --whole \
-         that nothing is missing"
+         file may lack requests: pass the run directory or report directory, or pass --whole \
+         if nothing is missing"
     );
     if let Some(finding) = report.findings.first_mut() {
         finding
@@ -129,7 +129,7 @@ fn may_lack_writes(report: &mut CheckReport) {
     }
 }
 
-/// Says where the operations of findings stand.
+/// Adds the source locations of each finding's operations to its explanation.
 fn place(history: &EtcdHistory, report: &mut CheckReport) {
     for finding in &mut report.findings {
         let mut placed = HashSet::new();

@@ -7,7 +7,7 @@ use crate::import::{Atom, Objects, Values};
 use crate::models::{Access, CasRegisterOp, Value};
 use checker::verdict::{CheckReport, Verdict};
 
-/// A value as it is given: an integer, `nil`, `:keyword`, or else a text, with quotes or without.
+/// Parses `--initial`: an integer, `nil`, `:keyword`, or a quoted or unquoted string.
 pub(super) fn value(text: &str, values: &mut Values) -> Value {
     if text == "nil" {
         return None;
@@ -22,8 +22,8 @@ pub(super) fn value(text: &str, values: &mut Values) -> Value {
     }))
 }
 
-/// What registers hold before their first transaction. Tests usually set them up outside the history: where the
-/// first result for a register is a value that nobody has written, the user has to give it.
+/// Determines the registers' initial value. Tests usually set it outside the history, so if a register's
+/// first result is a value that was never written, the user must pass `--initial`.
 pub(super) fn of_transactions(
     all: &mut Objects<Vec<Access>>,
     given: Option<&str>,
@@ -33,10 +33,10 @@ pub(super) fn of_transactions(
     }
     let (mut written, mut settled) = (HashSet::new(), HashSet::new());
     let mut invoked = all.operations.iter().peekable();
-    let mut returned = Vec::from_iter(all.operations.iter().filter(|one| one.ret.is_some()));
-    returned.sort_by_key(|one| one.ret);
+    let mut returned = Vec::from_iter(all.operations.iter().filter(|op| op.ret.is_some()));
+    returned.sort_by_key(|op| op.ret);
     for operation in returned {
-        while let Some(earlier) = invoked.next_if(|one| Some(one.call) <= operation.ret) {
+        while let Some(earlier) = invoked.next_if(|op| Some(op.call) <= operation.ret) {
             let writes = earlier.op.iter().filter(|access| access.is_write);
             written.extend(writes.map(|access| (access.key, access.value)));
         }
@@ -47,7 +47,7 @@ pub(super) fn of_transactions(
             {
                 let (key, seen) = (all.values.atom(access.key), all.values.atom(seen));
                 return Err(Error::Unfit(format!(
-                    "{key} was read as {seen} before anybody wrote that: give the registers' first value, \
+                    "{key} was read as {seen} before that was written: pass the registers' initial value, \
                      --initial '{seen}' or --initial nil"
                 )));
             }
@@ -56,8 +56,7 @@ pub(super) fn of_transactions(
     Ok(None)
 }
 
-/// Says how a violation may be none: where a register was read before any write was over, and nobody
-/// writes what was there.
+/// Suggests `--initial` if the violation involves a value that was never written, read before any write completed.
 pub(super) fn hint(all: &Objects<CasRegisterOp>, report: &mut CheckReport) {
     let Some(finding) = report.findings.first_mut() else {
         return;
@@ -81,12 +80,12 @@ pub(super) fn hint(all: &Objects<CasRegisterOp>, report: &mut CheckReport) {
     if let Some(seen) = found {
         let seen = all.values.atom(seen);
         finding.explanation.push(format!(
-            "Nobody wrote {seen}. If the register held it from the start, say so: --initial '{seen}'"
+            "No operation wrote {seen}. If it was the register's initial value, pass --initial '{seen}'"
         ));
     }
 }
 
-/// Whether nobody writes the value that an operation saw, and no write was over when it began.
+/// Whether the value that an operation saw is never written, and no write had completed when it began.
 fn is_from_before(all: &Objects<CasRegisterOp>, index: usize, seen: i64) -> bool {
     let began = all.operations[index].call;
     let mut others = all.operations.iter().zip(&all.objects);

@@ -9,14 +9,14 @@ use checker::transactions::{
 };
 use checker::verdict::{FINDINGS_MAX, Finding, Verdict};
 
-/// Keys and elements by number, each with its name.
+/// Assigns numbers to keys or elements, and maps them back.
 #[derive(Default)]
-struct Numbers<'a> {
+struct AtomTable<'a> {
     atoms: Vec<&'a Atom>,
     numbers: HashMap<&'a Atom, usize>,
 }
 
-impl<'a> Numbers<'a> {
+impl<'a> AtomTable<'a> {
     fn of(&mut self, atom: &'a Atom) -> usize {
         let Self { atoms, numbers } = self;
         *numbers.entry(atom).or_insert_with(|| {
@@ -27,16 +27,16 @@ impl<'a> Numbers<'a> {
 }
 
 pub(super) fn judge(history: &Transactions, model: &'static str) -> Judged {
-    let (mut keys, mut elements) = (Numbers::default(), Numbers::default());
+    let (mut keys, mut elements) = (AtomTable::default(), AtomTable::default());
     let mut transactions = Vec::with_capacity(history.transactions.len());
-    for one in &history.transactions {
-        let operations = one.ops.iter();
+    for txn in &history.transactions {
+        let operations = txn.ops.iter();
         let operations = operations.filter_map(|op| number(op, &mut keys, &mut elements));
         transactions.push(Transaction {
-            process: u32::try_from(one.process).unwrap_or(u32::MAX),
-            call: one.call,
-            ret: one.ret.filter(|_| one.outcome != TransactionOutcome::Info),
-            status: match one.outcome {
+            process: u32::try_from(txn.process).unwrap_or(u32::MAX),
+            call: txn.call,
+            ret: txn.ret.filter(|_| txn.outcome != TransactionOutcome::Info),
+            status: match txn.outcome {
                 TransactionOutcome::Ok => Status::Committed,
                 TransactionOutcome::Fail => Status::Aborted,
                 TransactionOutcome::Info => Status::Unknown,
@@ -46,9 +46,9 @@ pub(super) fn judge(history: &Transactions, model: &'static str) -> Judged {
     }
     if transactions
         .iter()
-        .all(|one| one.status != Status::Committed)
+        .all(|txn| txn.status != Status::Committed)
     {
-        let why = "no transaction was committed, so that there is nothing to judge".to_owned();
+        let why = "no transaction was committed, so there is nothing to check".to_owned();
         return Judged::of(model, report(Verdict::NotRun, "none", why));
     }
     let checked = check(&transactions, &Options::default());
@@ -95,11 +95,11 @@ pub(super) fn judge(history: &Transactions, model: &'static str) -> Judged {
     Judged::of(model, report)
 }
 
-/// An operation in numbers; none for a read of which nothing is known.
+/// Converts an operation to numbered keys and elements. Returns `None` for a read with an unknown result.
 fn number<'a>(
     op: &'a MicroOp,
-    keys: &mut Numbers<'a>,
-    elements: &mut Numbers<'a>,
+    keys: &mut AtomTable<'a>,
+    elements: &mut AtomTable<'a>,
 ) -> Option<Operation> {
     let mut key_of = |key| u32::try_from(keys.of(key)).unwrap_or(u32::MAX);
     Some(match op {
@@ -117,7 +117,7 @@ fn number<'a>(
     })
 }
 
-fn name(numbers: &Numbers<'_>, at: usize) -> String {
+fn name(numbers: &AtomTable<'_>, at: usize) -> String {
     numbers
         .atoms
         .get(at)

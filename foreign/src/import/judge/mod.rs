@@ -1,4 +1,4 @@
-//! The verdict on an imported history.
+//! Checks an imported history.
 
 mod bare;
 mod etcd;
@@ -21,7 +21,7 @@ use crate::models::{
 };
 use checker::verdict::{CheckReport, Exit, Finding, Guarantee, Verdict};
 
-/// What objects a history is judged against, as `--model` has it.
+/// The valid values of `--model`.
 pub const MODELS: [&str; 10] = [
     "register",
     "cas-register",
@@ -37,18 +37,18 @@ pub const MODELS: [&str; 10] = [
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// The model, one of [`MODELS`]; else the one that the history's operations ask for.
+    /// One of [`MODELS`]. If `None`, the model is inferred from the history's operations.
     pub model: Option<&'a str>,
-    /// Configurations that the search may create for each independent object, or steps of the
-    /// search through revisions; else the engines' own bounds.
+    /// The maximum number of configurations per independent object, or of steps in the revision-order
+    /// search. If `None`, each engine uses its default.
     pub configurations_max: Option<u64>,
-    /// Bytes that the search may hold besides the history.
+    /// The search's memory limit in bytes, excluding the history.
     pub bytes_max: usize,
-    /// Independent objects judged at a time.
+    /// The number of independent objects checked concurrently.
     pub threads: usize,
-    /// Whether the caller vouches that an etcd history holds every write since the store was empty.
+    /// Whether the caller asserts that an etcd history has every write since the store was empty.
     pub is_whole: bool,
-    /// What each register holds before the first operation: an integer, a text, or `:keyword`.
+    /// The initial value of each register: an integer, a string or `:keyword`.
     pub initial: Option<&'a str>,
     /// Set by the caller to end the search early; the verdict is then inconclusive.
     pub stop: Option<&'a AtomicBool>,
@@ -70,18 +70,18 @@ impl Default for Options<'_> {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Judged {
-    /// The model it was judged against.
+    /// The model that the history was checked against.
     pub model: &'static str,
-    /// The verdict on the operations, with its proof in sentences.
+    /// The verdict on the operations, with its explanation.
     pub report: CheckReport,
-    /// The verdict on the watches, where the file has any that delivered something.
+    /// The verdict on the watches, if any of them delivered something.
     pub watches: Option<CheckReport>,
-    /// Set if two engines disagree: then there is no verdict, and the fault is ours.
+    /// Set if two engines disagree, which is a bug in gauntlet. There is then no verdict.
     pub fault: Option<String>,
 }
 
 impl Judged {
-    /// Of a file without watches.
+    /// The result for a file without watches.
     fn of(model: &'static str, report: CheckReport) -> Self {
         Self {
             model,
@@ -95,14 +95,14 @@ impl Judged {
         [&self.report].into_iter().chain(&self.watches)
     }
 
-    /// The worse of the two.
+    /// The worse of the verdicts on operations and watches.
     pub fn verdict(&self) -> Verdict {
         let worse = [Verdict::Violated, Verdict::Inconclusive].into_iter();
         let mut found = worse.filter(|worse| self.checks().any(|check| check.verdict == *worse));
         found.next().unwrap_or(self.report.verdict)
     }
 
-    /// The exit code that follows.
+    /// The exit code for this result.
     pub fn exit(&self) -> Exit {
         match (self.verdict(), &self.fault) {
             (Verdict::Violated, _) => Exit::Violated,
@@ -114,19 +114,18 @@ impl Judged {
     }
 }
 
-/// Judges a history by the engine that fits it: of etcd by revision order, cross-checked by zones,
-/// and its watches by what is known of each revision; of other objects by the generic engine,
-/// cross-checked by zones where registers allow it.
+/// Checks a history with the appropriate engine. An etcd history is checked by revision order and
+/// cross-checked by zones, and its watches are checked against the known revisions. Other objects are
+/// checked by the generic engine, and registers are cross-checked by zones if possible.
 ///
-/// A history that was cut short never holds.
-/// Fails when the model does not fit the history.
+/// A truncated history never holds. Fails if the model does not fit the history.
 pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> {
     let model = model_of(history, options.model)?;
     if options.initial.is_some()
         && !matches!(history, History::Registers(_) | History::MultiRegisters(_))
     {
         return Err(Error::Unfit(format!(
-            "--initial is the first value of registers, and this is a history of kind {}",
+            "--initial only applies to registers, but this is a history of kind {}",
             history.kind()
         )));
     }
@@ -162,20 +161,21 @@ pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> 
     Ok(with_cut(history, judged))
 }
 
-/// Registers that hold something at first.
+/// The register model with an initial value.
 fn registers(state: Value) -> StartingAt<CasRegister> {
     let model = CasRegister;
     StartingAt { model, state }
 }
 
-/// Withholds the verdict on what was cut short, unless it is violated already.
+/// Turns "holds" into "inconclusive" if the history is truncated.
 fn with_cut(history: &History, mut judged: Judged) -> Judged {
     if let Some(cut) = history.cut() {
-        let why =
-            format!("the file is cut short ({cut}): what is there holds, the rest is not known");
+        let why = format!(
+            "the file is cut short ({cut}): the recorded part holds, but the rest is unknown"
+        );
         let checks = [&mut judged.report].into_iter().chain(&mut judged.watches);
         for report in checks.filter(|report| report.verdict == Verdict::Holds) {
-            withhold(report, why.clone());
+            make_inconclusive(report, why.clone());
         }
     }
     judged
@@ -189,11 +189,11 @@ fn model_of(history: &History, asked: Option<&str>) -> Result<&'static str, Erro
     let Some(model) = MODELS.into_iter().find(|model| *model == asked) else {
         let models = MODELS.join(", ");
         return Err(Error::Unfit(format!(
-            "no model {asked:?}; there are {models}"
+            "unknown model {asked:?}; expected one of {models}"
         )));
     };
     let wrong = |why| {
-        let what = format!("the model {model} cannot judge a history of kind {kind}: {why}");
+        let what = format!("the model {model} cannot check a history of kind {kind}: {why}");
         Error::Unfit(what)
     };
     match history {
@@ -206,13 +206,13 @@ fn model_of(history: &History, asked: Option<&str>) -> Result<&'static str, Erro
         }
         _ if model == kind => Ok(model),
         _ => Err(wrong(
-            "its operations are of another object; leave --model out",
+            "its operations are on a different type of object; omit --model",
         )),
     }
 }
 
-/// Turns what holds as far as known into what is not known.
-fn withhold(report: &mut CheckReport, why: String) {
+/// Downgrades a verdict to inconclusive, keeping its summary as the explanation.
+fn make_inconclusive(report: &mut CheckReport, why: String) {
     report.verdict = Verdict::Inconclusive;
     let explanation = vec![report.summary.clone()];
     report.summary.clone_from(&why);

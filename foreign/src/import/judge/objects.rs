@@ -1,10 +1,10 @@
-//! Independent objects, each judged by the generic engine.
+//! Checks each independent object with the generic engine.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use super::words::Words;
+use super::words::Describe;
 use super::{Judged, Options, report};
 use crate::generic::{self, Operation, Witness, check};
 use crate::import::Objects;
@@ -12,16 +12,16 @@ use crate::models::CasRegisterOp;
 use checker::verdict::{CheckReport, Finding, Verdict};
 use checker::zones;
 
-/// How the verdict is reached, as in reports.
+/// The engine's name in reports.
 const ENGINE: &str = "frontier 1";
 
-/// Results of a core, and states, shown at most.
+/// The maximum numbers of a core's operations and of states that are shown.
 const LISTED_MAX: usize = 12;
 const STATES_MAX: usize = 4;
 
-/// A history is linearizable if and only if that of each object is (Herlihy and Wing 1990,
-/// locality): so each is judged alone.
-pub(super) fn judge<M: Words>(
+/// Checks each object separately: a history is linearizable if and only if each object's history is
+/// (locality, Herlihy and Wing 1990).
+pub(super) fn judge<M: Describe>(
     model: &M,
     name: &'static str,
     all: &Objects<M::Op>,
@@ -36,7 +36,7 @@ pub(super) fn judge<M: Words>(
         .iter()
         .all(|operation| operation.ret.is_none())
     {
-        let why = "no operation has a result, so that there is nothing to judge".to_owned();
+        let why = "no operation has a result, so there is nothing to check".to_owned();
         return Judged::of(name, report(Verdict::NotRun, "none", why));
     }
     let workers = options.threads.clamp(1, parts.len());
@@ -81,7 +81,7 @@ pub(super) fn judge<M: Words>(
         });
     }
     let mut verdicts = verdicts.into_inner().unwrap_or_else(|e| e.into_inner());
-    // Objects are begun in order: whatever comes before a violated one has been judged.
+    // Objects are started in order, so all those before a violated one have been checked.
     verdicts.sort_by_key(|(object, verdict)| {
         (
             !matches!(verdict, generic::Verdict::Violated { .. }),
@@ -97,7 +97,7 @@ pub(super) fn judge<M: Words>(
             };
             let summary = format!(
                 "{count} operations{objects} fit one order, which was replayed; {} more failed \
-                 or say nothing",
+                  or carry no information",
                 all.left_out
             );
             report(Verdict::Holds, ENGINE, summary)
@@ -109,9 +109,9 @@ pub(super) fn judge<M: Words>(
             let total = parts[object].len();
             let on = object_name(all, object);
             let title =
-                format!("undecided{on} after {reached} of {total} operations were placed: {why}");
+                format!("inconclusive{on} after ordering {reached} of {total} operations: {why}");
             let mut report = report(Verdict::Inconclusive, ENGINE, title.clone());
-            let advice = "Neither an order nor a contradiction was found. More may be allowed \
+            let advice = "Neither an order nor a contradiction was found. Raise the limits \
                           with --budget-configurations and --budget-bytes.";
             report
                 .findings
@@ -119,7 +119,7 @@ pub(super) fn judge<M: Words>(
             report
         }
         Some((_, generic::Verdict::Holds { .. })) => {
-            unreachable!("those that hold are not collected")
+            unreachable!("objects that hold are not collected")
         }
     };
     report.figures = vec![
@@ -137,7 +137,7 @@ fn object_name<Op>(all: &Objects<Op>, object: usize) -> String {
     }
 }
 
-fn violated<M: Words>(
+fn violated<M: Describe>(
     model: &M,
     all: &Objects<M::Op>,
     part: &[usize],
@@ -147,7 +147,7 @@ fn violated<M: Words>(
     let values = &all.values;
     let describe = |index: usize, op: &M::Op, is_known: bool| {
         let origin = all.origins[part[index]];
-        let what = M::say(op, is_known, values);
+        let what = M::describe(op, is_known, values);
         format!("{origin}: process {} {what}", origin.process)
     };
     let last = part[witness.operation];
@@ -155,7 +155,7 @@ fn violated<M: Words>(
     let title = format!(
         "no order of the operations{on} explains how process {} {} ({})",
         all.origins[last].process,
-        M::say(&all.operations[last].op, true, values),
+        M::describe(&all.operations[last].op, true, values),
         all.origins[last]
     );
     let mut explanation = Vec::new();
@@ -175,8 +175,7 @@ fn violated<M: Words>(
         .iter()
         .all(|start| start.state == model.initial() && start.done.is_empty());
     if !is_whole {
-        explanation
-            .push("  whatever way the operations before them went, which leaves that".to_owned());
+        explanation.push("  for every order of the earlier operations, after which".to_owned());
         for start in &witness.starts {
             let state = M::state(&start.state, values);
             let done = start.done.iter().map(|&index| {
@@ -197,7 +196,7 @@ fn violated<M: Words>(
     }
     if !open.is_empty() {
         explanation.push(format!(
-            "That is so whether or not these took effect ({}), and whenever after their calls:",
+            "This is true whether or not these took effect ({}), at any time after their calls:",
             open.len()
         ));
         for core in open.iter().take(LISTED_MAX) {
@@ -210,29 +209,29 @@ fn violated<M: Words>(
         }
     }
     if !witness.is_minimal {
-        explanation.push("Fewer might do: the budget for finding out was used up.".to_owned());
+        explanation.push("This may not be minimal: the shrinking budget was exhausted.".to_owned());
     }
     for survivor in witness.survivors.iter().take(STATES_MAX) {
         let state = M::state(&survivor.state, values);
-        let mut refused = Vec::new();
+        let mut pending_lines = Vec::new();
         for pending in survivor.pending.iter().take(STATES_MAX) {
             let index = pending.operation;
             let origin = all.origins[part[index]];
             let op = &all.operations[part[index]].op;
             let is_known = all.operations[part[index]].ret.is_some();
-            let what = M::say(op, is_known, values);
+            let what = M::describe(op, is_known, values);
             let why = match pending.refusal {
                 Some(_) => "does not fit",
-                None => "fits, but leads nowhere",
+                None => "fits, but leads to a dead end",
             };
-            refused.push(format!(
+            pending_lines.push(format!(
                 "process {} {what} ({origin}) {why}",
                 origin.process
             ));
         }
         explanation.push(format!(
-            "Where everything before has its place, {state}: {}.",
-            refused.join("; ")
+            "After all earlier operations, {state}: {}.",
+            pending_lines.join("; ")
         ));
     }
     if witness.survivors.len() > STATES_MAX {
@@ -252,11 +251,11 @@ fn violated<M: Words>(
     report
 }
 
-/// Judges by zones the registers that are only read and written, each value once, and compares.
-/// There both engines are exact: if they disagree, one of them is wrong.
+/// Cross-checks by zones the registers that have only reads and writes of unique values. Both engines are
+/// exact for these, so a disagreement means that one of them is wrong.
 pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
     let mut written: HashSet<(u32, i64)> = HashSet::new();
-    let mut unfit: HashSet<u32> = HashSet::new();
+    let mut ineligible: HashSet<u32> = HashSet::new();
     for (operation, object) in all.operations.iter().zip(&all.objects) {
         let fits = match operation.op {
             CasRegisterOp::Read(_) => true,
@@ -264,7 +263,7 @@ pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
             CasRegisterOp::Write(None) | CasRegisterOp::Cas { .. } => false,
         };
         if !fits {
-            unfit.insert(*object);
+            ineligible.insert(*object);
         }
     }
     let mut projected = Vec::new();
@@ -272,7 +271,7 @@ pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
     for (index, (operation, object)) in all.operations.iter().zip(&all.objects).enumerate() {
         let Operation { op, call, ret } = *operation;
         let kind = match op {
-            _ if unfit.contains(object) => continue,
+            _ if ineligible.contains(object) => continue,
             CasRegisterOp::Read(value) => zones::Kind::Read(value),
             CasRegisterOp::Write(Some(value)) => zones::Kind::Write(value),
             CasRegisterOp::Write(None) | CasRegisterOp::Cas { .. } => continue,
@@ -305,7 +304,7 @@ pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
     let fault = match judged.report.verdict {
         Verdict::Holds if !witnesses.is_empty() => "holds",
         Verdict::Violated
-            if judged_object.is_some_and(|o| !unfit.contains(&o) && !objects.contains(&o)) =>
+            if judged_object.is_some_and(|o| !ineligible.contains(&o) && !objects.contains(&o)) =>
         {
             "violated"
         }
@@ -319,8 +318,8 @@ pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
         _ => return,
     };
     let fault = format!(
-        "{} says {fault} of registers of which {} says the opposite: please report this with the \
-         file",
+        "{} reports \"{fault}\" for registers on which {} reports the opposite: please report this \
+         with the file",
         judged.report.engine,
         zones::ENGINE
     );
@@ -329,13 +328,13 @@ pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
     judged.fault = Some(fault);
 }
 
-/// Takes the proof of a violation that only the zones found.
+/// Reports a violation that only the zones check found.
 fn by_zones(all: &Objects<CasRegisterOp>, operations: Vec<usize>, judged: &mut Judged) {
     use crate::models::CasRegister;
     let describe = |index: &usize| {
         let origin = all.origins[*index];
         let operation = &all.operations[*index];
-        let what = CasRegister::say(&operation.op, operation.ret.is_some(), &all.values);
+        let what = CasRegister::describe(&operation.op, operation.ret.is_some(), &all.values);
         format!("  {origin}: process {} {what}", origin.process)
     };
     let object = operations.first().map_or(0, |i| all.objects[*i] as usize);

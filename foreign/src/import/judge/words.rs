@@ -1,4 +1,4 @@
-//! Operations and states in words.
+//! Describes operations and states for reports.
 
 use crate::generic::{Model, StartingAt};
 use crate::import::Values;
@@ -7,25 +7,25 @@ use crate::models::{
     QueueOp, Set, SetOp, Value, VersionedOp, VersionedRegister,
 };
 
-/// Characters of a value shown at most, from its end; and elements.
+/// The maximum numbers of a value's trailing characters and of elements that are shown.
 const CHARS_MAX: usize = 60;
 const ELEMENTS_MAX: usize = 12;
 
 /// A model whose operations can be described.
-pub(super) trait Words: Model {
+pub(super) trait Describe: Model {
     const OBJECT: &'static str;
 
-    /// What a process did, or (where the result is not known) asked for.
-    fn say(op: &Self::Op, is_known: bool, values: &Values) -> String;
+    /// Describes what a process did or, if the result is unknown, what it requested.
+    fn describe(op: &Self::Op, is_known: bool, values: &Values) -> String;
 
     fn state(state: &Self::State, values: &Values) -> String;
 }
 
-impl<M: Words> Words for StartingAt<M> {
+impl<M: Describe> Describe for StartingAt<M> {
     const OBJECT: &'static str = M::OBJECT;
 
-    fn say(op: &M::Op, is_known: bool, values: &Values) -> String {
-        M::say(op, is_known, values)
+    fn describe(op: &M::Op, is_known: bool, values: &Values) -> String {
+        M::describe(op, is_known, values)
     }
 
     fn state(state: &M::State, values: &Values) -> String {
@@ -56,7 +56,7 @@ fn elements<'a>(all: impl ExactSizeIterator<Item = &'a i64>, values: &Values) ->
     }
 }
 
-/// The end of a long text: what was appended last.
+/// Shortens a long text to its end, which is the part appended last.
 fn shorten(text: &str) -> String {
     let count = text.chars().count();
     if count <= CHARS_MAX {
@@ -66,10 +66,10 @@ fn shorten(text: &str) -> String {
     format!("{count} characters that end in {tail:?}")
 }
 
-impl Words for CasRegister {
+impl Describe for CasRegister {
     const OBJECT: &'static str = "register";
 
-    fn say(op: &CasRegisterOp, is_known: bool, values: &Values) -> String {
+    fn describe(op: &CasRegisterOp, is_known: bool, values: &Values) -> String {
         match *op {
             CasRegisterOp::Read(seen) => format!("read {}", value(seen, values)),
             CasRegisterOp::Write(written) if is_known => {
@@ -92,10 +92,10 @@ impl Words for CasRegister {
     }
 }
 
-impl Words for MultiRegister {
+impl Describe for MultiRegister {
     const OBJECT: &'static str = "set of registers";
 
-    fn say(op: &Self::Op, is_known: bool, values: &Values) -> String {
+    fn describe(op: &Self::Op, is_known: bool, values: &Values) -> String {
         let each = op.iter().map(|access| {
             let verb = match (access.is_write, is_known) {
                 (false, _) => "read",
@@ -112,10 +112,10 @@ impl Words for MultiRegister {
     }
 
     fn state(state: &Self::State, values: &Values) -> String {
-        let one = |(key, held): (&i64, &Value)| {
+        let entry = |(key, held): (&i64, &Value)| {
             format!("{} = {}", values.atom(*key), value(*held, values))
         };
-        let listed = Vec::from_iter(state.iter().take(ELEMENTS_MAX).map(one)).join(", ");
+        let listed = Vec::from_iter(state.iter().take(ELEMENTS_MAX).map(entry)).join(", ");
         match state.len() {
             0 => "no register was written".to_owned(),
             1..=ELEMENTS_MAX => listed,
@@ -124,12 +124,12 @@ impl Words for MultiRegister {
     }
 }
 
-impl Words for VersionedRegister {
+impl Describe for VersionedRegister {
     const OBJECT: &'static str = "register";
 
-    fn say(op: &VersionedOp, is_known: bool, values: &Values) -> String {
+    fn describe(op: &VersionedOp, is_known: bool, values: &Values) -> String {
         let (version, op) = op.parts();
-        let listed = CasRegister::say(&op, is_known, values);
+        let listed = CasRegister::describe(&op, is_known, values);
         match version.filter(|_| is_known) {
             Some(version) => format!("{listed} (version {version})"),
             None => listed,
@@ -141,10 +141,10 @@ impl Words for VersionedRegister {
     }
 }
 
-impl Words for KeyValue {
+impl Describe for KeyValue {
     const OBJECT: &'static str = "store";
 
-    fn say(op: &KeyValueOp, is_known: bool, _: &Values) -> String {
+    fn describe(op: &KeyValueOp, is_known: bool, _: &Values) -> String {
         match op {
             KeyValueOp::Get { key, value } => format!("got {} from {key:?}", shorten(value)),
             KeyValueOp::Put { key, value } if is_known => {
@@ -173,10 +173,10 @@ impl Words for KeyValue {
     }
 }
 
-impl Words for Set {
+impl Describe for Set {
     const OBJECT: &'static str = "set";
 
-    fn say(op: &SetOp, is_known: bool, values: &Values) -> String {
+    fn describe(op: &SetOp, is_known: bool, values: &Values) -> String {
         let asked = if is_known { "" } else { "asked to " };
         match op {
             SetOp::Add(element) => {
@@ -200,10 +200,10 @@ impl Words for Set {
     }
 }
 
-impl Words for Queue {
+impl Describe for Queue {
     const OBJECT: &'static str = "queue";
 
-    fn say(op: &QueueOp, is_known: bool, values: &Values) -> String {
+    fn describe(op: &QueueOp, is_known: bool, values: &Values) -> String {
         match *op {
             QueueOp::Enqueue(value) if is_known => format!("enqueued {}", values.atom(value)),
             QueueOp::Enqueue(value) => format!("asked to enqueue {}", values.atom(value)),
@@ -218,10 +218,10 @@ impl Words for Queue {
     }
 }
 
-impl Words for Mutex {
+impl Describe for Mutex {
     const OBJECT: &'static str = "mutex";
 
-    fn say(op: &MutexOp, is_known: bool, _: &Values) -> String {
+    fn describe(op: &MutexOp, is_known: bool, _: &Values) -> String {
         let what = match (op, is_known) {
             (MutexOp::Acquire, true) => "acquired it",
             (MutexOp::Acquire, false) => "asked to acquire it",
