@@ -1,4 +1,4 @@
-//! Writes numbers of 64 bits as strings in files: those of TOML have 63.
+//! Serializes a `u64` as a decimal string, because TOML integers are signed 64-bit values.
 
 use serde::de::Error as _;
 use serde::{Deserialize as _, Deserializer, Serializer};

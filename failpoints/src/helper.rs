@@ -1,7 +1,7 @@
-//! Starts our own executable again as a helper process, and talks to it.
+//! Re-executes this program as a helper process and communicates with it.
 //!
-//! Orders go to its standard input; answers and events come from its standard output: JSON, a line
-//! each. A helper ends with its standard input, so that none outlives the harness.
+//! Requests go to the helper's standard input, and responses and events come from its standard output, as JSON lines.
+//! A helper exits when its standard input closes, so it cannot outlive the harness.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -22,62 +22,61 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-/// How long a helper may take to start. It takes milliseconds; the rest is for a machine under heavy
-/// load.
-const START_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for a helper to start. It normally takes milliseconds; the margin is for a heavily loaded machine.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// No order is longer: it fits the pipe, so that writing it never waits.
-pub(crate) const MAX_ORDER: usize = 32 * 1024;
+/// The maximum request size. A request fits in the pipe buffer, so writing it never blocks.
+pub(crate) const MAX_REQUEST_BYTES: usize = 32 * 1024;
 
-/// No line that a helper writes is longer.
+/// The maximum length of a line from a helper.
 const MAX_MESSAGE: u64 = 16 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Order<O> {
+pub(crate) struct Request<O> {
     pub(crate) id: u64,
     pub(crate) what: O,
 }
 
-pub(crate) type Answer = Result<Value, String>;
+pub(crate) type Response = Result<Value, String>;
 
 /// A line that a helper writes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Message<E> {
-    /// To the order of this id. The first, to id 0, comes unasked once the helper is ready.
-    Answer(u64, Answer),
+    /// The response to the request with this ID. The helper sends ID 0 unprompted when it is ready.
+    Response(u64, Response),
     Event(E),
 }
 
 #[derive(Debug)]
 pub(crate) enum StartError {
     Io(io::Error),
-    /// It did not answer as a helper.
+    /// The process did not send the ready message.
     Silent,
     Refused(String),
 }
 
 #[derive(Debug)]
-pub(crate) enum AskError {
+pub(crate) enum RequestError {
     Gone,
     Refused(String),
 }
 
-struct Shared {
+struct HelperState {
     pid: u32,
     child: Mutex<Child>,
-    /// Closed when the helper is to end.
-    orders: Mutex<Option<File>>,
-    /// None once the helper is gone.
-    waiting: Mutex<Option<HashMap<u64, oneshot::Sender<Answer>>>>,
+    /// The helper's standard input. Closing it makes the helper exit.
+    requests: Mutex<Option<File>>,
+    /// Pending requests by ID; `None` once the helper has exited.
+    waiting: Mutex<Option<HashMap<u64, oneshot::Sender<Response>>>>,
     last: AtomicU64,
 }
 
 /// A helper process. Dropping it closes its standard input.
-pub(crate) struct Helper(Arc<Shared>);
+pub(crate) struct Helper(Arc<HelperState>);
 
 impl Drop for Helper {
     fn drop(&mut self) {
-        lock(&self.0.orders).take();
+        lock(&self.0.requests).take();
     }
 }
 
@@ -86,36 +85,36 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Helper {
-    /// Starts `launcher` as `… <mark> <our pid> <argument>…`. `on_event` gets its events, and `ended` whether
-    /// it ended in order.
+    /// Starts `launcher` as `… <subcommand> <our pid> <argument>…`. `on_event` receives the helper's events, and
+    /// `on_exit` is told whether it exited successfully.
     pub(crate) async fn start<E: DeserializeOwned>(
         launcher: &Path,
-        mark: &str,
+        subcommand: &str,
         arguments: &[String],
         on_event: impl FnMut(E) + Send + 'static,
-        ended: impl FnOnce(bool) + Send + 'static,
+        on_exit: impl FnOnce(bool) + Send + 'static,
     ) -> Result<Self, StartError> {
-        let mut command = command(launcher, mark, arguments);
+        let mut command = command(launcher, subcommand, arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let (started, start) = oneshot::channel();
         let (ready, readied) = oneshot::channel();
-        // One thread from its start to its end: a parent-death signal comes when the *thread* ends that
-        // started a process.
+        // One thread owns the helper for its whole life, because the parent-death signal is sent when the *thread* that
+        // started a process exits.
         thread::Builder::new()
-            .name(mark.trim_matches('_').into())
+            .name(subcommand.trim_matches('_').into())
             .stack_size(256 * 1024)
-            .spawn(move || keep(command, started, ready, on_event, ended))
+            .spawn(move || supervise(command, started, ready, on_event, on_exit))
             .map_err(StartError::Io)?;
         let helper = match start.await {
             Ok(started) => started.map_err(StartError::Io)?,
             Err(_) => return Err(StartError::Silent),
         };
-        let refused = match tokio::time::timeout(START_LIMIT, readied).await {
+        let refused = match tokio::time::timeout(START_TIMEOUT, readied).await {
             Ok(Ok(Ok(_))) => return Ok(helper),
             Ok(Ok(Err(reason))) => StartError::Refused(reason),
             _ => StartError::Silent,
         };
-        // Whatever it is, it is none of ours to wait for.
+        // The process is not a working helper, so it may never exit by itself.
         helper.kill();
         Err(refused)
     }
@@ -124,22 +123,22 @@ impl Helper {
         self.0.pid
     }
 
-    /// Ends it at once, and waits for the end.
+    /// Kills the helper and waits for it to exit.
     pub(crate) fn kill(&self) {
         let mut child = lock(&self.0.child);
         let _ = child.kill();
         let _ = child.wait();
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn request<T: DeserializeOwned>(
         &self,
         what: impl Serialize,
-    ) -> Result<T, AskError> {
+    ) -> Result<T, RequestError> {
         let id = self.0.last.fetch_add(1, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         match lock(&self.0.waiting).as_mut() {
-            Some(waiting) => waiting.insert(id, answer),
-            None => return Err(AskError::Gone),
+            Some(waiting) => waiting.insert(id, response),
+            None => return Err(RequestError::Gone),
         };
         if let Err(error) = self.send(id, what) {
             if let Some(waiting) = lock(&self.0.waiting).as_mut() {
@@ -147,88 +146,91 @@ impl Helper {
             }
             return Err(error);
         }
-        let answer = answered.await.map_err(|_| AskError::Gone)?;
-        let answer = answer.map_err(AskError::Refused)?;
-        serde_json::from_value(answer)
-            .map_err(|error| AskError::Refused(format!("an answer that is none: {error}")))
+        let response = receiver.await.map_err(|_| RequestError::Gone)?;
+        let response = response.map_err(RequestError::Refused)?;
+        serde_json::from_value(response)
+            .map_err(|error| RequestError::Refused(format!("malformed response: {error}")))
     }
 
-    /// Gives an order whose answer nobody waits for.
-    pub(crate) fn notify(&self, what: impl Serialize) -> Result<(), AskError> {
+    /// Sends a request without waiting for the response.
+    pub(crate) fn notify(&self, what: impl Serialize) -> Result<(), RequestError> {
         self.send(self.0.last.fetch_add(1, Ordering::Relaxed), what)
     }
 
-    fn send(&self, id: u64, what: impl Serialize) -> Result<(), AskError> {
-        let line = serde_json::to_vec(&Order { id, what });
-        let mut line = line.map_err(|error| AskError::Refused(error.to_string()))?;
+    fn send(&self, id: u64, what: impl Serialize) -> Result<(), RequestError> {
+        let mut line = serde_json::to_vec(&Request { id, what })
+            .map_err(|error| RequestError::Refused(error.to_string()))?;
         line.push(b'\n');
-        if line.len() > MAX_ORDER {
-            let why = format!("{} bytes long, of {MAX_ORDER}", line.len());
-            return Err(AskError::Refused(why));
+        if line.len() > MAX_REQUEST_BYTES {
+            let why = format!(
+                "the request is {} bytes long; the limit is {MAX_REQUEST_BYTES}",
+                line.len()
+            );
+            return Err(RequestError::Refused(why));
         }
-        let mut orders = lock(&self.0.orders);
-        let mut pipe = orders.as_ref().ok_or(AskError::Gone)?;
+        let mut requests = lock(&self.0.requests);
+        let mut pipe = requests.as_ref().ok_or(RequestError::Gone)?;
         if pipe.write_all(&line).is_err() {
-            // Part of a line may be out: nothing after it would be understood.
-            orders.take();
-            return Err(AskError::Gone);
+            // A partial line may have been written, which would corrupt all later requests.
+            requests.take();
+            return Err(RequestError::Gone);
         }
         Ok(())
     }
 }
 
-/// How a helper is started.
-pub(crate) fn command(launcher: &Path, mark: &str, arguments: &[String]) -> Command {
+/// Builds the command that starts a helper.
+pub(crate) fn command(launcher: &Path, subcommand: &str, arguments: &[String]) -> Command {
     let mut command = Command::new(launcher);
     command
-        .arg(mark)
+        .arg(subcommand)
         .arg(std::process::id().to_string())
         .args(arguments)
-        // Ctrl-C is the harness's to handle.
+        // Leave Ctrl-C to the harness.
         .process_group(0);
     command
 }
 
-/// Starts the helper, hands on what it says, and reaps it.
-fn keep<E: DeserializeOwned>(
+/// Starts the helper, dispatches its messages, and reaps it.
+fn supervise<E: DeserializeOwned>(
     mut command: Command,
     started: oneshot::Sender<io::Result<Helper>>,
-    ready: oneshot::Sender<Answer>,
+    ready: oneshot::Sender<Response>,
     mut on_event: impl FnMut(E),
-    ended: impl FnOnce(bool),
+    on_exit: impl FnOnce(bool),
 ) {
-    let (child, orders, output) = match spawn(&mut command) {
+    let (child, requests, output) = match spawn(&mut command) {
         Ok(parts) => parts,
         Err(error) => {
             let _ = started.send(Err(error));
             return;
         }
     };
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(HelperState {
         pid: child.id(),
         child: Mutex::new(child),
-        orders: Mutex::new(Some(orders)),
+        requests: Mutex::new(Some(requests)),
         waiting: Mutex::new(Some(HashMap::from([(0, ready)]))),
         last: AtomicU64::new(1),
     });
-    // If dropped unreceived, it closes the pipe, which ends the helper.
+    // If the receiver is gone, dropping the `Helper` closes the pipe and the process exits.
     let _ = started.send(Ok(Helper(Arc::clone(&shared))));
     let mut output = BufReader::new(output);
-    // What is no line of a helper's ends it too.
+    // A malformed line also stops the helper.
     while let Some(line) = read(&mut output) {
         match line {
             Message::Event(event) => on_event(event),
-            Message::Answer(id, answer) => {
+            Message::Response(id, response) => {
                 let waiting = lock(&shared.waiting)
                     .as_mut()
                     .and_then(|all| all.remove(&id));
                 if let Some(waiting) = waiting {
-                    let _ = waiting.send(answer);
+                    let _ = waiting.send(response);
                 }
             }
         }
     }
-    lock(&shared.orders).take();
+    lock(&shared.requests).take();
     let waiting = lock(&shared.waiting).take().unwrap_or_default();
     let mut child = lock(&shared.child);
     if waiting.contains_key(&0) {
@@ -237,7 +239,7 @@ fn keep<E: DeserializeOwned>(
     } else {
         let status = child.wait();
         drop(child);
-        ended(status.is_ok_and(|status| status.success()));
+        on_exit(status.is_ok_and(|status| status.success()));
     }
 }
 
@@ -249,53 +251,53 @@ fn read<E: DeserializeOwned>(output: &mut impl BufRead) -> Option<Message<E>> {
 
 fn spawn(command: &mut Command) -> io::Result<(Child, File, ChildStdout)> {
     let mut child = command.spawn()?;
-    let (Some(orders), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
+    let (Some(requests), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
         return Err(io::Error::other("no pipes"));
     };
-    // An order fits the pipe; if it does not, the helper hangs, and so must not we.
-    let flags = OFlag::from_bits_truncate(fcntl(&orders, FcntlArg::F_GETFL)?);
-    fcntl(&orders, FcntlArg::F_SETFL(flags | OFlag::O_NONBLOCK))?;
-    Ok((child, File::from(OwnedFd::from(orders)), output))
+    // A request fits in the pipe unless the helper hangs, and then the harness must not block too.
+    let flags = OFlag::from_bits_truncate(fcntl(&requests, FcntlArg::F_GETFL)?);
+    fcntl(&requests, FcntlArg::F_SETFL(flags | OFlag::O_NONBLOCK))?;
+    Ok((child, File::from(OwnedFd::from(requests)), output))
 }
 
-/// The arguments of a process that was started as a helper of this kind; none if it was not.
-pub(crate) fn arguments(mark: &str) -> Option<impl Iterator<Item = String>> {
+/// Returns the remaining arguments if this process was started as the helper named `subcommand`.
+pub(crate) fn arguments(subcommand: &str) -> Option<impl Iterator<Item = String>> {
     let mut args = std::env::args_os().skip(1);
-    if args.next()? != mark {
+    if args.next()? != subcommand {
         return None;
     }
     let mut args = args.map(|arg| arg.to_string_lossy().into_owned());
     let parent = args.next().and_then(|pid| pid.parse().ok());
     if parent != Some(getppid().as_raw()) {
-        eprintln!("{mark}: whoever started this is gone");
+        eprintln!("{subcommand}: the parent process has exited");
         std::process::exit(1);
     }
     Some(args)
 }
 
-/// Obeys orders one after the other until standard input ends, and exits.
+/// Handles requests one at a time until standard input closes, then exits.
 pub(crate) fn serve<O: DeserializeOwned>(
     ready: Result<(), String>,
-    mut obey: impl FnMut(O) -> Answer,
+    mut handle: impl FnMut(O) -> Response,
 ) -> ! {
     let failed = ready.is_err();
-    if say(0, ready.map(|()| Value::Null)).is_err() || failed {
+    if respond(0, ready.map(|()| Value::Null)).is_err() || failed {
         std::process::exit(1);
     }
     for line in io::stdin().lock().lines().map_while(Result::ok) {
-        let (id, answer) = match serde_json::from_str::<Order<O>>(&line) {
-            Ok(order) => (order.id, obey(order.what)),
-            Err(error) => (0, Err(format!("an order that is none: {error}"))),
+        let (id, response) = match serde_json::from_str::<Request<O>>(&line) {
+            Ok(request) => (request.id, handle(request.what)),
+            Err(error) => (0, Err(format!("malformed request: {error}"))),
         };
-        if say(id, answer).is_err() {
+        if respond(id, response).is_err() {
             break;
         }
     }
     std::process::exit(0)
 }
 
-fn say(id: u64, answer: Answer) -> io::Result<()> {
-    let mut line = serde_json::to_vec(&Message::<()>::Answer(id, answer))?;
+fn respond(id: u64, response: Response) -> io::Result<()> {
+    let mut line = serde_json::to_vec(&Message::<()>::Response(id, response))?;
     line.push(b'\n');
     let mut out = io::stdout().lock();
     out.write_all(&line)?;

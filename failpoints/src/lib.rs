@@ -1,18 +1,16 @@
-//! Faults on a cluster of real processes, and what it takes to run one.
+//! Runs cluster members as real processes and injects faults into them.
 //!
 //! One module per kind of fault:
 //!
-//! * [`process`]: members as child processes: started, paused, killed, reaped.
-//! * [`trace`]: a process killed, held or changed at an exact point of its
-//!   code, or at a system call; [`symbol`] finds the functions of stripped
-//!   release binaries by name.
-//! * [`network`]: proxies between members, and between clients and members:
-//!   cuts, blackholes, slow links.
-//! * [`netns`]: members in network namespaces, whose links lose packets.
-//! * [`gofail`]: points of binaries that were built with gofail.
-//! * [`disk`]: file systems that lose what was not synced, fail, and flip bits.
+//! * [`process`]: starts, pauses, kills and reaps member processes.
+//! * [`trace`]: kills, delays or alters a process at a function or a system call; [`symbol`] finds functions by name
+//!   in stripped release binaries.
+//! * [`network`]: proxies peer and client traffic to inject partitions, blackholes and slow links.
+//! * [`netns`]: runs members in network namespaces and drops packets between them.
+//! * [`gofail`]: controls the failpoints of binaries that were built with gofail.
+//! * [`disk`]: provides file systems that lose unsynced data, return errors and flip bits.
 //!
-//! [`ports`] hands out loopback ports, and [`memory`] returns what a run has freed.
+//! [`ports`] reserves loopback ports, and [`memory`] returns freed memory to the system after a run.
 //!
 //! Linux only: the crate reads `/proc` and relies on parent-death signals.
 
@@ -20,7 +18,6 @@
 
 pub mod decimal;
 pub mod disk;
-mod draw;
 pub mod gofail;
 mod helper;
 pub mod memory;
@@ -29,8 +26,9 @@ pub mod network;
 mod pattern;
 pub mod ports;
 pub mod process;
+mod rng;
 mod sockets;
 pub mod symbol;
 pub mod trace;
 
-pub use draw::fnv1a;
+pub use rng::fnv1a;

@@ -1,7 +1,7 @@
-//! Keeps a process small that runs one cluster after another for hours.
+//! Limits the memory use of a process that runs one cluster after another for hours.
 //!
-//! glibc keeps freed memory in one arena per thread, and keeps more of it after each large block that is freed. Every
-//! run has threads of its own, so in the end each arena is as large as the largest run.
+//! glibc keeps freed memory in per-thread arenas, and keeps more each time a large block is freed. Every run has its
+//! own threads, so each arena eventually grows as large as the largest run.
 
 #![allow(unsafe_code)]
 
@@ -9,7 +9,7 @@
 pub fn release() {
     #[cfg(target_env = "gnu")]
     {
-        /// glibc's default, which it stops raising once it is set.
+        /// glibc's default threshold. Setting it explicitly stops glibc from raising it.
         const LARGE: libc::c_int = 128 * 1024;
         // SAFETY: these take no pointers, and lock the arenas that they change.
         unsafe {

@@ -1,11 +1,10 @@
-//! Patterns of paths, for faults of files.
+//! Path globs that select the files a fault applies to.
 
 use std::path::Path;
 
 use globset::{Error, GlobBuilder, GlobMatcher};
 
-/// `*` stops at a slash, as in a shell; `**` does not. A pattern without a slash is for the last
-/// component.
+/// `*` stops at a slash, as in a shell; `**` does not. A pattern without a slash matches the last component.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     glob: GlobMatcher,

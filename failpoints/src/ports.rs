@@ -1,15 +1,13 @@
 //! Reserves loopback TCP ports.
 //!
-//! A member's port must survive its death: if it lay in the range the kernel
-//! takes outgoing ports from, another connection could get it before the
-//! restart, or a proxy could connect to itself. So ports are chosen outside
-//! `ip_local_port_range`, and each is held by a locked file for the life of
-//! its [`PortLease`], which keeps concurrent harnesses apart.
+//! A member's port must stay free while the member is down. If it were in the kernel's ephemeral range, an outgoing
+//! connection could take it before the restart, or a proxy could connect to itself. So ports are chosen outside
+//! `ip_local_port_range`, and each is reserved by a file lock for the life of its [`PortLease`], which keeps
+//! concurrent harnesses from colliding.
 //!
-//! The lock files are in `gauntlet-ports` in `$XDG_RUNTIME_DIR`, or in the
-//! temporary directory where that is not set. They stay behind, empty: taking
-//! one away would let two harnesses lock two files of the same name. A harness
-//! that sees another lock directory is only noticed while the port is bound.
+//! The lock files are in `gauntlet-ports` under `$XDG_RUNTIME_DIR`, or under the temporary directory if that is not
+//! set. They are never deleted, because deleting one would let two harnesses lock different files with the same name.
+//! A harness that uses another lock directory is detected only while its port is bound.
 //!
 //! Sources: ip(7) `ip_local_port_range`, flock(2).
 
@@ -29,40 +27,40 @@ use crate::sockets;
 
 const EPHEMERAL: &str = "/proc/sys/net/ipv4/ip_local_port_range";
 
-/// Where the search begins: above what most services are registered at.
+/// The lowest port normally used; most registered service ports are below it.
 const LOWEST: u16 = 10240;
 
-/// The last resort when the range leaves nothing above [`LOWEST`].
+/// The fallback lower bound if the ephemeral range covers every port from [`LOWEST`] up.
 const UNPRIVILEGED: u16 = 1024;
 
-/// Why a port could not be had.
+/// An error from reserving a port.
 #[derive(Debug, thiserror::Error)]
 pub enum PortError {
-    /// The port is bound or held.
+    /// The port is bound or leased.
     #[error("port {port} is in use (by {by})")]
     InUse {
         port: u16,
-        /// Who has it, as far as can be seen.
+        /// A description of the port's owner, as far as it is known.
         by: String,
     },
-    /// The port is one the kernel may give to any outgoing connection.
+    /// The port is in the ephemeral range, so the kernel may assign it to an outgoing connection.
     #[error("port {port} is in the range for outgoing connections ({start}-{end}, {EPHEMERAL})")]
     Ephemeral { port: u16, start: u16, end: u16 },
-    /// The range for outgoing connections leaves no port.
+    /// The ephemeral range covers all usable ports.
     #[error("{EPHEMERAL} is {start}-{end}, which leaves no port for members; narrow it")]
     NoneLeft { start: u16, end: u16 },
     #[error("all {tried} ports outside {EPHEMERAL} are in use")]
     Exhausted { tried: usize },
-    /// A file could not be read or made.
+    /// A file could not be read or created.
     #[error("{path}: {source}")]
     File { path: PathBuf, source: io::Error },
 }
 
-/// A port that is ours until this is dropped.
+/// A port that is reserved until this is dropped.
 ///
 /// The lease does not bind the port; the process it was leased for does.
 #[derive(Debug)]
-#[must_use = "dropping it gives the port up"]
+#[must_use = "dropping the lease releases the port"]
 pub struct PortLease {
     port: u16,
     _lock: Flock<File>,
@@ -73,17 +71,16 @@ impl PortLease {
         self.port
     }
 
-    /// The URL of what listens on it without TLS, as etcd's flags take it: `http://127.0.0.1:PORT`.
+    /// The port's non-TLS URL, in the form that etcd's flags take: `http://127.0.0.1:PORT`.
     pub fn url(&self) -> String {
         format!("http://{}:{}", Ipv4Addr::LOCALHOST, self.port)
     }
 }
 
-/// Leases a free port.
-/// Never fails with `InUse` or `Ephemeral`.
+/// Leases a free port. Never fails with `InUse` or `Ephemeral`.
 pub fn lease() -> Result<PortLease, PortError> {
     let range = ephemeral()?;
-    // A hunt leases dozens of ports in a second.
+    // Cached, because a hunt leases dozens of ports per second.
     static CANDIDATES: OnceLock<Vec<u16>> = OnceLock::new();
     let candidates = CANDIDATES.get_or_init(|| candidates(&range));
     if candidates.is_empty() {
@@ -106,9 +103,8 @@ pub fn lease() -> Result<PortLease, PortError> {
     })
 }
 
-/// Leases this port.
-/// Fails with [`PortError::InUse`], saying by whom if that can be seen; [`PortError::Ephemeral`];
-/// [`PortError::File`].
+/// Leases a specific port.
+/// Fails with [`PortError::InUse`], which names the owner if known, [`PortError::Ephemeral`] or [`PortError::File`].
 pub fn claim(port: u16) -> Result<PortLease, PortError> {
     let range = ephemeral()?;
     if range.contains(&port) {
@@ -121,7 +117,7 @@ pub fn claim(port: u16) -> Result<PortLease, PortError> {
     take(&lock_directory()?, port)
 }
 
-/// Harnesses with neighbouring pids start far apart.
+/// Hashes a pid to a starting index, so that harnesses with adjacent pids search far apart.
 fn spread(pid: u32, len: usize) -> usize {
     let step = u64::from(pid).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     ((u128::from(step) * len as u128) >> 64) as usize
@@ -159,7 +155,7 @@ fn lock_directory() -> Result<PathBuf, PortError> {
         .unwrap_or_else(std::env::temp_dir);
     let path = base.join("gauntlet-ports");
     match fs::create_dir(&path) {
-        // As the temporary directory itself: other users lease ports too.
+        // World-writable and sticky like /tmp, because other users lease ports too.
         Ok(()) => fs::set_permissions(&path, Permissions::from_mode(0o1777)),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
@@ -205,23 +201,22 @@ fn take(directory: &Path, port: u16) -> Result<PortLease, PortError> {
         };
         return Err(PortError::InUse { port, by });
     }
-    // Only for the message above; another user's file cannot be written.
+    // The pid is used only in the message above. Errors are ignored: another user's file may not be writable.
     let _ = lock.set_len(0);
     let _ = lock.write_all(std::process::id().to_string().as_bytes());
     Ok(PortLease { port, _lock: lock })
 }
 
-/// Whether nobody listens on a port. Binds it and does not listen: a process that is forked in this moment
-/// keeps the socket until it executes something, and would be in the way of the next listener.
+/// Checks that a port is free. Binds without listening: a process forked at this moment keeps the socket until its
+/// exec, and a listening socket would block the next listener.
 fn probe(port: u16) -> io::Result<()> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv4Addr::LOCALHOST, port).into())
 }
 
-/// Opens or makes a lock file. An existing one first without `O_CREAT`, which
-/// `fs.protected_regular` forbids for another user's file; a lock needs no
-/// right to write.
+/// Opens or creates a lock file. Tries without `O_CREAT` first, which `fs.protected_regular` forbids for another
+/// user's file. Locking does not need write access.
 fn open(path: &Path) -> io::Result<File> {
     let existing = || {
         let mut options = File::options();
@@ -232,10 +227,10 @@ fn open(path: &Path) -> io::Result<File> {
         let mut options = File::options();
         match options.read(true).write(true).create_new(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => existing(),
-            // Other users lease ports too, whatever the umask of the first.
-            Ok(made) => made
+            // Other users lease ports too, so override the creator's umask.
+            Ok(created) => created
                 .set_permissions(Permissions::from_mode(0o666))
-                .map(|()| made),
+                .map(|()| created),
             failed => failed,
         }
     })
@@ -268,8 +263,8 @@ mod tests {
     #[test]
     fn neighbouring_pids_start_far_apart() {
         for pid in [1, 500, 32_000, 4_194_303] {
-            let (one, other) = (spread(pid, 20_000), spread(pid + 1, 20_000));
-            assert!(one < 20_000 && one.abs_diff(other) > 1_000, "{pid}");
+            let (first, second) = (spread(pid, 20_000), spread(pid + 1, 20_000));
+            assert!(first < 20_000 && first.abs_diff(second) > 1_000, "{pid}");
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Ports: outside the kernel's range, and nobody else's while leased.
+//! Leased ports are outside the ephemeral range and exclusive.
+//!
+//! This is a separate executable because one test forks continuously, and each child briefly holds every open socket.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,7 +14,7 @@ use failpoints::ports::{self, PortError};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 
-/// Another process that leases a port, until its standard input closes.
+/// Starts another process that holds a port lease until its standard input closes.
 fn other_harness() -> (Child, u16) {
     let mut child = Command::new(SUBJECT)
         .arg("lease")
@@ -46,7 +48,7 @@ fn leased_ports_are_distinct_bindable_and_outside_the_range() {
     }
 }
 
-/// A fork copies every open socket until the child executes something.
+/// A forked child holds a copy of every open socket until it execs.
 #[test]
 fn a_port_is_free_to_listen_on_while_processes_are_started() {
     let done = AtomicBool::new(false);
@@ -55,8 +57,7 @@ fn a_port_is_free_to_listen_on_while_processes_are_started() {
             scope.spawn(|| {
                 while !done.load(Ordering::Relaxed) {
                     let mut child = Command::new("true");
-                    // Forks, as the harness does to start members; without this it is a vfork.
-                    // SAFETY: nothing is done between fork and exec.
+                    // `pre_exec` forces a fork instead of a vfork. SAFETY: nothing is done between fork and exec.
                     unsafe { child.pre_exec(|| Ok(())) };
                     child.status().unwrap();
                 }
@@ -99,7 +100,7 @@ fn processes_that_lease_at_once_never_share() {
     }
 }
 
-/// Below the ports that are leased: the tests beside this one lease by the thousand.
+/// Uses a port below the leased range, because concurrent tests lease thousands of ports.
 #[test]
 fn a_bound_port_names_who_listens() {
     let bound = (2_000..10_000).find_map(|port| TcpListener::bind(("127.0.0.1", port)).ok());

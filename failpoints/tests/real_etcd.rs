@@ -1,6 +1,6 @@
 //! Faults against real etcd.
 //!
-//! Needs an etcd binary, so it runs only when asked to:
+//! These tests need an etcd binary, so they run only on request:
 //! `ETCD=/path/to/etcd cargo test -p gauntlet-failpoints --test real_etcd -- --ignored`
 
 #[path = "real_etcd/disk.rs"]

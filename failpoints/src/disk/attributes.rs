@@ -1,4 +1,4 @@
-//! Attributes of files, as FUSE wants them.
+//! Converts file attributes to and from their FUSE representation.
 
 use std::fs::Metadata as Attributes;
 use std::io;
@@ -9,7 +9,7 @@ use fuser::{FileAttr, FileType, INodeNo, TimeOrNow};
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use super::shared::Shared;
+use super::shared::DiskState;
 use super::tree::{Ino, Kind};
 
 pub(super) fn kind(kind: Kind) -> FileType {
@@ -28,7 +28,7 @@ fn time(seconds: i64, nanos: i64) -> SystemTime {
     }
 }
 
-impl Shared {
+impl DiskState {
     pub(super) fn attr(&self, ino: Ino) -> io::Result<FileAttr> {
         let meta: Attributes = self.volume.attributes(ino)?;
         let kind = FileType::from_std(meta.file_type());
@@ -55,15 +55,15 @@ impl Shared {
         })
     }
 
-    /// The kernel holds a reference from now on.
+    /// Returns the attributes for a lookup reply, and counts the kernel's new reference to the inode.
     pub(super) fn entry(&self, ino: Ino) -> io::Result<FileAttr> {
         let attr = self.attr(ino)?;
-        self.volume.remember(ino);
+        self.volume.count_lookup(ino);
         Ok(attr)
     }
 
-    /// New files belong to who made them, not to the server.
-    pub(super) fn own(&self, ino: Ino, uid: u32, gid: u32) -> io::Result<()> {
+    /// Makes the process that created a file its owner, instead of the disk server.
+    pub(super) fn set_creator(&self, ino: Ino, uid: u32, gid: u32) -> io::Result<()> {
         let meta = self.volume.attributes(ino)?;
         if (meta.uid(), meta.gid()) == (uid, gid) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The backing directory, as it lies below the mount.
+//! The backing directory, which stores the files of a FUSE mount.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -9,12 +9,11 @@ use std::path::{Path, PathBuf};
 
 use super::tree::{Ino, Kind, Tree};
 
-/// The directory, and beside it one for what has no name in it any more but
-/// would have one again after a power loss.
+/// The backing directory, and a sibling spool directory for unlinked files that a power loss could bring back.
 #[derive(Debug)]
 pub(super) struct Backing {
     path: PathBuf,
-    /// Open, and reached through `/proc/self/fd`: the mount may cover it.
+    /// Held open and accessed through `/proc/self/fd`, because the mount may hide the directory.
     dir: File,
     spool: PathBuf,
     parent: File,
@@ -46,10 +45,10 @@ impl Backing {
         &self.dir
     }
 
-    /// A path that names it, whatever is mounted over the directory.
+    /// Resolves `path` in the backing directory, even if a file system is mounted over that directory.
     pub(super) fn at(&self, path: &Path) -> PathBuf {
         let dir = PathBuf::from(format!("/proc/self/fd/{}", self.dir.as_raw_fd()));
-        // The link itself is a symbolic one: step behind it.
+        // `/proc/self/fd/N` is a symlink; appending `.` follows it.
         let mut full = dir.join(".");
         if !path.as_os_str().is_empty() {
             full.push(path);
@@ -62,18 +61,18 @@ impl Backing {
         PathBuf::from(parent).join(&self.spool)
     }
 
-    /// Where it is stored once it has no name.
+    /// The path of an unlinked inode in the spool directory.
     pub(super) fn spooled(&self, ino: Ino) -> PathBuf {
         self.spool().join(ino.to_string())
     }
 
-    /// Takes the last name of something, but keeps it.
-    pub(super) fn put_away(&self, path: &Path, ino: Ino) -> io::Result<()> {
+    /// Removes a file's last link by moving the file to the spool directory.
+    pub(super) fn move_to_spool(&self, path: &Path, ino: Ino) -> io::Result<()> {
         self.with_spool(|| fs::rename(self.at(path), self.spooled(ino)))
     }
 
-    /// Keeps something that is about to be replaced.
-    pub(super) fn keep(&self, path: &Path, ino: Ino) -> io::Result<()> {
+    /// Hard-links a file into the spool directory before a rename replaces it.
+    pub(super) fn link_into_spool(&self, path: &Path, ino: Ino) -> io::Result<()> {
         self.with_spool(|| fs::hard_link(self.at(path), self.spooled(ino)))
     }
 
@@ -87,9 +86,9 @@ impl Backing {
         }
     }
 
-    /// Forgets something without a name.
+    /// Deletes an inode from the spool directory.
     pub(super) fn discard(&self, ino: Ino) {
-        // It may have been gone before: a file is spooled only once unlinked.
+        // The file may be missing: it is spooled only after it is unlinked.
         let _ = fs::remove_file(self.spooled(ino));
         let _ = fs::remove_dir(self.spool());
     }
@@ -111,7 +110,7 @@ impl Backing {
         fs::DirBuilder::new().mode(mode).create(self.at(path))
     }
 
-    /// Everything in it, each directory before what is in it.
+    /// Lists the backing directory recursively, each directory before its contents.
     pub(super) fn scan(&self) -> io::Result<Vec<(PathBuf, Kind)>> {
         let mut found = Vec::new();
         let mut todo = vec![PathBuf::new()];
@@ -129,7 +128,7 @@ impl Backing {
                     Kind::Symlink
                 } else {
                     return Err(io::Error::other(format!(
-                        "{} is neither file, directory nor symbolic link",
+                        "{} is not a file, directory or symbolic link",
                         self.path.join(path).display()
                     )));
                 };
@@ -139,8 +138,8 @@ impl Backing {
         Ok(found)
     }
 
-    /// Renames, removes and creates until the directory is as `target` says.
-    /// Modes are those of directories.
+    /// Renames, removes and creates entries until the backing directory matches `target`.
+    /// `kind` returns an inode's file type and, for a directory, its mode.
     pub(super) fn rebuild(
         &self,
         now: &Tree,
@@ -153,7 +152,7 @@ impl Backing {
             match kind(ino) {
                 Some((Kind::Directory, _)) => dirs.push(path),
                 _ if spooled.insert(ino, ()).is_some() => fs::remove_file(self.at(&path))?,
-                _ => self.put_away(&path, ino)?,
+                _ => self.move_to_spool(&path, ino)?,
             }
         }
         dirs.sort_by_key(|path| std::cmp::Reverse(path.components().count()));

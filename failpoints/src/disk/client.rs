@@ -1,4 +1,4 @@
-//! The harness's side of a disk server.
+//! The client that the harness uses to control a disk server.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,17 +10,16 @@ use serde::{Deserialize, Serialize};
 use super::report::{PowerLoss, Stats, Unsynced};
 use super::rule::{Rule, RuleId};
 use super::{DiskError, Options, Survival};
-use crate::helper::{AskError, Helper, StartError};
+use crate::helper::{Helper, RequestError, StartError};
 
-/// The first argument of a disk server.
-pub(super) const MARK: &str = "__disk";
+/// The first command-line argument of a disk server.
+pub(super) const SUBCOMMAND: &str = "__disk";
 
-/// How long the server may take for an order. Most take milliseconds; the
-/// rest is for real syncs on a slow machine.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for a request. Most take milliseconds; the margin is for real syncs on a slow machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Act {
+pub(super) enum DiskRequest {
     Mount {
         backing: PathBuf,
         at: PathBuf,
@@ -47,10 +46,10 @@ impl Drop for Server {
     }
 }
 
-/// A process that serves FUSE mounts in a mount namespace of its own.
+/// A process that serves FUSE mounts in its own mount namespace.
 ///
-/// Dropping the last of it and its [`Disk`]s kills the process. Processes on a
-/// mount get errors from then on; end them first.
+/// The process is killed when all clones of this handle and all its [`Disk`]s are dropped. Processes that use a mount
+/// then get I/O errors, so stop them first.
 #[derive(Clone)]
 pub struct DiskServer(Arc<Server>);
 
@@ -63,10 +62,10 @@ impl std::fmt::Debug for DiskServer {
 impl DiskServer {
     /// Starts the process.
     ///
-    /// `launcher` is an executable that calls [`server_main`](super::server_main)
-    /// first, by absolute path; normally [`std::env::current_exe`].
+    /// `launcher` is the absolute path of an executable whose `main` calls [`server_main`](super::server_main) first;
+    /// normally [`std::env::current_exe`].
     pub async fn start(launcher: &Path) -> Result<Self, DiskError> {
-        let helper = Helper::start(launcher, MARK, &[], |()| {}, |_| {}).await;
+        let helper = Helper::start(launcher, SUBCOMMAND, &[], |()| {}, |_| {}).await;
         let path = launcher.display();
         let helper = helper.map_err(|error| {
             DiskError::Start(match error {
@@ -85,21 +84,19 @@ impl DiskServer {
         self.0.0.pid()
     }
 
-    /// Its mount namespace, for
-    /// [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
+    /// The server's mount namespace, for [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
     pub fn namespace(&self) -> PathBuf {
         PathBuf::from(format!("/proc/{}/ns/mnt", self.pid()))
     }
 
     /// Mounts a disk inside the namespace.
     ///
-    /// * `name`: for errors and for the mount table; unique in this server.
-    /// * `backing`: the directory that holds the files; all in it is durable
-    ///   at first. A directory `<backing>.unsynced` beside it exists while
-    ///   something without a name has to be kept. While the disk is mounted,
-    ///   nobody else may change the directory.
-    /// * `at`: an existing directory, which may be `backing` itself: those in
-    ///   the namespace see the mount there, everybody else the plain files.
+    /// * `name`: appears in errors and in the mount table; must be unique in this server.
+    /// * `backing`: the directory that stores the files. Its initial contents count as durable. A sibling directory
+    ///   `<backing>.unsynced` exists while unlinked files must be kept. No other process may change the directory while
+    ///   the disk is mounted.
+    /// * `at`: an existing directory, which may be `backing` itself. Processes in the namespace then see the mount,
+    ///   and other processes see the backing files.
     pub async fn mount(
         &self,
         name: &str,
@@ -115,12 +112,12 @@ impl DiskServer {
         };
         let backing = backing.to_owned();
         let at = at.to_owned();
-        let mount = Act::Mount {
+        let mount = DiskRequest::Mount {
             backing,
             at,
             options,
         };
-        disk.order::<()>(mount).await?;
+        disk.request::<()>(mount).await?;
         Ok(disk)
     }
 }
@@ -134,98 +131,93 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// The directory that holds its files: as readers see them, durable or not.
+    /// The directory that stores the disk's files. It includes unsynced data.
     pub fn backing(&self) -> &Path {
         &self.backing
     }
 
-    /// The mount, as a path for processes outside its namespace. It needs the
-    /// privilege to look into the server's process (root).
+    /// The path of the mount for processes outside its namespace. Access to it requires root.
     pub fn outside(&self) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.server.pid()));
         root.join(self.at.strip_prefix("/").unwrap_or(&self.at))
     }
 
-    /// Puts a rule in force.
+    /// Activates a fault rule.
     pub async fn arm(&self, rule: Rule) -> Result<RuleId, DiskError> {
-        self.order(Act::Arm(rule)).await
+        self.request(DiskRequest::Arm(rule)).await
     }
 
-    /// Takes a rule out of force; operations it delays go on at once. Says how
-    /// many operations it acted on; none if it was not in force.
+    /// Removes a rule and releases the operations that it is delaying. Returns the number of operations that it
+    /// affected, or `None` if it was not active.
     pub async fn clear(&self, rule: RuleId) -> Result<Option<u64>, DiskError> {
-        self.order(Act::Clear(rule)).await
+        self.request(DiskRequest::Clear(rule)).await
     }
 
-    /// How many operations a rule in force acted on so far.
+    /// The number of operations that an active rule has affected so far.
     pub async fn hits(&self, rule: RuleId) -> Result<Option<u64>, DiskError> {
-        self.order(Act::Hits(rule)).await
+        self.request(DiskRequest::Hits(rule)).await
     }
 
-    /// How long ago a rule in force acted first, and last; none where it has not.
+    /// The time since an active rule first and last affected an operation; `None` if it has not affected any.
     pub async fn acted(&self, rule: RuleId) -> Result<Option<(Duration, Duration)>, DiskError> {
-        self.order(Act::Acted(rule)).await
+        self.request(DiskRequest::Acted(rule)).await
     }
 
-    /// The first half of a power loss: from the return on nothing reaches the
-    /// disk, neither writes nor syncs nor changes of names. They are held, not
-    /// answered, so that nobody sees an error that no power loss would show.
+    /// Begins a power loss. Once this returns, writes, syncs and directory operations block instead of reaching the
+    /// disk. They do not fail, because a real power loss would not show the process an error.
     ///
-    /// Then kill who writes (SIGKILL; do not wait for its end, since what is
-    /// held keeps it), then call [`power_loss`](Self::power_loss), then wait.
+    /// Next, send SIGKILL to the writers, call [`power_loss`](Self::power_loss), and only then wait for the writers to
+    /// exit: a blocked operation keeps a killed process alive.
     pub async fn freeze(&self) -> Result<(), DiskError> {
-        self.order(Act::Freeze).await
+        self.request(DiskRequest::Freeze).await
     }
 
-    /// Takes back a [`freeze`](Self::freeze): what was held is done.
+    /// Cancels a [`freeze`](Self::freeze) and lets the blocked operations complete.
     pub async fn thaw(&self) -> Result<(), DiskError> {
-        self.order(Act::Thaw).await
+        self.request(DiskRequest::Thaw).await
     }
 
-    /// Takes everything that is not durable, but for what survives; that is
-    /// durable from then on. Draws come from the seed alone: the same one over
-    /// the same un-synced data gives the same loss. What a freeze held fails with EIO. Afterwards the
-    /// disk is on again, and the page cache holds nothing of it.
+    /// Discards unsynced data, except for the part that `survival` keeps, which becomes durable. The same seed and the
+    /// same unsynced data give the same loss. Operations blocked by a freeze fail with EIO. Afterwards the disk works
+    /// again, and its page cache is empty.
     ///
-    /// Send SIGKILL to the writers first: see [`freeze`](Self::freeze). Who
-    /// lives on regardless finds its open files as they are now, and EIO in
-    /// those that are gone.
-    /// Fails if the backing directory cannot be changed; the disk is in no defined state then.
+    /// Send SIGKILL to the writers first: see [`freeze`](Self::freeze). A process that keeps running sees the new
+    /// contents of its open files, and gets EIO for files that were lost.
+    /// Fails if the backing directory cannot be modified; the state of the disk is then undefined.
     pub async fn power_loss(&self, survival: Survival, seed: u64) -> Result<PowerLoss, DiskError> {
-        self.order(Act::PowerLoss(survival, seed)).await
+        self.request(DiskRequest::PowerLoss(survival, seed)).await
     }
 
-    /// What a power loss could take now.
+    /// The data and directory operations that a power loss could discard now.
     pub async fn unsynced(&self) -> Result<Unsynced, DiskError> {
-        self.order(Act::Unsynced).await
+        self.request(DiskRequest::Unsynced).await
     }
 
-    /// Takes every rule out of force, lets go what is held and makes everything
-    /// durable. The backing directory is a plain one then.
+    /// Removes all rules, releases blocked operations and makes all data durable. The backing directory is then an
+    /// ordinary directory.
     pub async fn heal(&self) -> Result<(), DiskError> {
-        self.order(Act::Heal).await
+        self.request(DiskRequest::Heal).await
     }
 
-    /// Heals and unmounts. Processes that still have files open keep them; new
-    /// ones see the directory below.
+    /// Heals and unmounts the disk. Files that are already open stay usable; new opens see the underlying directory.
     pub async fn unmount(self) -> Result<(), DiskError> {
-        self.order(Act::Unmount).await
+        self.request(DiskRequest::Unmount).await
     }
 
-    /// Numbers since it was mounted.
+    /// I/O counters since the disk was mounted.
     pub async fn stats(&self) -> Result<Stats, DiskError> {
-        self.order(Act::Stats).await
+        self.request(DiskRequest::Stats).await
     }
 
-    async fn order<T: DeserializeOwned>(&self, act: Act) -> Result<T, DiskError> {
-        let asked = self.server.0.0.ask((&self.name, act));
-        match tokio::time::timeout(LIMIT, asked).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(AskError::Refused(reason))) => Err(DiskError::Refused {
+    async fn request<T: DeserializeOwned>(&self, request: DiskRequest) -> Result<T, DiskError> {
+        let pending = self.server.0.0.request((&self.name, request));
+        match tokio::time::timeout(REQUEST_TIMEOUT, pending).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(RequestError::Refused(reason))) => Err(DiskError::Refused {
                 disk: self.name.clone(),
                 reason,
             }),
-            Ok(Err(AskError::Gone)) => Err(DiskError::Ended),
+            Ok(Err(RequestError::Gone)) => Err(DiskError::Ended),
             Err(_) => Err(DiskError::Late),
         }
     }

@@ -1,9 +1,8 @@
-//! Tracks a file's content, and which of it is durable.
+//! Tracks which parts of a file's content are durable.
 //!
-//! The backing file always holds what readers see. For everything that is not
-//! durable two things are kept in memory: the durable bytes it replaced
-//! (`saved`), and the writes themselves in order (`records`). A power loss puts
-//! the saved bytes back and replays those writes that survive.
+//! The backing file always holds the data that readers see. For unsynced changes, memory holds the durable bytes that
+//! they overwrote (`saved`) and the changes themselves, in order (`records`). A power loss restores the saved bytes
+//! and replays the changes that survive.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,7 +15,7 @@ use nix::fcntl::FallocateFlags;
 use super::holes::{allocate, copy, zero};
 use super::image::{Image, Piece, Ranges};
 
-/// What was done to a file, and not made durable.
+/// An unsynced change to a file.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) seq: u64,
@@ -31,8 +30,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// The bytes it changes in a file of this size; those that it appends
-    /// without writing them are not among them.
+    /// The byte range that the action changes in a file of `size` bytes. Excludes bytes added by extending the file.
     fn touches(&self, size: u64) -> Range<u64> {
         match *self {
             Self::Write { at, ref data } => at..at + data.len() as u64,
@@ -49,18 +47,18 @@ impl Action {
     }
 }
 
-/// What becomes of a record when the power goes.
+/// The outcome of a power loss for one unsynced change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     Lost,
     Survived,
-    /// Of a write, only these parts of the file.
+    /// Only these byte ranges of a write survive.
     Torn(Vec<Range<u64>>),
 }
 
-/// What a power loss did to a file.
+/// The outcome of a power loss for one file.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Loss {
+pub(super) struct ContentLoss {
     pub(super) lost: Ranges,
     pub(super) survived: Ranges,
     pub(super) counts: [u64; 3],
@@ -76,7 +74,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// Of a file whose every byte is durable.
+    /// A fully synced file of `size` bytes.
     pub(super) fn durable(size: u64) -> Self {
         Self {
             size,
@@ -112,7 +110,7 @@ impl Content {
         let mut size = self.durable;
         for record in &self.records {
             dirty.add(record.action.touches(size));
-            size = after(size, &record.action);
+            size = size_after(size, &record.action);
             if let Action::Resize { to } = record.action
                 && to > self.durable
             {
@@ -128,7 +126,7 @@ impl Content {
         self.save(file, at..end)?;
         let written = file.write_all_at(data, at);
         if written.is_err() {
-            // What a failed write left behind counts as not written.
+            // Remove any bytes that the failed write appended.
             let _ = file.set_len(self.size);
         }
         written?;
@@ -151,8 +149,7 @@ impl Content {
         Ok(())
     }
 
-    /// fallocate(2) in any of its modes that keep what is behind the range in
-    /// place.
+    /// fallocate(2), in the modes that do not shift the data after the range.
     pub(super) fn allocate(
         &mut self,
         file: &File,
@@ -184,9 +181,8 @@ impl Content {
         Ok(())
     }
 
-    /// Everything up to this record is durable from now on. Says whether the
-    /// durable size changed.
-    pub(super) fn settle(&mut self, seq: u64) -> bool {
+    /// Makes all records up to `seq` durable. Returns whether the durable size changed.
+    pub(super) fn make_durable(&mut self, seq: u64) -> bool {
         let before = self.durable;
         let count = self.records.partition_point(|record| record.seq <= seq);
         if count == self.records.len() {
@@ -204,54 +200,52 @@ impl Content {
         let mut size = self.durable;
         for record in &self.records {
             touched.add(record.action.touches(size.max(self.durable)));
-            size = after(size, &record.action);
+            size = size_after(size, &record.action);
         }
         self.saved.retain(&touched);
         self.durable != before
     }
 
-    /// Takes everything that is not durable but what its fate spares, and
-    /// makes what is left durable.
+    /// Discards the unsynced changes that `outcome` does not keep, and makes the rest durable.
     ///
-    /// Fates are asked in the order of the records. A truncation, or a hole
-    /// punched, that is lost takes what was written after it along: its blocks
-    /// were freed by the journal before they could be written anew.
+    /// `outcome` is called in record order. If a truncation or a hole punch is lost, all later changes are lost too,
+    /// because the journal must commit the freeing of blocks before they can be written again.
     pub(super) fn lose(
         &mut self,
         file: &File,
-        mut fate: impl FnMut(&Record) -> Fate,
-    ) -> io::Result<Loss> {
-        let mut loss = Loss::default();
+        mut outcome: impl FnMut(&Record) -> WriteOutcome,
+    ) -> io::Result<ContentLoss> {
+        let mut loss = ContentLoss::default();
         let mut blocked = false;
         let mut saved = std::mem::take(&mut self.saved);
         let (mut size, mut seen) = (self.durable, self.durable);
         for record in std::mem::take(&mut self.records) {
             let range = record.action.touches(seen);
-            seen = after(seen, &record.action);
+            seen = size_after(seen, &record.action);
             let barrier = shrinks(&record.action, &range);
             let range = match record.action {
                 Action::Resize { .. } => 0..0,
                 _ => range,
             };
-            let fate = match fate(&record) {
-                _ if blocked => Fate::Lost,
-                fate => fate,
+            let outcome = match outcome(&record) {
+                _ if blocked => WriteOutcome::Lost,
+                outcome => outcome,
             };
-            loss.counts[match &fate {
-                Fate::Lost => 0,
-                Fate::Survived => 1,
-                Fate::Torn(_) => 2,
+            loss.counts[match &outcome {
+                WriteOutcome::Lost => 0,
+                WriteOutcome::Survived => 1,
+                WriteOutcome::Torn(_) => 2,
             }] += 1;
             loss.lost.add(range.clone());
             loss.survived.remove(range.clone());
-            match &fate {
-                Fate::Lost => blocked |= barrier,
-                Fate::Survived => {
+            match &outcome {
+                WriteOutcome::Lost => blocked |= barrier,
+                WriteOutcome::Survived => {
                     loss.lost.remove(range.clone());
                     loss.survived.add(range);
                     replay(&mut saved, &mut size, &record.action, None);
                 }
-                Fate::Torn(parts) => {
+                WriteOutcome::Torn(parts) => {
                     for part in parts {
                         loss.lost.remove(part.clone());
                         loss.survived.add(part.clone());
@@ -272,13 +266,12 @@ impl Content {
     }
 
     fn push(&mut self, seq: u64, action: Action) {
-        self.size = after(self.size, &action);
+        self.size = size_after(self.size, &action);
         self.held += action.held();
         self.records.push_back(Record { seq, action });
     }
 
-    /// Keeps the durable bytes of a range that is about to change. What is not
-    /// kept yet has not changed yet.
+    /// Saves the durable bytes of a range that is about to change. Bytes that are not saved yet are still unchanged.
     fn save(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
         let known = range.start.min(self.durable)..range.end.min(self.durable);
         for gap in self.saved.gaps(known) {
@@ -292,7 +285,7 @@ fn shrinks(action: &Action, range: &Range<u64>) -> bool {
     !matches!(action, Action::Write { .. }) && !range.is_empty()
 }
 
-fn after(size: u64, action: &Action) -> u64 {
+fn size_after(size: u64, action: &Action) -> u64 {
     match *action {
         Action::Write { at, ref data } => size.max(at + data.len() as u64),
         Action::Resize { to } => to,
@@ -300,7 +293,7 @@ fn after(size: u64, action: &Action) -> u64 {
     }
 }
 
-/// Does to known bytes what the action did to the file.
+/// Applies an action to the in-memory image of a file; for a torn write, only its `parts`.
 fn replay(image: &mut Image, size: &mut u64, action: &Action, parts: Option<&[Range<u64>]>) {
     match *action {
         Action::Write { at, ref data } => {

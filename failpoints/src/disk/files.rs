@@ -1,4 +1,4 @@
-//! Contents of files: read, write, allocate, sync.
+//! File content operations: read, write, allocate, sync.
 
 use std::io;
 use std::ops::Range;
@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 use nix::fcntl::FallocateFlags;
 
 use super::image::Ranges;
-use super::report::{MOST_NAMED, MOST_RANGES, Unsynced, UnsyncedFile};
+use super::report::{MAX_LISTED, MAX_RANGES, Unsynced, UnsyncedFile};
 use super::tree::{Ino, Kind};
-use super::volume::{Data, Inode, Volume};
+use super::volume::{FileState, Inode, Volume};
 
-/// Space is handed out in blocks of so many bytes.
+/// The allocation unit, in bytes.
 const BLOCK: u64 = 4096;
 
-/// What may be allocated: at most so many bytes on the whole disk.
+/// The maximum number of bytes allocated on the whole disk, if limited.
 pub(super) type Quota = Option<u64>;
 
 fn blocks(range: Range<u64>) -> Range<u64> {
@@ -47,8 +47,8 @@ impl Volume {
         quota: Quota,
     ) -> io::Result<()> {
         let range = at..at + bytes.len() as u64;
-        self.make_room(inode, range.clone(), quota)?;
-        self.alter(inode, |data, file, seq| {
+        self.check_quota(inode, range.clone(), quota)?;
+        self.modify_file(inode, |data, file, seq| {
             data.content.write(file, seq, at, bytes)?;
             data.blocks.add(blocks(range));
             Ok(())
@@ -56,15 +56,14 @@ impl Volume {
     }
 
     pub(super) fn resize(&self, inode: &Inode, to: u64) -> io::Result<()> {
-        self.alter(inode, |data, file, seq| {
+        self.modify_file(inode, |data, file, seq| {
             data.content.resize(file, seq, to)?;
             data.blocks.remove(blocks(to..to).end..u64::MAX);
             Ok(())
         })
     }
 
-    /// fallocate(2): plain, with `FALLOC_FL_KEEP_SIZE`, `FALLOC_FL_ZERO_RANGE`
-    /// or `FALLOC_FL_PUNCH_HOLE`.
+    /// fallocate(2): plain, with `FALLOC_FL_KEEP_SIZE`, `FALLOC_FL_ZERO_RANGE` or `FALLOC_FL_PUNCH_HOLE`.
     pub(super) fn allocate(
         &self,
         inode: &Inode,
@@ -80,9 +79,9 @@ impl Volume {
             .ok_or_else(|| io::Error::from_raw_os_error(libc::EOPNOTSUPP))?;
         let punch = mode.contains(Flags::FALLOC_FL_PUNCH_HOLE);
         if !punch {
-            self.make_room(inode, range.clone(), quota)?;
+            self.check_quota(inode, range.clone(), quota)?;
         }
-        self.alter(inode, |data, file, seq| {
+        self.modify_file(inode, |data, file, seq| {
             data.content.allocate(file, seq, mode, range.clone())?;
             if punch {
                 let inner = range.start.div_ceil(BLOCK) * BLOCK..range.end / BLOCK * BLOCK;
@@ -94,24 +93,24 @@ impl Volume {
         })
     }
 
-    fn alter(
+    fn modify_file(
         &self,
         inode: &Inode,
-        act: impl FnOnce(&mut Data, &std::fs::File, u64) -> io::Result<()>,
+        act: impl FnOnce(&mut FileState, &std::fs::File, u64) -> io::Result<()>,
     ) -> io::Result<()> {
         {
             let mut data = inode.data();
             let file = data.opened()?;
             let before = data.content.held();
-            // Drawn under the lock: a file's records are in order.
+            // The sequence number is taken under the lock, so that a file's records are in order.
             let done = act(&mut data, &file, self.seq());
-            self.released(before, data.content.held());
+            self.update_held_bytes(before, data.content.held());
             done?;
         }
-        self.relieve()
+        self.enforce_dirty_limit()
     }
 
-    fn make_room(&self, inode: &Inode, range: Range<u64>, quota: Quota) -> io::Result<()> {
+    fn check_quota(&self, inode: &Inode, range: Range<u64>, quota: Quota) -> io::Result<()> {
         let Some(quota) = quota else { return Ok(()) };
         let need: u64 = {
             let data = inode.data();
@@ -124,7 +123,7 @@ impl Volume {
         Ok(())
     }
 
-    /// The space that files take, in bytes.
+    /// The disk space used by files, in bytes.
     pub(super) fn used(&self) -> io::Result<u64> {
         use std::os::unix::fs::MetadataExt;
         let space = self.space();
@@ -141,10 +140,9 @@ impl Volume {
         Ok(used)
     }
 
-    /// fsync(2) or fdatasync(2) of a file: both make its data and its size
-    /// durable.
+    /// fsync(2) or fdatasync(2) of a file: both make its data and its size durable.
     pub(super) fn sync(&self, inode: &Inode) -> io::Result<()> {
-        let grew = self.settle(&mut inode.data(), u64::MAX)?;
+        let grew = self.make_durable(&mut inode.data(), u64::MAX)?;
         let mut space = self.space();
         let changes = space.journal.commit_file(inode.ino, grew);
         self.commit(&mut space, changes)
@@ -160,15 +158,15 @@ impl Volume {
         self.commit(&mut space, changes)
     }
 
-    /// Everything is durable from now on, and the backing directory plain.
+    /// Makes all data durable, which leaves the backing directory as an ordinary directory.
     pub(super) fn sync_all(&self) -> io::Result<()> {
         self.write_back(u64::MAX)?;
         self.backing.dir().sync_all()
     }
 
-    /// Makes the oldest half durable if too much is kept in memory, as a kernel
-    /// does with dirty pages.
-    fn relieve(&self) -> io::Result<()> {
+    /// Writes back the oldest half of the unsynced data if it exceeds the dirty limit, as a kernel does with dirty
+    /// pages.
+    fn enforce_dirty_limit(&self) -> io::Result<()> {
         if self.held.load(Ordering::Relaxed) <= self.options.dirty_limit {
             return Ok(());
         }
@@ -195,13 +193,13 @@ impl Volume {
         for inode in space.inodes.values() {
             let mut data = inode.data();
             if !data.content.is_durable() {
-                self.settle(&mut data, seq)?;
+                self.make_durable(&mut data, seq)?;
             }
         }
         self.commit(&mut space, changes)
     }
 
-    /// What a power loss could take now.
+    /// The data and directory operations that a power loss could discard now.
     pub(super) fn unsynced(&self) -> Unsynced {
         let space = self.space();
         let mut report = Unsynced::default();
@@ -209,7 +207,7 @@ impl Volume {
             let data = inode.data();
             let ranges = data.content.dirty();
             report.bytes += ranges.total();
-            if report.files.len() == MOST_NAMED {
+            if report.files.len() == MAX_LISTED {
                 report.omitted += 1;
                 continue;
             }
@@ -221,18 +219,18 @@ impl Volume {
                 },
                 size: data.content.size(),
                 durable_size: data.content.durable_size(),
-                ranges: named(&ranges),
+                ranges: report_ranges(&ranges),
                 writes: data.content.records().len() as u64,
             });
         }
         let changes = space.journal.iter().map(|change| change.what.clone());
-        report.changes = changes.take(MOST_NAMED).collect();
-        report.omitted += space.journal.len().saturating_sub(MOST_NAMED) as u64;
+        report.changes = changes.take(MAX_LISTED).collect();
+        report.omitted += space.journal.len().saturating_sub(MAX_LISTED) as u64;
         report
     }
 }
 
-pub(super) fn named(ranges: &Ranges) -> Vec<(u64, u64)> {
+pub(super) fn report_ranges(ranges: &Ranges) -> Vec<(u64, u64)> {
     let pairs = ranges.iter().map(|range| (range.start, range.end));
-    pairs.take(MOST_RANGES).collect()
+    pairs.take(MAX_RANGES).collect()
 }

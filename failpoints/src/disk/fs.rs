@@ -1,4 +1,4 @@
-//! The volume as a FUSE file system.
+//! Serves a volume as a FUSE file system.
 
 use std::ffi::OsStr;
 use std::io;
@@ -17,60 +17,60 @@ use fuser::{
 use nix::sys::statvfs::fstatvfs;
 
 use super::attributes::kind;
-use super::rule::{Met, Op, flip};
-use super::shared::{Handle, Shared};
+use super::rule::{InjectedFaults, Op, flip};
+use super::shared::{DiskState, Handle};
 use super::tree::Kind;
 
-/// The kernel asks for names and attributes each time: a power loss changes
-/// them behind its back. Pages are cached, and invalidated by the server.
+/// The kernel must not cache names or attributes, because a power loss changes them without notice. It does cache
+/// pages, which the server invalidates.
 const TTL: Duration = Duration::ZERO;
 
-/// Larger writes come in several: each is a record of its own.
+/// The kernel splits larger writes, and each part becomes a separate record.
 const MAX_WRITE: u32 = 1 << 20;
 
 #[derive(Debug)]
-pub(super) struct Mounted(pub(super) Arc<Shared>);
+pub(super) struct FuseAdapter(pub(super) Arc<DiskState>);
 
-fn answer(reply: ReplyEmpty) -> impl FnOnce(io::Result<()>) {
+fn send_reply(reply: ReplyEmpty) -> impl FnOnce(io::Result<()>) {
     move |done| match done {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(error.into()),
     }
 }
 
-fn answer_entry(reply: ReplyEntry) -> impl FnOnce(io::Result<FileAttr>) {
+fn send_entry(reply: ReplyEntry) -> impl FnOnce(io::Result<FileAttr>) {
     move |done| match done {
         Ok(attr) => reply.entry(&TTL, &attr, Generation(0)),
         Err(error) => reply.error(error.into()),
     }
 }
 
-impl Mounted {
-    /// An operation on a name in a directory.
+impl FuseAdapter {
+    /// Runs a directory operation, subject to the fault rules.
     fn change_name<T>(
         &self,
         parent: INodeNo,
         name: &OsStr,
-        act: impl FnOnce(&Shared, &OsStr) -> io::Result<T> + Send + 'static,
+        act: impl FnOnce(&DiskState, &OsStr) -> io::Result<T> + Send + 'static,
         reply: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
         let of = name.to_owned();
-        let act = move |shared: &Shared, _: &_| act(shared, &of);
+        let act = move |shared: &DiskState, _: &_| act(shared, &of);
         self.0
             .perform(Op::Name, parent.0, Some(name.to_owned()), act, reply);
     }
 }
 
-impl Filesystem for Mounted {
+impl Filesystem for FuseAdapter {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // A refusal names a value that would do; the default does as well.
+        // If the kernel rejects this value, its default works too.
         let _ = config.set_max_write(MAX_WRITE);
         Ok(())
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let found = self.0.volume.lookup(parent.0, name);
-        answer_entry(reply)(found.and_then(|ino| self.0.entry(ino)));
+        send_entry(reply)(found.and_then(|ino| self.0.entry(ino)));
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, nlookup: u64) {
@@ -103,7 +103,7 @@ impl Filesystem for Mounted {
         reply: ReplyAttr,
     ) {
         let ino = ino.0;
-        let rest = move |shared: &Shared| {
+        let rest = move |shared: &DiskState| {
             if let Some(mode) = mode {
                 shared.volume.set_mode(ino, mode)?;
             }
@@ -115,18 +115,18 @@ impl Filesystem for Mounted {
             }
             shared.attr(ino)
         };
-        let answer = move |done: io::Result<FileAttr>| match done {
+        let send_reply = move |done: io::Result<FileAttr>| match done {
             Ok(attr) => reply.attr(&TTL, &attr),
             Err(error) => reply.error(error.into()),
         };
         let Some(size) = size else {
-            return answer(rest(&self.0));
+            return send_reply(rest(&self.0));
         };
-        let act = move |shared: &Shared, _: &_| {
+        let act = move |shared: &DiskState, _: &_| {
             shared.truncate(ino, size)?;
             rest(shared)
         };
-        self.0.perform(Op::Write, ino, None, act, answer);
+        self.0.perform(Op::Write, ino, None, act, send_reply);
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
@@ -150,13 +150,13 @@ impl Filesystem for Mounted {
             return reply.error(Errno::EPERM);
         }
         let (uid, gid) = (request.uid(), request.gid());
-        let act = move |shared: &Shared, name: &OsStr| {
+        let act = move |shared: &DiskState, name: &OsStr| {
             let inode = shared.volume.create(parent.0, name, mode)?;
             shared.volume.release(&inode);
-            shared.own(inode.ino, uid, gid)?;
+            shared.set_creator(inode.ino, uid, gid)?;
             shared.entry(inode.ino)
         };
-        self.change_name(parent, name, act, answer_entry(reply));
+        self.change_name(parent, name, act, send_entry(reply));
     }
 
     fn mkdir(
@@ -169,12 +169,12 @@ impl Filesystem for Mounted {
         reply: ReplyEntry,
     ) {
         let (uid, gid) = (request.uid(), request.gid());
-        let act = move |shared: &Shared, name: &OsStr| {
+        let act = move |shared: &DiskState, name: &OsStr| {
             let ino = shared.volume.mkdir(parent.0, name, mode)?;
-            shared.own(ino, uid, gid)?;
+            shared.set_creator(ino, uid, gid)?;
             shared.entry(ino)
         };
-        self.change_name(parent, name, act, answer_entry(reply));
+        self.change_name(parent, name, act, send_entry(reply));
     }
 
     fn symlink(
@@ -186,21 +186,21 @@ impl Filesystem for Mounted {
         reply: ReplyEntry,
     ) {
         let target = target.to_owned();
-        let act = move |shared: &Shared, name: &OsStr| {
+        let act = move |shared: &DiskState, name: &OsStr| {
             let ino = shared.volume.symlink(parent.0, name, &target)?;
             shared.entry(ino)
         };
-        self.change_name(parent, name, act, answer_entry(reply));
+        self.change_name(parent, name, act, send_entry(reply));
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let act = move |shared: &Shared, name: &OsStr| shared.volume.unlink(parent.0, name);
-        self.change_name(parent, name, act, answer(reply));
+        let act = move |shared: &DiskState, name: &OsStr| shared.volume.unlink(parent.0, name);
+        self.change_name(parent, name, act, send_reply(reply));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let act = move |shared: &Shared, name: &OsStr| shared.volume.rmdir(parent.0, name);
-        self.change_name(parent, name, act, answer(reply));
+        let act = move |shared: &DiskState, name: &OsStr| shared.volume.rmdir(parent.0, name);
+        self.change_name(parent, name, act, send_reply(reply));
     }
 
     fn rename(
@@ -218,7 +218,7 @@ impl Filesystem for Mounted {
             return reply.error(Errno::EINVAL);
         }
         let new_name = new_name.to_owned();
-        let act = move |shared: &Shared, name: &OsStr| {
+        let act = move |shared: &DiskState, name: &OsStr| {
             let (old, new) = ((parent.0, name), (new_parent.0, &*new_name));
             if flags.contains(RenameFlags::RENAME_EXCHANGE) {
                 return shared.volume.exchange(old, new);
@@ -226,22 +226,22 @@ impl Filesystem for Mounted {
             let replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
             shared.volume.rename(old, new, replace)
         };
-        self.change_name(parent, name, act, answer(reply));
+        self.change_name(parent, name, act, send_reply(reply));
     }
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let act = move |shared: &Shared, name: &OsStr| {
+        let act = move |shared: &DiskState, name: &OsStr| {
             shared.volume.link(ino.0, parent.0, name)?;
             shared.entry(ino.0)
         };
-        self.change_name(parent, name, act, answer_entry(reply));
+        self.change_name(parent, name, act, send_entry(reply));
     }
 
     fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
         match self.0.volume.open_file(ino.0) {
             Ok(inode) => {
                 let synced = flags.0 & libc::O_DSYNC != 0;
-                let handle = self.0.keep(Handle::File { inode, synced });
+                let handle = self.0.register_handle(Handle::File { inode, synced });
                 reply.opened(FileHandle(handle), FopenFlags::empty());
             }
             Err(error) => reply.error(error.into()),
@@ -259,12 +259,12 @@ impl Filesystem for Mounted {
         reply: ReplyCreate,
     ) {
         let (uid, gid) = (request.uid(), request.gid());
-        let act = move |shared: &Shared, name: &OsStr| {
+        let act = move |shared: &DiskState, name: &OsStr| {
             let inode = shared.volume.create(parent.0, name, mode)?;
-            shared.own(inode.ino, uid, gid)?;
+            shared.set_creator(inode.ino, uid, gid)?;
             let attr = shared.entry(inode.ino)?;
             let synced = flags & libc::O_DSYNC != 0;
-            Ok((attr, shared.keep(Handle::File { inode, synced })))
+            Ok((attr, shared.register_handle(Handle::File { inode, synced })))
         };
         let reply = move |done: io::Result<(FileAttr, u64)>| match done {
             Ok((attr, handle)) => {
@@ -287,11 +287,11 @@ impl Filesystem for Mounted {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let act = move |shared: &Shared, met: &Met| {
+        let act = move |shared: &DiskState, faults: &InjectedFaults| {
             shared.counters.reads.fetch_add(1, Ordering::Relaxed);
             let (inode, _) = shared.file(handle.0)?;
             let mut bytes = shared.volume.read(&inode, offset, size as usize)?;
-            for flips in &met.flips {
+            for flips in &faults.flips {
                 flip(&mut bytes, offset, *flips);
             }
             Ok(bytes)
@@ -316,9 +316,9 @@ impl Filesystem for Mounted {
         reply: ReplyWrite,
     ) {
         let data = data.to_vec();
-        let act = move |shared: &Shared, met: &Met| {
+        let act = move |shared: &DiskState, faults: &InjectedFaults| {
             let (inode, synced) = shared.file(handle.0)?;
-            shared.volume.write(&inode, offset, &data, met.quota)?;
+            shared.volume.write(&inode, offset, &data, faults.quota)?;
             let counters = &shared.counters;
             counters.writes.fetch_add(1, Ordering::Relaxed);
             counters
@@ -346,21 +346,23 @@ impl Filesystem for Mounted {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let act = move |shared: &Shared, met: &Met| {
+        let act = move |shared: &DiskState, faults: &InjectedFaults| {
             let (inode, _) = shared.file(handle.0)?;
             let range = offset..offset + length;
-            shared.volume.allocate(&inode, mode, range, met.quota)
+            shared.volume.allocate(&inode, mode, range, faults.quota)
         };
-        self.0.perform(Op::Write, ino.0, None, act, answer(reply));
+        self.0
+            .perform(Op::Write, ino.0, None, act, send_reply(reply));
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
-        let act = move |shared: &Shared, _: &_| {
+        let act = move |shared: &DiskState, _: &_| {
             shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
             let (inode, _) = shared.file(handle.0)?;
             shared.volume.sync(&inode)
         };
-        self.0.perform(Op::Fsync, ino.0, None, act, answer(reply));
+        self.0
+            .perform(Op::Fsync, ino.0, None, act, send_reply(reply));
     }
 
     fn release(
@@ -383,7 +385,7 @@ impl Filesystem for Mounted {
             ("..".into(), self.0.volume.parent(ino.0), Kind::Directory),
         ];
         entries.extend(self.0.volume.list(ino.0));
-        let handle = self.0.keep(Handle::Directory(entries.into()));
+        let handle = self.0.register_handle(Handle::Directory(entries.into()));
         reply.opened(FileHandle(handle), FopenFlags::empty());
     }
 
@@ -419,11 +421,12 @@ impl Filesystem for Mounted {
     }
 
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        let act = move |shared: &Shared, _: &_| {
+        let act = move |shared: &DiskState, _: &_| {
             shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
             shared.volume.sync_directory(ino.0)
         };
-        self.0.perform(Op::Fsync, ino.0, None, act, answer(reply));
+        self.0
+            .perform(Op::Fsync, ino.0, None, act, send_reply(reply));
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {

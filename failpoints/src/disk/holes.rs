@@ -12,7 +12,7 @@ use super::image::{Image, Piece, Ranges};
 
 const CHUNK: u64 = 1 << 20;
 
-/// Reads a range; holes are not read.
+/// Copies a range of a file into an image, without reading holes.
 pub(super) fn copy(file: &File, range: Range<u64>, into: &mut Image) -> io::Result<()> {
     let mut at = range.start;
     while at < range.end {
@@ -36,7 +36,7 @@ pub(super) fn copy(file: &File, range: Range<u64>, into: &mut Image) -> io::Resu
     Ok(())
 }
 
-/// Where the next bytes that are not a hole begin; none is the end of all.
+/// The offset of the first data byte at or after `at`; `u64::MAX` if only holes follow, `None` if the seek fails.
 fn next_data(file: &File, at: u64) -> Option<u64> {
     match lseek(file, at.try_into().ok()?, Whence::SeekData) {
         Ok(data) => data.try_into().ok(),
@@ -45,9 +45,8 @@ fn next_data(file: &File, at: u64) -> Option<u64> {
     }
 }
 
-/// The parts of a file that take space (lseek(2), `SEEK_DATA`), or all of it
-/// if it has as many blocks as its size needs: preallocated space reads as a
-/// hole.
+/// The allocated ranges of a file (lseek(2), `SEEK_DATA`). Preallocated space looks like a hole, so a file with enough
+/// blocks for its size counts as fully allocated.
 pub(super) fn allocated(file: &File) -> io::Result<Ranges> {
     let meta = file.metadata()?;
     let mut found = Ranges::default();

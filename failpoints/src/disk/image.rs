@@ -1,9 +1,9 @@
-//! Sets of byte ranges, and the bytes of a file where they are known.
+//! Sets of byte ranges, and partial in-memory copies of files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Byte ranges, merged where they touch.
+/// A set of byte ranges. Adjacent and overlapping ranges are merged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ranges(BTreeMap<u64, u64>);
 
@@ -51,7 +51,7 @@ impl Ranges {
         }
     }
 
-    /// What of `range` is not in the set.
+    /// The parts of `range` that are not in the set.
     pub(super) fn gaps(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let mut rest = Self::default();
         rest.add(range.clone());
@@ -61,7 +61,7 @@ impl Ranges {
         rest.iter().collect()
     }
 
-    /// What of `range` is in the set.
+    /// The parts of `range` that are in the set.
     pub(super) fn within(&self, range: Range<u64>) -> Vec<Range<u64>> {
         if range.is_empty() {
             return Vec::new();
@@ -87,11 +87,11 @@ impl Ranges {
     }
 }
 
-/// A stretch of known bytes.
+/// A contiguous run of bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     Bytes(Vec<u8>),
-    /// So many zero bytes: holes and preallocated space are long.
+    /// A run of zeros, stored as its length because holes and preallocated space can be large.
     Zeros(u64),
 }
 
@@ -120,7 +120,7 @@ impl Piece {
     }
 }
 
-/// Known bytes of a file: pieces that do not overlap.
+/// A partial copy of a file: non-overlapping pieces, by offset.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Image {
     pieces: BTreeMap<u64, Piece>,
@@ -128,7 +128,7 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// The bytes it takes in memory, without what keeps them.
+    /// The number of data bytes in memory, excluding overhead.
     pub(super) fn held(&self) -> u64 {
         self.held
     }
@@ -149,7 +149,7 @@ impl Image {
         ranges
     }
 
-    /// What of `range` is not known.
+    /// The parts of `range` that the image does not cover.
     pub(super) fn gaps(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let mut rest = Ranges::default();
         rest.add(range.clone());
@@ -159,7 +159,7 @@ impl Image {
         rest.iter().collect()
     }
 
-    /// Learns these bytes, in place of what was known.
+    /// Stores a piece at an offset, replacing any bytes that it overlaps.
     pub(super) fn put(&mut self, at: u64, piece: Piece) {
         if piece.len() == 0 {
             return;
@@ -169,7 +169,7 @@ impl Image {
         self.pieces.insert(at, piece);
     }
 
-    /// Knows no longer what is in `range`.
+    /// Removes the bytes in `range`.
     pub(super) fn forget(&mut self, range: Range<u64>) {
         let cut: Vec<u64> = self.overlapping(&range).map(|(at, _)| at).collect();
         for at in cut {
@@ -192,7 +192,7 @@ impl Image {
         }
     }
 
-    /// Knows no longer what is outside of these.
+    /// Removes all bytes outside `ranges`.
     pub(super) fn retain(&mut self, ranges: &Ranges) {
         let outside: Vec<Range<u64>> = self
             .ranges()

@@ -6,33 +6,31 @@ use std::ffi::OsStr;
 use serde::{Deserialize, Serialize};
 
 use super::tree::{Edit, Ino};
-use crate::draw::Draw;
+use crate::rng::SplitMix64;
 
-/// When a change of names (create, rename, unlink, …) is durable.
+/// Decides when directory operations (create, rename, unlink, …) become durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Metadata {
-    /// As with ext4's journal in its default mode (`data=ordered`): changes
-    /// are durable in the order they were made. See [`disk`](super).
+    /// Like ext4's journal in its default mode (`data=ordered`): operations become durable in the order in which they
+    /// were made. See [`disk`](super).
     #[default]
     Ordered,
-    /// What POSIX leaves after a crash: a change is durable once a directory
-    /// it changed was synced, whatever became of other directories.
+    /// Only the POSIX guarantee: an operation becomes durable when a directory that it changed is synced, independently
+    /// of other directories.
     Strict,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) seq: u64,
-    /// For reports: `rename wal.tmp -> wal`.
+    /// A description for reports, such as `rename wal.tmp -> wal`.
     pub(super) what: String,
     pub(super) edits: Vec<Edit>,
-    /// The inodes whose links it changed; directories it was made in are in
-    /// `edits`.
+    /// The inodes whose links changed. The parent directories are in `edits`.
     pub(super) inodes: Vec<Ino>,
     pub(super) moves_directory: bool,
-    /// A file whose data the journal writes before it commits this: one that
-    /// was renamed over another.
+    /// A file that was renamed over another file. The journal writes its data before committing the rename.
     pub(super) flush: Option<Ino>,
 }
 
@@ -47,7 +45,7 @@ impl Change {
             .map(|edit| (edit.dir, edit.name.as_os_str()))
     }
 
-    /// Whether it cannot be durable without the other, which is older.
+    /// Whether this change can become durable only together with the `older` change.
     fn needs(&self, older: &Self) -> bool {
         (self.moves_directory && older.moves_directory)
             || self
@@ -56,7 +54,7 @@ impl Change {
     }
 }
 
-/// The changes that are not durable, oldest first.
+/// The uncommitted directory operations, oldest first.
 #[derive(Debug)]
 pub(super) struct Journal {
     pub(super) metadata: Metadata,
@@ -83,7 +81,7 @@ impl Journal {
         self.changes.push_back(change);
     }
 
-    /// What the sync of a file commits. `grew`: its size was part of it.
+    /// Removes and returns the changes that syncing a file commits. `grew` is set if the sync changed the durable size.
     pub(super) fn commit_file(&mut self, ino: Ino, grew: bool) -> Vec<Change> {
         match self.metadata {
             Metadata::Ordered if grew => self.changes.drain(..).collect(),
@@ -92,7 +90,7 @@ impl Journal {
         }
     }
 
-    /// What the sync of a directory commits.
+    /// Removes and returns the changes that syncing a directory commits.
     pub(super) fn commit_directory(&mut self, dir: Ino) -> Vec<Change> {
         match self.metadata {
             Metadata::Ordered => {
@@ -104,28 +102,28 @@ impl Journal {
                     .iter()
                     .map(|change| change.is_in(dir))
                     .collect();
-                self.close(&mut chosen);
+                self.add_dependencies(&mut chosen);
                 self.take(&chosen)
             }
         }
     }
 
-    /// What is at most as new as this.
+    /// Removes and returns the changes up to and including `seq`.
     pub(super) fn commit_until(&mut self, seq: u64) -> Vec<Change> {
         let count = self.changes.partition_point(|change| change.seq <= seq);
         self.changes.drain(..count).collect()
     }
 
-    /// Which changes a power loss spares, if each may be spared by itself.
-    pub(super) fn subset(&self, draw: &mut Draw) -> Vec<bool> {
+    /// Randomly chooses the changes that survive a power loss, within the ordering rules of the metadata mode.
+    pub(super) fn subset(&self, rng: &mut SplitMix64) -> Vec<bool> {
         match self.metadata {
             Metadata::Ordered => {
-                let kept = draw.below(self.len() as u64 + 1) as usize;
+                let kept = rng.below(self.len() as u64 + 1) as usize;
                 (0..self.len()).map(|index| index < kept).collect()
             }
             Metadata::Strict => {
-                let mut chosen: Vec<bool> = (0..self.len()).map(|_| draw.coin()).collect();
-                self.close(&mut chosen);
+                let mut chosen: Vec<bool> = (0..self.len()).map(|_| rng.coin()).collect();
+                self.add_dependencies(&mut chosen);
                 chosen
             }
         }
@@ -154,8 +152,8 @@ impl Journal {
         self.changes.drain(..count).collect()
     }
 
-    /// Adds what the chosen changes need.
-    fn close(&self, chosen: &mut [bool]) {
+    /// Extends `chosen` with the older changes that the chosen ones depend on.
+    fn add_dependencies(&self, chosen: &mut [bool]) {
         for index in (0..chosen.len()).rev() {
             if !chosen[index] {
                 continue;

@@ -6,46 +6,46 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::content::{Action, Fate, Record};
-use super::files::named;
-use super::report::{FileLoss, MOST_NAMED, PowerLoss};
+use super::content::{Action, Record, WriteOutcome};
+use super::files::report_ranges;
+use super::report::{FileLoss, MAX_LISTED, PowerLoss};
 use super::tree::{Ino, ROOT};
-use super::volume::{Space, Volume};
-use crate::draw::Draw;
+use super::volume::{Namespace, Volume};
+use crate::rng::SplitMix64;
 
-/// Which un-synced writes survive a power loss.
+/// Selects the unsynced writes that survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Survival {
-    /// None.
+    /// No unsynced write survives.
     SyncedOnly,
-    /// All up to a drawn moment, and of the write at that moment some 512-byte sectors.
+    /// All writes before a random point survive, as do some 512-byte sectors of the write at that point.
     Torn,
-    /// Some of them in any order: whole, or with every other seed some 512-byte sectors of them.
-    /// Changes of names survive up to a drawn one, or each by itself where names are
-    /// [`Strict`](super::Metadata::Strict).
+    /// A random subset of the writes survives: whole writes for odd seeds, some of their 512-byte sectors for even
+    /// seeds. Directory operations survive up to a random point, or individually with
+    /// [`Strict`](super::Metadata::Strict) metadata.
     Subset,
 }
 
-/// What a disk writes at least.
+/// The unit that a disk writes atomically, in bytes.
 const SECTOR: u64 = 512;
 
-/// Some sectors of a record. Only writes tear.
-fn tear(record: &Record, draw: &mut Draw) -> Fate {
+/// Keeps a random subset of a write's sectors. Other kinds of change are lost entirely.
+fn tear(record: &Record, rng: &mut SplitMix64) -> WriteOutcome {
     let Action::Write { at, data } = &record.action else {
-        return Fate::Lost;
+        return WriteOutcome::Lost;
     };
     let range = *at..*at + data.len() as u64;
-    let parts: Vec<_> = sectors(range.clone()).filter(|_| draw.coin()).collect();
+    let parts: Vec<_> = sectors(range.clone()).filter(|_| rng.coin()).collect();
     let left: u64 = parts.iter().map(|part| part.end - part.start).sum();
     match left {
-        0 => Fate::Lost,
-        left if left == range.end - range.start => Fate::Survived,
-        _ => Fate::Torn(parts),
+        0 => WriteOutcome::Lost,
+        left if left == range.end - range.start => WriteOutcome::Survived,
+        _ => WriteOutcome::Torn(parts),
     }
 }
 
-/// A range in pieces that end with a sector.
+/// Splits a range at sector boundaries.
 fn sectors(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let mut at = range.start;
     std::iter::from_fn(move || {
@@ -55,42 +55,42 @@ fn sectors(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     })
 }
 
-/// What survives, before single writes are looked at.
-struct Verdict {
+/// The parameters of one power loss, which decide the outcome for each write.
+struct LossPlan {
     survival: Survival,
-    /// Whether writes of a subset are torn as well.
+    /// Whether the writes in a surviving subset are also torn.
     tears: bool,
-    /// The moment up to which everything survives.
-    cut: u64,
-    /// Files the journal has written already, up to this moment.
+    /// All changes before this sequence number survive.
+    cutoff: u64,
+    /// Files whose data the journal has already written, with the sequence number up to which it did.
     flushed: HashMap<Ino, u64>,
-    draw: Draw,
+    rng: SplitMix64,
 }
 
-impl Verdict {
-    fn fate(&mut self, ino: Ino, record: &Record) -> Fate {
-        // Drawn in any case, so that one draw does not move the others.
-        let fate = match self.survival {
-            Survival::SyncedOnly => Fate::Lost,
-            Survival::Torn if record.seq < self.cut => Fate::Survived,
-            Survival::Torn if record.seq == self.cut => tear(record, &mut self.draw),
-            Survival::Torn => Fate::Lost,
-            Survival::Subset => match (self.draw.coin(), self.tears) {
-                (false, _) => Fate::Lost,
-                (true, false) => Fate::Survived,
-                (true, true) => tear(record, &mut self.draw),
+impl LossPlan {
+    fn outcome(&mut self, ino: Ino, record: &Record) -> WriteOutcome {
+        // Sample even for flushed records, so that flushing does not shift the later random values.
+        let outcome = match self.survival {
+            Survival::SyncedOnly => WriteOutcome::Lost,
+            Survival::Torn if record.seq < self.cutoff => WriteOutcome::Survived,
+            Survival::Torn if record.seq == self.cutoff => tear(record, &mut self.rng),
+            Survival::Torn => WriteOutcome::Lost,
+            Survival::Subset => match (self.rng.coin(), self.tears) {
+                (false, _) => WriteOutcome::Lost,
+                (true, false) => WriteOutcome::Survived,
+                (true, true) => tear(record, &mut self.rng),
             },
         };
         match self.flushed.get(&ino) {
-            Some(seq) if record.seq <= *seq => Fate::Survived,
-            _ => fate,
+            Some(seq) if record.seq <= *seq => WriteOutcome::Survived,
+            _ => outcome,
         }
     }
 }
 
 impl Volume {
-    /// Takes what is not durable, but for what survives; that is durable then.
-    /// Nothing else may be under way.
+    /// Discards the unsynced data that does not survive, and makes the rest durable.
+    /// No other operation may be in progress.
     pub(super) fn lose(&self, survival: Survival, seed: u64) -> io::Result<PowerLoss> {
         let mut report = PowerLoss {
             unsynced: self.unsynced(),
@@ -98,40 +98,40 @@ impl Volume {
         };
         let mut space = self.space();
         let space = &mut *space;
-        let mut draw = Draw::new(seed);
-        let cut = match survival {
-            Survival::Torn => space.moment(&mut draw),
+        let mut rng = SplitMix64::new(seed);
+        let cutoff = match survival {
+            Survival::Torn => space.pick_cutoff(&mut rng),
             _ => 0,
         };
         let spared: Vec<bool> = match survival {
             Survival::SyncedOnly => vec![false; space.journal.len()],
-            Survival::Torn => space.journal.iter().map(|it| it.seq < cut).collect(),
-            Survival::Subset => space.journal.subset(&mut draw),
+            Survival::Torn => space.journal.iter().map(|it| it.seq < cutoff).collect(),
+            Survival::Subset => space.journal.subset(&mut rng),
         };
         let total = space.journal.len() as u64;
         let kept = space.journal.take(&spared);
         report.changes_kept = kept.len() as u64;
         report.changes_lost = total - report.changes_kept;
-        let mut verdict = Verdict {
+        let mut plan = LossPlan {
             survival,
             tears: seed.is_multiple_of(2),
-            cut,
+            cutoff,
             flushed: HashMap::new(),
-            draw,
+            rng,
         };
         for change in kept {
             if let Some(ino) = change.flush {
-                verdict.flushed.insert(ino, change.seq);
+                plan.flushed.insert(ino, change.seq);
             }
             for edit in &change.edits {
                 space.durable.apply(edit);
             }
-            if report.survived.len() < MOST_NAMED {
+            if report.survived.len() < MAX_LISTED {
                 report.survived.push(change.what);
             }
         }
         space.durable.prune();
-        self.lose_contents(space, &mut verdict, &mut report)?;
+        self.lose_contents(space, &mut plan, &mut report)?;
         self.backing
             .rebuild(&space.current, &space.durable, |ino| {
                 let kind = space.inodes.get(&ino)?.kind;
@@ -156,8 +156,8 @@ impl Volume {
 
     fn lose_contents(
         &self,
-        space: &Space,
-        verdict: &mut Verdict,
+        space: &Namespace,
+        plan: &mut LossPlan,
         report: &mut PowerLoss,
     ) -> io::Result<()> {
         for inode in space.dirty() {
@@ -168,14 +168,14 @@ impl Volume {
             let before = data.content.held();
             let loss = data
                 .content
-                .lose(&file, |record| verdict.fate(inode.ino, record))?;
-            self.released(before, 0);
+                .lose(&file, |record| plan.outcome(inode.ino, record))?;
+            self.update_held_bytes(before, 0);
             data.blocks = super::holes::allocated(&file)?;
             let [lost, kept, torn] = loss.counts;
             report.writes_lost += lost;
             report.writes_kept += kept;
             report.writes_torn += torn;
-            if report.files.len() < MOST_NAMED {
+            if report.files.len() < MAX_LISTED {
                 let path = |path: std::path::PathBuf| path.display().to_string();
                 report.files.push(FileLoss {
                     path: match space.current.path(inode.ino) {
@@ -184,8 +184,8 @@ impl Volume {
                     },
                     found: space.durable.path(inode.ino).map(path),
                     size: data.content.size(),
-                    lost: named(&loss.lost),
-                    survived: named(&loss.survived),
+                    lost: report_ranges(&loss.lost),
+                    survived: report_ranges(&loss.survived),
                 });
             }
             data.close_idle();
@@ -194,17 +194,16 @@ impl Volume {
     }
 }
 
-impl Space {
-    /// A moment among those at which something un-synced happened, or after
-    /// the last.
-    fn moment(&self, draw: &mut Draw) -> u64 {
-        let mut moments: Vec<u64> = self.journal.iter().map(|change| change.seq).collect();
+impl Namespace {
+    /// Picks the sequence number of a random unsynced change, or `u64::MAX` for a point after the last one.
+    fn pick_cutoff(&self, rng: &mut SplitMix64) -> u64 {
+        let mut seqs: Vec<u64> = self.journal.iter().map(|change| change.seq).collect();
         for inode in self.inodes.values() {
-            moments.extend(inode.data().content.records().map(|record| record.seq));
+            seqs.extend(inode.data().content.records().map(|record| record.seq));
         }
-        moments.sort_unstable();
-        let index = draw.below(moments.len() as u64 + 1) as usize;
-        moments.get(index).copied().unwrap_or(u64::MAX)
+        seqs.sort_unstable();
+        let index = rng.below(seqs.len() as u64 + 1) as usize;
+        seqs.get(index).copied().unwrap_or(u64::MAX)
     }
 }
 
@@ -214,8 +213,8 @@ mod tests {
 
     #[test]
     fn units_end_at_multiples() {
-        let cut: Vec<_> = sectors(500..1100).collect();
-        assert_eq!(cut, [500..512, 512..1024, 1024..1100]);
+        let cutoff: Vec<_> = sectors(500..1100).collect();
+        assert_eq!(cutoff, [500..512, 512..1024, 1024..1100]);
         assert_eq!(sectors(5..5).count(), 0);
     }
 
@@ -228,8 +227,8 @@ mod tests {
                 data: vec![0; 20_000],
             },
         };
-        let again = || tear(&record, &mut Draw::new(7));
+        let again = || tear(&record, &mut SplitMix64::new(7));
         assert_eq!(again(), again());
-        assert!(matches!(again(), Fate::Torn(_)));
+        assert!(matches!(again(), WriteOutcome::Torn(_)));
     }
 }

@@ -1,9 +1,7 @@
-//! A plain model of files, names and what of them is durable, and the volume
-//! held against it.
+//! A simple reference model of files, directories and durability, used to test the volume.
 //!
-//! The model keeps every version of every file and of all names as a copy, and
-//! looks up what a power loss leaves; the volume keeps undo and redo records.
-//! What the volume did is read from the backing directory, not asked of it.
+//! The model keeps a full copy of every version of each file and of the directory tree, whereas the volume keeps undo
+//! and redo records. Tests read the volume's state from the backing directory, not through the volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +10,8 @@ use super::journal::Metadata;
 pub(super) type Id = usize;
 type Slots = BTreeMap<(Id, String), Id>;
 
-/// What is in a directory tree: for each path its bytes, or none for a
-/// directory.
-pub(super) type Seen = BTreeMap<String, Option<Vec<u8>>>;
+/// The contents of a directory tree: each path's bytes, or `None` for a directory.
+pub(super) type TreeContents = BTreeMap<String, Option<Vec<u8>>>;
 
 #[derive(Clone, Debug)]
 struct Step {
@@ -26,7 +23,7 @@ struct Step {
     flush: Option<Id>,
 }
 
-/// Versions of a file, each with the moment it was made; the first is durable.
+/// The versions of a file, each with its sequence number. The first version is the durable one.
 pub(super) type Versions = Vec<(u64, Vec<u8>)>;
 
 #[derive(Clone, Debug)]
@@ -41,7 +38,7 @@ pub(super) struct Model {
     steps: Vec<Step>,
 }
 
-fn settle(versions: &mut Versions, seq: u64) -> bool {
+fn make_durable(versions: &mut Versions, seq: u64) -> bool {
     let before = versions[0].1.len();
     while versions.len() > 1 && versions[1].0 <= seq {
         versions.remove(0);
@@ -63,9 +60,12 @@ impl Model {
         }
     }
 
-    /// One in which everything is durable. Files are given with an identity:
-    /// those with several names have several paths.
-    pub(super) fn settled(metadata: Metadata, seen: &Seen, same: &BTreeMap<String, u64>) -> Self {
+    /// A model in which all of `seen` is durable. `same` maps paths to inode numbers, which identify hard links.
+    pub(super) fn settled(
+        metadata: Metadata,
+        seen: &TreeContents,
+        same: &BTreeMap<String, u64>,
+    ) -> Self {
         let mut model = Self::new(metadata);
         let mut known: BTreeMap<u64, Id> = BTreeMap::new();
         for (path, bytes) in seen {
@@ -96,7 +96,7 @@ impl Model {
             })
     }
 
-    /// A path's directory, which exists, and its last component.
+    /// Splits a path into its parent directory, which must exist, and its last component.
     fn slot(&self, path: &str) -> Option<(Id, String)> {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(dir).filter(|dir| self.dirs.contains(dir))?;
@@ -188,7 +188,7 @@ impl Model {
         self.find(path).filter(|id| self.files.contains_key(id))
     }
 
-    /// A new version of a file.
+    /// Adds a new version of a file.
     pub(super) fn change(&mut self, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> Option<()> {
         let id = self.file(path)?;
         self.seq += 1;
@@ -201,11 +201,12 @@ impl Model {
 
     pub(super) fn sync(&mut self, path: &str) -> Option<()> {
         let id = self.file(path)?;
-        let grew = settle(self.files.get_mut(&id)?, u64::MAX);
+        let grew = make_durable(self.files.get_mut(&id)?, u64::MAX);
         if self.metadata == Metadata::Ordered {
-            let last = match grew {
-                true => self.steps.len(),
-                false => self.through(|step| step.touched.contains(&id)),
+            let last = if grew {
+                self.steps.len()
+            } else {
+                self.through(|step| step.touched.contains(&id))
             };
             self.commit((0..self.steps.len()).map(|index| index < last).collect());
         }
@@ -222,7 +223,7 @@ impl Model {
             }
             Metadata::Strict => {
                 let mut chosen: Vec<bool> = self.steps.iter().map(within).collect();
-                while let Some(more) = self.lacking(&chosen) {
+                while let Some(more) = self.missing_dependency(&chosen) {
                     chosen[more] = true;
                 }
                 chosen
@@ -232,8 +233,8 @@ impl Model {
         Some(())
     }
 
-    /// A step that a chosen, later one builds on, and that is not chosen.
-    fn lacking(&self, chosen: &[bool]) -> Option<usize> {
+    /// Finds an unchosen step that a later, chosen step depends on.
+    fn missing_dependency(&self, chosen: &[bool]) -> Option<usize> {
         let slots = |step: &Step| -> BTreeSet<_> {
             step.edits.iter().map(|(slot, _)| slot.clone()).collect()
         };
@@ -263,7 +264,7 @@ impl Model {
                 continue;
             }
             if let Some(versions) = step.flush.and_then(|id| self.files.get_mut(&id)) {
-                settle(versions, step.seq);
+                make_durable(versions, step.seq);
             }
             for (slot, to) in step.edits {
                 match to {
@@ -277,7 +278,7 @@ impl Model {
 
     pub(super) fn sync_all(&mut self) {
         for versions in self.files.values_mut() {
-            settle(versions, u64::MAX);
+            make_durable(versions, u64::MAX);
         }
         self.commit(vec![true; self.steps.len()]);
     }
@@ -287,7 +288,7 @@ impl Model {
         slots: &Slots,
         bytes: impl Fn(Id) -> Vec<u8>,
     ) -> BTreeMap<String, Option<Vec<u8>>> {
-        let mut seen = Seen::new();
+        let mut seen = TreeContents::new();
         let mut todo = vec![(0, String::new())];
         while let Some((at, prefix)) = todo.pop() {
             for ((_, name), &id) in slots.iter().filter(|((dir, _), _)| *dir == at) {
@@ -303,18 +304,17 @@ impl Model {
         seen
     }
 
-    pub(super) fn current(&self) -> Seen {
+    pub(super) fn current(&self) -> TreeContents {
         self.walk(&self.slots, |id| self.files[&id].last().unwrap().1.clone())
     }
 
-    /// What a power loss leaves that spares nothing.
-    pub(super) fn synced(&self) -> Seen {
+    /// The state after a power loss that keeps no unsynced data.
+    pub(super) fn synced(&self) -> TreeContents {
         self.walk(&self.durable, |id| self.files[&id][0].1.clone())
     }
 
-    /// Whether a power loss that spares everything up to some moment, and the
-    /// write then in part, can have left this.
-    pub(super) fn torn(&self, seen: &Seen) -> bool {
+    /// Whether `seen` can result from a power loss that keeps all changes before some point and part of the next write.
+    pub(super) fn torn(&self, seen: &TreeContents) -> bool {
         let mut moments: Vec<u64> = self.steps.iter().map(|step| step.seq).collect();
         for versions in self.files.values() {
             moments.extend(versions[1..].iter().map(|(seq, _)| *seq));
@@ -336,16 +336,18 @@ impl Model {
                     .iter()
                     .all(|(path, bytes)| match (bytes, &before[path], &after[path]) {
                         (None, None, None) => true,
-                        (Some(bytes), Some(before), Some(after)) => between(bytes, before, after),
+                        (Some(bytes), Some(before), Some(after)) => {
+                            is_torn_write(bytes, before, after)
+                        }
                         _ => false,
                     })
         })
     }
 
-    /// Whether each byte was once there, and each name leads somewhere known:
-    /// all that is left when single writes survive.
-    pub(super) fn plausible(&self, seen: &Seen) -> bool {
-        let shape = |seen: &Seen| -> Vec<(String, bool)> {
+    /// Whether every byte in `seen` was written at some time, and the tree had this shape at some time. Nothing
+    /// stronger holds if an arbitrary subset of writes survives.
+    pub(super) fn plausible(&self, seen: &TreeContents) -> bool {
+        let shape = |seen: &TreeContents| -> Vec<(String, bool)> {
             let pair = |(path, bytes): (&String, &Option<_>)| (path.clone(), bytes.is_some());
             seen.iter().map(pair).collect()
         };
@@ -370,15 +372,15 @@ impl Model {
     }
 }
 
-/// Whether the bytes are those of one write that survived in part.
-fn between(bytes: &[u8], before: &[u8], after: &[u8]) -> bool {
+/// Whether `bytes` can result from a torn write that would have changed `before` to `after`.
+fn is_torn_write(bytes: &[u8], before: &[u8], after: &[u8]) -> bool {
     let at = |it: &[u8], index: usize| it.get(index).copied();
     let range = before.len().min(after.len())..=before.len().max(after.len());
     range.contains(&bytes.len())
         && bytes.iter().enumerate().all(|(index, byte)| {
             at(before, index) == Some(*byte)
                 || at(after, index) == Some(*byte)
-                // A hole below a part that survived.
+                // A hole before a surviving part.
                 || (index >= before.len() && *byte == 0)
         })
 }

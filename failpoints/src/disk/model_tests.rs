@@ -1,4 +1,4 @@
-//! Random sequences of operations, on the volume and on the model.
+//! Runs random sequences of operations on the volume and the model, and compares the results.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::Options;
 use super::journal::Metadata;
 use super::loss::Survival;
-use super::model::{Model, Seen};
+use super::model::{Model, TreeContents};
 use super::tree::{Ino, ROOT};
 use super::volume::{Inode, Volume};
 
@@ -23,14 +23,14 @@ const PATHS: [&str; 10] = [
 ];
 
 #[derive(Clone, Debug)]
-enum Act {
+enum FileOp {
     Create(usize),
     Mkdir(usize),
     Link(usize, usize),
     Unlink(usize),
     Rmdir(usize),
     Rename(usize, usize),
-    /// Opened, and kept open until the power goes.
+    /// Opens a file and keeps it open until the power loss.
     Open(usize),
     Write(usize, u16, u16, u8),
     Resize(usize, u16),
@@ -50,31 +50,31 @@ fn survival() -> impl Strategy<Value = (Survival, u64)> {
     )
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = FileOp> {
     let path = || 0..PATHS.len();
     let (at, len) = (|| 0_u16..12_000, || 0_u16..9_000);
     prop_oneof![
-        6 => path().prop_map(Act::Create),
-        4 => path().prop_map(Act::Mkdir),
-        2 => (path(), path()).prop_map(|(from, to)| Act::Link(from, to)),
-        3 => path().prop_map(Act::Unlink),
-        1 => path().prop_map(Act::Rmdir),
-        5 => (path(), path()).prop_map(|(from, to)| Act::Rename(from, to)),
-        1 => path().prop_map(Act::Open),
-        12 => (path(), at(), len(), 1..=255_u8).prop_map(|(p, a, l, b)| Act::Write(p, a, l, b)),
-        3 => (path(), at()).prop_map(|(p, to)| Act::Resize(p, to)),
-        2 => (path(), at(), len()).prop_map(|(p, a, l)| Act::Allocate(p, a, l)),
-        2 => (path(), at(), len()).prop_map(|(p, a, l)| Act::Punch(p, a, l)),
-        4 => path().prop_map(Act::Sync),
-        3 => (0..=PATHS.len()).prop_map(Act::SyncDirectory),
-        1 => Just(Act::SyncAll),
-        2 => survival().prop_map(|(kind, seed)| Act::Lose(kind, seed)),
+        6 => path().prop_map(FileOp::Create),
+        4 => path().prop_map(FileOp::Mkdir),
+        2 => (path(), path()).prop_map(|(from, to)| FileOp::Link(from, to)),
+        3 => path().prop_map(FileOp::Unlink),
+        1 => path().prop_map(FileOp::Rmdir),
+        5 => (path(), path()).prop_map(|(from, to)| FileOp::Rename(from, to)),
+        1 => path().prop_map(FileOp::Open),
+        12 => (path(), at(), len(), 1..=255_u8).prop_map(|(p, a, l, b)| FileOp::Write(p, a, l, b)),
+        3 => (path(), at()).prop_map(|(p, to)| FileOp::Resize(p, to)),
+        2 => (path(), at(), len()).prop_map(|(p, a, l)| FileOp::Allocate(p, a, l)),
+        2 => (path(), at(), len()).prop_map(|(p, a, l)| FileOp::Punch(p, a, l)),
+        4 => path().prop_map(FileOp::Sync),
+        3 => (0..=PATHS.len()).prop_map(FileOp::SyncDirectory),
+        1 => Just(FileOp::SyncAll),
+        2 => survival().prop_map(|(kind, seed)| FileOp::Lose(kind, seed)),
     ]
 }
 
-/// The directory as anybody sees it, and which paths are the same file.
-fn look(root: &Path) -> (Seen, BTreeMap<String, u64>) {
-    let (mut seen, mut same) = (Seen::new(), BTreeMap::new());
+/// Reads a directory tree, and each path's inode number to identify hard links.
+fn read_tree(root: &Path) -> (TreeContents, BTreeMap<String, u64>) {
+    let (mut seen, mut same) = (TreeContents::new(), BTreeMap::new());
     let mut todo = vec![String::new()];
     while let Some(prefix) = todo.pop() {
         for entry in fs::read_dir(root.join(&prefix)).unwrap().flatten() {
@@ -112,8 +112,8 @@ impl Pair {
         }
     }
 
-    fn look(&self) -> (Seen, BTreeMap<String, u64>) {
-        look(&self.dir.path().join("data"))
+    fn read_tree(&self) -> (TreeContents, BTreeMap<String, u64>) {
+        read_tree(&self.dir.path().join("data"))
     }
 
     fn find(&self, path: &str) -> io::Result<Ino> {
@@ -142,11 +142,11 @@ impl Pair {
         done
     }
 
-    /// Does it to both; they must agree whether it can be done.
-    fn act(&mut self, act: &Act) {
+    /// Applies an operation to the volume and the model, which must agree on whether it succeeds.
+    fn act(&mut self, act: &FileOp) {
         let path = |index: &usize| PATHS.get(*index).copied().unwrap_or("");
         let (done, modelled) = match act {
-            Act::Create(p) => {
+            FileOp::Create(p) => {
                 let made = self.slot(path(p)).and_then(|(dir, name)| {
                     let inode = self.volume.create(dir, name, 0o644)?;
                     self.volume.release(&inode);
@@ -154,42 +154,42 @@ impl Pair {
                 });
                 (made, self.model.make(path(p), false))
             }
-            Act::Mkdir(p) => {
+            FileOp::Mkdir(p) => {
                 let slot = self.slot(path(p));
                 let made = slot.and_then(|(dir, name)| self.volume.mkdir(dir, name, 0o755));
                 (made.map(|_| ()), self.model.make(path(p), true))
             }
-            Act::Link(from, to) => {
+            FileOp::Link(from, to) => {
                 let linked = self.find(path(from)).and_then(|ino| {
                     let (dir, name) = self.slot(path(to))?;
                     self.volume.link(ino, dir, name)
                 });
                 (linked, self.model.link(path(from), path(to)))
             }
-            Act::Unlink(p) => {
+            FileOp::Unlink(p) => {
                 let slot = self.slot(path(p));
                 let gone = slot.and_then(|(dir, name)| self.volume.unlink(dir, name));
                 (gone, self.model.unlink(path(p), false))
             }
-            Act::Rmdir(p) => {
+            FileOp::Rmdir(p) => {
                 let slot = self.slot(path(p));
                 let gone = slot.and_then(|(dir, name)| self.volume.rmdir(dir, name));
                 (gone, self.model.unlink(path(p), true))
             }
-            Act::Rename(from, to) => {
+            FileOp::Rename(from, to) => {
                 let renamed = self
                     .slot(path(from))
                     .and_then(|old| self.volume.rename(old, self.slot(path(to))?, true));
                 (renamed, self.model.rename(path(from), path(to)))
             }
-            Act::Open(p) => {
+            FileOp::Open(p) => {
                 if self.model.file(path(p)).is_some() {
                     let ino = self.find(path(p)).unwrap();
                     self.open.push(self.volume.open_file(ino).unwrap());
                 }
                 return;
             }
-            Act::Write(p, at, len, byte) => {
+            FileOp::Write(p, at, len, byte) => {
                 let (at, len) = (usize::from(*at), usize::from(*len));
                 let data: Vec<u8> = (0..len)
                     .map(|index| byte.wrapping_add(index as u8))
@@ -198,7 +198,7 @@ impl Pair {
                     volume.write(inode, at as u64, &data, None)
                 });
                 let modelled = self.model.change(path(p), |bytes| {
-                    // A write of nothing changes nothing, wherever it begins.
+                    // An empty write changes nothing, whatever its offset.
                     if len > 0 {
                         bytes.resize(bytes.len().max(at + len), 0);
                         bytes[at..at + len].copy_from_slice(&data);
@@ -206,7 +206,7 @@ impl Pair {
                 });
                 (written, modelled)
             }
-            Act::Resize(p, to) => {
+            FileOp::Resize(p, to) => {
                 let resized = self.with(path(p), |volume, inode| {
                     volume.resize(inode, u64::from(*to))
                 });
@@ -216,7 +216,7 @@ impl Pair {
                     self.model.change(path(p), |bytes| bytes.resize(to, 0)),
                 )
             }
-            Act::Allocate(p, at, len) => {
+            FileOp::Allocate(p, at, len) => {
                 let range = u64::from(*at)..u64::from(*at) + u64::from(*len) + 1;
                 let end = range.end as usize;
                 let done = self.with(path(p), |volume, inode| {
@@ -227,7 +227,7 @@ impl Pair {
                 });
                 (done, modelled)
             }
-            Act::Punch(p, at, len) => {
+            FileOp::Punch(p, at, len) => {
                 let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
                 let range = u64::from(*at)..u64::from(*at) + u64::from(*len) + 1;
                 let (start, end) = (range.start as usize, range.end as usize);
@@ -240,18 +240,18 @@ impl Pair {
                 });
                 (done, modelled)
             }
-            Act::Sync(p) => {
+            FileOp::Sync(p) => {
                 let synced = self.with(path(p), Volume::sync);
                 (synced, self.model.sync(path(p)))
             }
-            Act::SyncDirectory(p) => {
+            FileOp::SyncDirectory(p) => {
                 if self.model.sync_directory(path(p)).is_some() {
                     let ino = self.find(path(p)).unwrap();
                     self.volume.sync_directory(ino).unwrap();
                 }
                 return;
             }
-            Act::SyncAll => {
+            FileOp::SyncAll => {
                 self.volume.sync_all().unwrap();
                 self.model.sync_all();
                 let spool = self.dir.path().join("data.unsynced");
@@ -259,15 +259,15 @@ impl Pair {
                 assert!(self.volume.unsynced().is_empty());
                 return;
             }
-            Act::Lose(survival, seed) => return self.lose(*survival, *seed),
+            FileOp::Lose(survival, seed) => return self.lose(*survival, *seed),
         };
         assert_eq!(done.is_ok(), modelled.is_some(), "{act:?}: {done:?}");
-        assert_eq!(self.look().0, self.model.current(), "after {act:?}");
+        assert_eq!(self.read_tree().0, self.model.current(), "after {act:?}");
     }
 
     fn lose(&mut self, survival: Survival, seed: u64) {
         let report = self.volume.lose(survival, seed).unwrap();
-        let (seen, same) = self.look();
+        let (seen, same) = self.read_tree();
         match survival {
             Survival::SyncedOnly => {
                 assert_eq!(seen, self.model.synced());
@@ -292,9 +292,10 @@ impl Pair {
 }
 
 fn options(strict: bool) -> Options {
-    let metadata = match strict {
-        true => Metadata::Strict,
-        false => Metadata::Ordered,
+    let metadata = if strict {
+        Metadata::Strict
+    } else {
+        Metadata::Ordered
     };
     Options {
         metadata,
@@ -302,8 +303,8 @@ fn options(strict: bool) -> Options {
     }
 }
 
-/// Durable by its new directory, a rename takes the creation before it along:
-/// a later sync of the old directory must not bring the old name back.
+/// Syncing the target directory of a rename also commits the file's earlier creation. A later sync of the source
+/// directory must not restore the old name.
 #[test]
 fn strict_names_become_durable_with_what_they_build_on() {
     let [a, b, old, new] = ["a", "b", "a/f", "b/f"].map(|path| {
@@ -312,29 +313,33 @@ fn strict_names_become_durable_with_what_they_build_on() {
     });
     let mut pair = Pair::new(options(true));
     for act in [
-        Act::Mkdir(a),
-        Act::Mkdir(b),
-        Act::SyncDirectory(PATHS.len()),
-        Act::Create(old),
-        Act::Rename(old, new),
-        Act::SyncDirectory(b),
-        Act::SyncDirectory(a),
-        Act::Lose(Survival::SyncedOnly, 0),
+        FileOp::Mkdir(a),
+        FileOp::Mkdir(b),
+        FileOp::SyncDirectory(PATHS.len()),
+        FileOp::Create(old),
+        FileOp::Rename(old, new),
+        FileOp::SyncDirectory(b),
+        FileOp::SyncDirectory(a),
+        FileOp::Lose(Survival::SyncedOnly, 0),
     ] {
         pair.act(&act);
     }
-    let left: Vec<String> = pair.look().0.into_keys().collect();
+    let left: Vec<String> = pair.read_tree().0.into_keys().collect();
     assert_eq!(left, ["a", "b", "b/f"]);
 }
 
-/// Random lengths are zero too seldom to show it.
+/// The random tests rarely generate an empty write.
 #[test]
 fn a_write_of_nothing_does_not_lengthen_a_file() {
     let mut pair = Pair::new(options(false));
-    for act in [Act::Create(0), Act::Write(0, 100, 0, 1), Act::Sync(0)] {
+    for act in [
+        FileOp::Create(0),
+        FileOp::Write(0, 100, 0, 1),
+        FileOp::Sync(0),
+    ] {
         pair.act(&act);
     }
-    pair.act(&Act::Lose(Survival::SyncedOnly, 0));
+    pair.act(&FileOp::Lose(Survival::SyncedOnly, 0));
 }
 
 proptest! {
@@ -350,7 +355,7 @@ proptest! {
         for act in &acts {
             pair.act(act);
         }
-        pair.act(&Act::Lose(last.0, last.1));
+        pair.act(&FileOp::Lose(last.0, last.1));
     }
 
     #[test]
@@ -359,34 +364,34 @@ proptest! {
         acts in proptest::collection::vec(act(), 1..40),
         last in survival(),
     ) {
-        let [mut one, mut other] = [(); 2].map(|()| Pair::new(options(strict)));
-        for act in acts.iter().filter(|act| !matches!(act, Act::Lose(..))) {
-            one.act(act);
-            other.act(act);
+        let [mut first, mut second] = [(); 2].map(|()| Pair::new(options(strict)));
+        for act in acts.iter().filter(|act| !matches!(act, FileOp::Lose(..))) {
+            first.act(act);
+            second.act(act);
         }
-        let reports = [&one, &other].map(|pair| pair.volume.lose(last.0, last.1).unwrap());
-        prop_assert_eq!(one.look().0, other.look().0);
+        let reports = [&first, &second].map(|pair| pair.volume.lose(last.0, last.1).unwrap());
+        prop_assert_eq!(first.read_tree().0, second.read_tree().0);
         prop_assert_eq!(&reports[0], &reports[1]);
     }
 
-    /// With little room in memory the oldest becomes durable: what a power loss
-    /// leaves is some moment of the past, no older than what was synced.
+    /// With a small dirty limit, the oldest writes become durable first, so a power loss restores some past state that
+    /// is no older than the last sync.
     #[test]
     fn a_full_memory_writes_back_in_order(
         writes in proptest::collection::vec((0..2_usize, 0_u16..12_000, 1_u16..4_000, 1..=255_u8), 1..40),
     ) {
         let mut pair = Pair::new(Options { dirty_limit: 16 << 10, ..Options::default() });
-        pair.act(&Act::Create(0));
-        pair.act(&Act::Create(1));
-        pair.act(&Act::SyncAll);
-        let mut past = vec![pair.look().0];
+        pair.act(&FileOp::Create(0));
+        pair.act(&FileOp::Create(1));
+        pair.act(&FileOp::SyncAll);
+        let mut past = vec![pair.read_tree().0];
         for (path, at, len, byte) in writes {
-            pair.act(&Act::Write(path, at, len, byte));
-            past.push(pair.look().0);
+            pair.act(&FileOp::Write(path, at, len, byte));
+            past.push(pair.read_tree().0);
             let held = pair.volume.held.load(std::sync::atomic::Ordering::Relaxed);
             prop_assert!(held <= 16 << 10, "{}", held);
         }
         pair.volume.lose(Survival::SyncedOnly, 0).unwrap();
-        prop_assert!(past.contains(&pair.look().0));
+        prop_assert!(past.contains(&pair.read_tree().0));
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::journal::Change;
 use super::tree::{Edit, Ino, Kind};
-use super::volume::{Inode, Space, Volume, missing};
+use super::volume::{Inode, Namespace, Volume, missing};
 
 fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
@@ -22,8 +22,8 @@ fn set(dir: Ino, name: &OsStr, to: Option<(Ino, Kind)>) -> Edit {
     }
 }
 
-impl Space {
-    /// The path of an entry, existing or not, in an existing directory.
+impl Namespace {
+    /// The path of `name` in an existing directory. The entry itself need not exist.
     fn entry(&self, dir: Ino, name: &OsStr) -> io::Result<PathBuf> {
         match self.inodes.get(&dir).map(|inode| inode.kind) {
             Some(Kind::Directory) => {}
@@ -61,9 +61,9 @@ impl Volume {
         }
     }
 
-    fn made(
+    fn record_creation(
         &self,
-        space: &mut Space,
+        space: &mut Namespace,
         (dir, name): (Ino, &OsStr),
         (kind, mode): (Kind, u32),
         path: &Path,
@@ -85,7 +85,7 @@ impl Volume {
         let mut space = self.space();
         let path = space.vacant(dir, name)?;
         let file = self.backing.create(&path, mode & 0o7777)?;
-        let inode = self.made(&mut space, (dir, name), (Kind::File, mode), &path)?;
+        let inode = self.record_creation(&mut space, (dir, name), (Kind::File, mode), &path)?;
         let mut data = inode.data();
         data.open(file)?;
         data.handles += 1;
@@ -97,7 +97,8 @@ impl Volume {
         let mut space = self.space();
         let path = space.vacant(dir, name)?;
         self.backing.create_dir(&path, mode & 0o7777)?;
-        let inode = self.made(&mut space, (dir, name), (Kind::Directory, mode), &path)?;
+        let inode =
+            self.record_creation(&mut space, (dir, name), (Kind::Directory, mode), &path)?;
         Ok(inode.ino)
     }
 
@@ -105,7 +106,7 @@ impl Volume {
         let mut space = self.space();
         let path = space.vacant(dir, name)?;
         std::os::unix::fs::symlink(target, self.backing.at(&path))?;
-        let inode = self.made(&mut space, (dir, name), (Kind::Symlink, 0o777), &path)?;
+        let inode = self.record_creation(&mut space, (dir, name), (Kind::Symlink, 0o777), &path)?;
         Ok(inode.ino)
     }
 
@@ -138,7 +139,7 @@ impl Volume {
         if space.current.links(inode.ino) > 1 {
             fs::remove_file(self.backing.at(&path))?;
         } else {
-            self.backing.put_away(&path, inode.ino)?;
+            self.backing.move_to_spool(&path, inode.ino)?;
         }
         let what = format!("unlink {}", path.display());
         let change = self.change(what, vec![set(dir, name, None)], vec![inode.ino]);
@@ -184,7 +185,7 @@ impl Volume {
                 (Kind::Directory, Kind::Directory) => {}
                 (Kind::Directory, _) => return Err(errno(libc::ENOTDIR)),
                 (_, Kind::Directory) => return Err(errno(libc::EISDIR)),
-                _ if space.current.links(other) == 1 => self.backing.keep(&to, other)?,
+                _ if space.current.links(other) == 1 => self.backing.link_into_spool(&to, other)?,
                 _ => {}
             }
             flush = (inode.kind == Kind::File).then_some(inode.ino);
@@ -220,8 +221,8 @@ impl Volume {
             return Ok(());
         }
         let (from, to) = (self.backing.at(&path), self.backing.at(&other_path));
-        // Nobody else sees these files, so that it need not be one step. renameat2(2) has no function in C libraries
-        // from before 2018.
+        // No other process sees these files, so the exchange need not be atomic. C libraries older than 2018 have no
+        // wrapper for renameat2(2).
         let aside = from.with_file_name(".exchanged");
         for (from, to) in [(&from, &aside), (&to, &from), (&aside, &to)] {
             fs::rename(from, to)?;

@@ -14,7 +14,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
 
-/// A directory of its own, removed in any case.
+/// A temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -33,9 +33,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Tries disks on this machine: mounts one, writes, loses the power, and looks
-/// at what is left. Takes well below a second.
-/// The error: a sentence that says what is off, and what to do.
+/// Checks that disk faults work on this machine: mounts a disk, writes, simulates a power loss and verifies the
+/// result. Takes well under a second. The error says what failed and what to do.
 pub async fn probe(launcher: &Path) -> Result<(), String> {
     if let Err(error) = File::options().read(true).write(true).open("/dev/fuse") {
         return Err(format!(
@@ -43,8 +42,9 @@ pub async fn probe(launcher: &Path) -> Result<(), String> {
         ));
     }
     let scratch = Scratch::new().map_err(|e| format!("the temporary directory: {e}"))?;
-    let tried = attempt(launcher, &scratch.0).await;
-    tried.map_err(|error| error.to_string())
+    attempt(launcher, &scratch.0)
+        .await
+        .map_err(|error| error.to_string())
 }
 
 async fn attempt(launcher: &Path, dir: &Path) -> Result<(), BoxError> {
@@ -69,7 +69,7 @@ fn write(at: &Path) -> io::Result<()> {
 fn check(at: &Path, lost: &PowerLoss) -> Result<(), BoxError> {
     let left = fs::read(at.join("kept"))?;
     if left != b"kept" || at.join("lost").exists() {
-        return Err("a power loss took the wrong bytes on this machine".into());
+        return Err("a simulated power loss discarded the wrong bytes on this machine".into());
     }
     match (lost.writes_lost, lost.changes_lost) {
         (2, 1) => Ok(()),

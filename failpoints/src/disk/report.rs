@@ -1,101 +1,96 @@
-//! The report of a power loss: what was not durable, and what became of it, bounded.
+//! Size-limited reports of unsynced data and of the outcome of a power loss.
 
 use serde::{Deserialize, Serialize};
 
-/// Of files and changes at most so many are named; the rest is counted.
-pub(super) const MOST_NAMED: usize = 256;
+/// The maximum number of files, and of directory operations, that a report lists. The rest are only counted.
+pub(super) const MAX_LISTED: usize = 256;
 
-/// Of a file's byte ranges at most so many are named.
-pub(super) const MOST_RANGES: usize = 64;
+/// The maximum number of byte ranges listed per file.
+pub(super) const MAX_RANGES: usize = 64;
 
-/// Everything that a power loss could take, as of now.
+/// The data and directory operations that a power loss could discard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unsynced {
-    /// Files with bytes or a size that are not durable, by path; at most 256.
+    /// Files with unsynced data or an unsynced size, by path; at most 256.
     pub files: Vec<UnsyncedFile>,
-    /// Changes of names that are not durable, oldest first; at most 256.
+    /// Uncommitted directory operations, oldest first; at most 256.
     pub changes: Vec<String>,
-    /// How many files and changes are not named here.
+    /// The number of files and directory operations omitted from the lists.
     pub omitted: u64,
     /// Bytes written but not durable, in all files.
     pub bytes: u64,
 }
 
 impl Unsynced {
-    /// Whether a power loss would take nothing.
+    /// Whether everything is durable.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.changes.is_empty()
     }
 }
 
-/// A file with something that is not durable.
+/// A file with unsynced changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnsyncedFile {
-    /// Its path below the mount; its last one if it was unlinked.
+    /// The path relative to the mount, or the inode number if the file was unlinked.
     pub path: String,
-    /// Its size as readers see it, in bytes.
+    /// The size that readers see, in bytes.
     pub size: u64,
-    /// Its durable size, in bytes.
+    /// The durable size, in bytes.
     pub durable_size: u64,
     /// The byte ranges `[start, end)` that are not durable; at most 64.
     pub ranges: Vec<(u64, u64)>,
-    /// The number of writes, truncations and the like that are not durable.
+    /// The number of unsynced writes, truncations and allocations.
     pub writes: u64,
 }
 
-/// What a power loss took, and what it left.
+/// The outcome of a power loss: the data that was lost and the data that survived.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerLoss {
-    /// What was not durable when the power went.
+    /// The unsynced state just before the power loss.
     pub unsynced: Unsynced,
-    /// What became of the files; at most 256, in the order of
-    /// [`Unsynced::files`].
+    /// The outcome for each file; at most 256, in the order of [`Unsynced::files`].
     pub files: Vec<FileLoss>,
-    /// The changes of names that survived, oldest first, as in
-    /// [`Unsynced::changes`]; at most 256.
+    /// The directory operations that survived, oldest first, as in [`Unsynced::changes`]; at most 256.
     pub survived: Vec<String>,
-    /// Writes (truncations and the like) that are gone.
+    /// The number of lost writes, including truncations and allocations.
     pub writes_lost: u64,
     pub writes_kept: u64,
-    /// Writes that survived in part.
+    /// The number of writes that partly survived.
     pub writes_torn: u64,
-    /// Changes of names that are gone.
+    /// The number of lost directory operations.
     pub changes_lost: u64,
-    /// Changes of names that survived.
+    /// The number of directory operations that survived.
     pub changes_kept: u64,
 }
 
-/// What became of one file with un-synced bytes.
+/// The outcome of a power loss for one file with unsynced data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileLoss {
-    /// Its path when the power went.
+    /// The path before the power loss.
     pub path: String,
-    /// Its path afterwards; none if it is gone with its name.
+    /// The path after the power loss; `None` if the file no longer exists.
     pub found: Option<String>,
-    /// Its size afterwards, in bytes.
+    /// The size after the power loss, in bytes.
     pub size: u64,
     /// The byte ranges `[start, end)` that were written and lost; at most 64.
     pub lost: Vec<(u64, u64)>,
-    /// The byte ranges `[start, end)` that were written and survived, though
-    /// nothing made them durable; at most 64.
+    /// The byte ranges `[start, end)` that survived although they were never synced; at most 64.
     pub survived: Vec<(u64, u64)>,
 }
 
-/// Numbers of a disk since it was mounted.
+/// I/O counters of a disk since it was mounted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
-    /// Reads that came to the disk; the kernel's page cache answers others.
+    /// Reads that reached the disk. Reads served by the kernel's page cache are not counted.
     pub reads: u64,
     pub writes: u64,
     /// Bytes written.
     pub written: u64,
-    /// fsync and fdatasync calls, of files and directories, and writes of
-    /// files opened with O_SYNC or O_DSYNC.
+    /// fsync and fdatasync calls, of files and directories, and writes of files opened with O_SYNC or O_DSYNC.
     pub syncs: u64,
     pub losses: u64,
-    /// How often the oldest un-synced data were made durable because their
-    /// number passed a limit of the disk.
+    /// The number of times that the oldest unsynced data was made durable because it exceeded a limit.
     pub writebacks: u64,
-    /// Bytes kept in memory for what is not durable.
+    /// The memory used for unsynced data, in bytes.
     pub held: u64,
 }

@@ -6,22 +6,21 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::draw::{Draw, fnv1a};
 use crate::pattern::Pattern;
+use crate::rng::{SplitMix64, fnv1a};
 
-/// A rule in force, by number; numbers are not used twice.
+/// Identifies an active rule. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RuleId(pub u64);
 
-/// What kind of operation a rule is about.
+/// The kind of file operation that a rule applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Op {
-    /// read(2) and its like, and reading through a mapping; what the kernel's
-    /// page cache answers does not count.
+    /// read(2) and its variants, and reads through a memory mapping. Excludes reads served by the page cache.
     Read,
-    /// write(2) and its like, truncations, fallocate(2).
+    /// write(2) and its variants, truncations, fallocate(2).
     Write,
     /// fsync(2), fdatasync(2), of files and of directories, and the sync that
     /// is part of a write under O_SYNC or O_DSYNC.
@@ -30,42 +29,37 @@ pub enum Op {
     Name,
 }
 
-/// What a fault does to operations.
+/// The fault that a rule injects into matching operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
 pub enum Effect {
-    /// The operation fails with EIO and has no effect: after an fsync that
-    /// failed the data are not durable, and a later one may make them so. (ext4
-    /// would forget that they are not: that is not modelled.)
+    /// The operation fails with EIO and has no effect. After a failed fsync the data is not durable, and a later fsync
+    /// can make it durable. (ext4 would mark the pages clean instead; that is not modelled.)
     Eio { op: Op },
-    /// While the rule is in force, writes fail with ENOSPC if the disk's files
-    /// (all, whatever the rule's pattern) would take more space. What is written
-    /// already is not affected, nor are writes into space that is allocated. Of
-    /// several quotas the lowest counts.
+    /// Writes fail with ENOSPC if the disk's files (all of them, whatever the rule's pattern) would exceed a quota.
+    /// Existing data and writes to allocated space are not affected. The lowest active quota applies.
     Enospc {
-        /// The space, in bytes; counted in blocks of 4 KiB.
+        /// The quota in bytes. Usage is counted in blocks of 4 KiB.
         bytes: u64,
     },
-    /// fsync and fdatasync wait first. SIGKILL does not cut that short; a power
-    /// loss and the end of the rule do.
+    /// Delays fsync and fdatasync. A power loss or removing the rule ends the delay early; SIGKILL does not.
     SlowFsync {
-        /// For how long, in milliseconds.
+        /// The delay, in milliseconds.
         for_ms: u64,
     },
-    /// Readers, by mapping too, see one flipped bit in every stretch of so many
-    /// bytes, always the same one. The stored bytes stay as they are, and `hit`
-    /// and `times` do not apply.
+    /// Reads, including those through a memory mapping, see one flipped bit in every `every` bytes, always the same
+    /// bit. The stored data is unchanged, and the rule's `hit` and `times` do not apply.
     BitFlip {
-        /// The stretch, in bytes; at least 1.
+        /// The number of bytes per flipped bit; at least 1.
         every: u64,
-        /// Where the draws come from; which bit depends on the file's path too.
+        /// The random seed. The choice of bits also depends on the file's path.
         #[serde(with = "crate::decimal")]
         seed: u64,
     },
 }
 
 impl Effect {
-    /// The operations that it is about.
+    /// The kind of operation that this effect applies to.
     pub fn op(self) -> Op {
         match self {
             Self::Eio { op } => op,
@@ -75,7 +69,7 @@ impl Effect {
         }
     }
 
-    /// The name, as in files.
+    /// The effect's name in scenario and plan files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Eio { .. } => "eio",
@@ -86,22 +80,21 @@ impl Effect {
     }
 }
 
-/// A fault of single operations.
+/// A fault injected into individual file operations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
-    /// Files, as a glob over their path below the mount (`member/wal/*.wal`;
-    /// `*` stays within a component, `**` does not). A pattern without `/`
-    /// matches the last component: `*.wal`, `db`.
+    /// A glob over file paths relative to the mount (`member/wal/*.wal`; `*` stays within a component, `**` does not).
+    /// A pattern without `/` matches the last component: `*.wal`, `db`.
     pub paths: String,
-    /// The first operation that it acts on, counted from 1 when it is armed.
+    /// The first matching operation to affect, counted from 1 after the rule is armed.
     pub hit: u64,
-    /// How many operations it acts on; 0 means all from then on.
+    /// The number of operations to affect; 0 means no limit.
     pub times: u64,
     pub kind: Effect,
 }
 
 impl Rule {
-    /// A rule that acts on every such operation.
+    /// A rule that affects every matching operation.
     pub fn new(paths: impl Into<String>, kind: Effect) -> Self {
         Self {
             paths: paths.into(),
@@ -111,8 +104,7 @@ impl Rule {
         }
     }
 
-    /// What is wrong with it, if anything.
-    /// The error: a sentence that names the field.
+    /// Validates the rule. The error names the invalid field.
     pub fn check(&self) -> Result<(), String> {
         self.pattern()?;
         match self.kind {
@@ -128,24 +120,24 @@ impl Rule {
 }
 
 #[derive(Debug)]
-struct Armed {
+struct ActiveRule {
     id: RuleId,
     rule: Rule,
     pattern: Pattern,
     seen: u64,
     hits: u64,
-    /// When it acted first, and last.
+    /// The times at which the rule first and last affected an operation.
     acted: Option<(Instant, Instant)>,
 }
 
-impl Armed {
+impl ActiveRule {
     fn act(&mut self) {
         let now = Instant::now();
         self.hits += 1;
         self.acted = Some((self.acted.map_or(now, |(first, _)| first), now));
     }
 
-    /// Counts an operation; says whether the rule acts on it.
+    /// Counts a matching operation and returns whether the rule affects it.
     fn hit(&mut self) -> bool {
         self.seen += 1;
         let Rule { hit, times, .. } = self.rule;
@@ -158,26 +150,26 @@ impl Armed {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Met {
+pub(super) struct InjectedFaults {
     pub(super) error: bool,
-    /// The longest delay, and whose it is.
+    /// The longest delay, and the rule that imposes it.
     pub(super) delay: Option<(Duration, RuleId)>,
     pub(super) quota: Option<u64>,
-    /// The flips, as (seed, stretch).
+    /// The bit flips, as (seed, bytes per flip).
     pub(super) flips: Vec<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    armed: Mutex<(u64, Vec<Armed>)>,
+    armed: Mutex<(u64, Vec<ActiveRule>)>,
     count: AtomicUsize,
 }
 
-/// Rules at one time, at most.
-const MOST: usize = 256;
+/// The maximum number of active rules.
+const MAX_RULES: usize = 256;
 
 impl Rules {
-    fn lock(&self) -> MutexGuard<'_, (u64, Vec<Armed>)> {
+    fn lock(&self) -> MutexGuard<'_, (u64, Vec<ActiveRule>)> {
         self.armed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -185,12 +177,12 @@ impl Rules {
         rule.check()?;
         let pattern = rule.pattern()?;
         let mut armed = self.lock();
-        if armed.1.len() == MOST {
-            return Err(format!("no more than {MOST} rules at a time"));
+        if armed.1.len() == MAX_RULES {
+            return Err(format!("at most {MAX_RULES} rules can be active at a time"));
         }
         armed.0 += 1;
         let id = RuleId(armed.0);
-        armed.1.push(Armed {
+        armed.1.push(ActiveRule {
             id,
             rule,
             pattern,
@@ -202,7 +194,7 @@ impl Rules {
         Ok(id)
     }
 
-    /// Takes a rule out of force; says how many operations it acted on.
+    /// Removes a rule and returns the number of operations that it affected.
     pub(super) fn clear(&self, id: RuleId) -> Option<u64> {
         let mut armed = self.lock();
         let index = armed.1.iter().position(|it| it.id == id)?;
@@ -222,15 +214,15 @@ impl Rules {
         armed.1.iter().find(|it| it.id == id).map(|it| it.hits)
     }
 
-    /// How long ago a rule in force acted first, and last.
+    /// The time since an active rule first and last affected an operation.
     pub(super) fn acted(&self, id: RuleId) -> Option<(Duration, Duration)> {
         let armed = self.lock();
         let (first, last) = armed.1.iter().find(|it| it.id == id)?.acted?;
         Some((first.elapsed(), last.elapsed()))
     }
 
-    /// An operation was refused for want of space: counted for every quota.
-    pub(super) fn refused(&self) {
+    /// Counts an ENOSPC failure as a hit of every quota rule.
+    pub(super) fn count_enospc(&self) {
         for armed in &mut self.lock().1 {
             if matches!(armed.rule.kind, Effect::Enospc { .. }) {
                 armed.act();
@@ -238,7 +230,7 @@ impl Rules {
         }
     }
 
-    /// The lowest quota in force.
+    /// The lowest active quota.
     pub(super) fn quota(&self) -> Option<u64> {
         let armed = self.lock();
         let quotas = armed.1.iter().filter_map(|it| match it.rule.kind {
@@ -257,55 +249,59 @@ impl Rules {
         self.hits(id).is_some()
     }
 
-    /// What an operation meets. The path is asked for only if it matters.
-    pub(super) fn meet(&self, op: Op, path: impl FnOnce() -> Option<std::path::PathBuf>) -> Met {
-        let mut met = Met::default();
+    /// Returns the faults to inject into an operation. Calls `path` only if a rule is active.
+    pub(super) fn faults_for(
+        &self,
+        op: Op,
+        path: impl FnOnce() -> Option<std::path::PathBuf>,
+    ) -> InjectedFaults {
+        let mut faults = InjectedFaults::default();
         if self.count.load(Ordering::Acquire) == 0 {
-            return met;
+            return faults;
         }
-        let Some(path) = path() else { return met };
+        let Some(path) = path() else { return faults };
         for armed in self
             .lock()
             .1
             .iter_mut()
             .filter(|it| it.rule.kind.op() == op)
         {
-            let here = armed.pattern.matches(&path);
+            let matches_path = armed.pattern.matches(&path);
             let effect = armed.rule.kind;
             match effect {
                 Effect::Enospc { bytes } => {
-                    met.quota = Some(met.quota.map_or(bytes, |lowest| lowest.min(bytes)));
+                    faults.quota = Some(faults.quota.map_or(bytes, |lowest| lowest.min(bytes)));
                 }
-                Effect::BitFlip { every, seed } if here => {
+                Effect::BitFlip { every, seed } if matches_path => {
                     let name = fnv1a(path.as_os_str().as_encoded_bytes());
-                    met.flips.push((seed ^ name, every));
+                    faults.flips.push((seed ^ name, every));
                     armed.act();
                 }
-                Effect::Eio { .. } if here => met.error |= armed.hit(),
-                Effect::SlowFsync { for_ms } if here && armed.hit() => {
+                Effect::Eio { .. } if matches_path => faults.error |= armed.hit(),
+                Effect::SlowFsync { for_ms } if matches_path && armed.hit() => {
                     let delay = Duration::from_millis(for_ms);
-                    if met.delay.is_none_or(|(longest, _)| longest < delay) {
-                        met.delay = Some((delay, armed.id));
+                    if faults.delay.is_none_or(|(longest, _)| longest < delay) {
+                        faults.delay = Some((delay, armed.id));
                     }
                 }
                 _ => {}
             }
         }
-        met
+        faults
     }
 }
 
-/// Flips one bit in every stretch of a file that these bytes are a part of.
+/// Flips one bit per `every` bytes of a file, in the part that was read into `bytes` from offset `at`.
 pub(super) fn flip(bytes: &mut [u8], at: u64, (seed, every): (u64, u64)) {
     let end = at + bytes.len() as u64;
-    let mut stretch = at / every;
-    while stretch * every < end {
-        let mut draw = Draw::new(seed ^ stretch.wrapping_mul(0x2545_f491_4f6c_dd1d));
-        let byte = stretch * every + draw.below(every);
+    let mut chunk = at / every;
+    while chunk * every < end {
+        let mut rng = SplitMix64::new(seed ^ chunk.wrapping_mul(0x2545_f491_4f6c_dd1d));
+        let byte = chunk * every + rng.below(every);
         if (at..end).contains(&byte) {
-            bytes[(byte - at) as usize] ^= 1 << draw.below(8);
+            bytes[(byte - at) as usize] ^= 1 << rng.below(8);
         }
-        stretch += 1;
+        chunk += 1;
     }
 }
 
@@ -313,8 +309,8 @@ pub(super) fn flip(bytes: &mut [u8], at: u64, (seed, every): (u64, u64)) {
 mod tests {
     use super::*;
 
-    fn meets(rules: &Rules, op: Op, path: &str) -> bool {
-        rules.meet(op, || Some(path.into())).error
+    fn fails(rules: &Rules, op: Op, path: &str) -> bool {
+        rules.faults_for(op, || Some(path.into())).error
     }
 
     #[test]
@@ -323,16 +319,16 @@ mod tests {
         let id = rules
             .arm(Rule::new("*.wal", Effect::Eio { op: Op::Write }))
             .unwrap();
-        assert!(meets(&rules, Op::Write, "member/wal/0-0.wal"));
-        assert!(!meets(&rules, Op::Write, "member/snap/db"));
-        assert!(!meets(&rules, Op::Read, "member/wal/0-0.wal"));
+        assert!(fails(&rules, Op::Write, "member/wal/0-0.wal"));
+        assert!(!fails(&rules, Op::Write, "member/snap/db"));
+        assert!(!fails(&rules, Op::Read, "member/wal/0-0.wal"));
         assert_eq!(rules.clear(id), Some(1));
         rules
             .arm(Rule::new("member/*", Effect::Eio { op: Op::Read }))
             .unwrap();
-        assert!(meets(&rules, Op::Read, "member/x"));
-        assert!(!meets(&rules, Op::Read, "member/snap/db"));
-        assert!(!meets(&rules, Op::Write, "0-0.wal"), "cleared");
+        assert!(fails(&rules, Op::Read, "member/x"));
+        assert!(!fails(&rules, Op::Read, "member/snap/db"));
+        assert!(!fails(&rules, Op::Write, "0-0.wal"), "cleared");
     }
 
     #[test]
@@ -341,10 +337,10 @@ mod tests {
         let mut rule = Rule::new("db", Effect::Eio { op: Op::Fsync });
         (rule.hit, rule.times) = (3, 2);
         let id = rules.arm(rule).unwrap();
-        assert!(!meets(&rules, Op::Fsync, "other"));
+        assert!(!fails(&rules, Op::Fsync, "other"));
         assert_eq!(rules.acted(id), None);
-        let met: Vec<bool> = (0..6).map(|_| meets(&rules, Op::Fsync, "db")).collect();
-        assert_eq!(met, [false, false, true, true, false, false]);
+        let faults: Vec<bool> = (0..6).map(|_| fails(&rules, Op::Fsync, "db")).collect();
+        assert_eq!(faults, [false, false, true, true, false, false]);
         assert_eq!(rules.hits(id), Some(2));
         assert!(rules.acted(id).is_some_and(|(first, last)| first >= last));
     }

@@ -14,33 +14,33 @@ use nix::sys::stat::{Mode, umask};
 use serde_json::{Value, json};
 
 use super::Options;
-use super::client::{Act, MARK};
-use super::fs::Mounted;
+use super::client::{DiskRequest, SUBCOMMAND};
+use super::fs::FuseAdapter;
 use super::rule::{Effect, Op};
-use super::shared::Shared;
+use super::shared::DiskState;
 use super::volume::Volume;
-use crate::helper::{self, Answer};
+use crate::helper::{self, Response};
 
-/// Threads that serve one mount. A sync keeps one of them busy.
+/// The number of threads that serve one mount. A sync occupies one of them.
 const THREADS: usize = 6;
 
-/// Becomes a disk server if this process was started as one
-/// (`… __disk <parent pid>`), else returns.
+/// Runs a disk server if this process was started as one (`… __disk <parent pid>`); otherwise returns.
 ///
-/// Call it first in `main`, beside
-/// [`launcher_main`](crate::process::launcher_main). It asks for SIGKILL at the
-/// parent's death, moves to a mount namespace of its own, and serves mounts
-/// inside. The kernel removes them with the namespace's last process.
+/// Call it first in `main`, next to [`launcher_main`](crate::process::launcher_main). It requests SIGKILL on the
+/// parent's death, enters a new mount namespace and serves mounts there. The kernel removes the mounts when the
+/// namespace's last process exits.
 pub fn server_main() {
-    if helper::arguments(MARK).is_some() {
+    if helper::arguments(SUBCOMMAND).is_some() {
         let mut disks = HashMap::new();
-        helper::serve(settle_in(), |(name, act)| obey(&mut disks, name, act));
+        helper::serve(enter_mount_namespace(), |(name, request)| {
+            handle_request(&mut disks, name, request)
+        });
     }
 }
 
-fn settle_in() -> Result<(), String> {
+fn enter_mount_namespace() -> Result<(), String> {
     set_pdeathsig(Signal::SIGKILL).map_err(|e| format!("prctl(PR_SET_PDEATHSIG): {e}"))?;
-    // Modes come from the kernel, which has applied the caller's mask.
+    // The kernel has already applied the caller's umask to the modes that it passes.
     umask(Mode::empty());
     unshare(CloneFlags::CLONE_NEWNS)
         .map_err(|e| format!("unshare(CLONE_NEWNS): {e} (needs CAP_SYS_ADMIN: run as root)"))?;
@@ -49,18 +49,18 @@ fn settle_in() -> Result<(), String> {
         .map_err(|e| format!("mount(/, MS_PRIVATE): {e}"))
 }
 
-struct Served {
-    shared: Arc<Shared>,
+struct MountedDisk {
+    shared: Arc<DiskState>,
     notifier: Notifier,
     at: PathBuf,
     _session: BackgroundSession,
 }
 
-impl Served {
+impl MountedDisk {
     fn mount(name: &str, backing: &Path, at: &Path, options: Options) -> Result<Self, String> {
         let volume = Volume::open(backing, options)
             .map_err(|e| format!("the backing directory {}: {e}", backing.display()))?;
-        let shared = Shared::new(volume);
+        let shared = DiskState::new(volume);
         let mut config = Config::default();
         config.mount_options = vec![
             MountOption::FSName(format!("gauntlet-{name}")),
@@ -70,7 +70,8 @@ impl Served {
         config.acl = SessionACL::All;
         config.n_threads = Some(THREADS);
         let failed = |e: io::Error| format!("cannot mount at {}: {e}", at.display());
-        let session = Session::new(Mounted(Arc::clone(&shared)), at, &config).map_err(failed)?;
+        let session =
+            Session::new(FuseAdapter(Arc::clone(&shared)), at, &config).map_err(failed)?;
         let notifier = session.notifier();
         Ok(Self {
             shared,
@@ -80,8 +81,7 @@ impl Served {
         })
     }
 
-    /// What the kernel has cached is not what there is any more. Called
-    /// without a lock: it waits for reads under way.
+    /// Drops the kernel's cached pages of these inodes. Call it with no lock held: it waits for reads in progress.
     fn invalidate(&self, inodes: &[u64]) -> Result<(), String> {
         for ino in inodes {
             self.notifier
@@ -91,12 +91,14 @@ impl Served {
         Ok(())
     }
 
-    fn obey(&self, act: Act) -> Answer {
+    fn handle_request(&self, request: DiskRequest) -> Response {
         let shared = &self.shared;
         let failed = |what: &'static str| move |error: io::Error| format!("{what}: {error}");
-        match act {
-            Act::Mount { .. } | Act::Unmount => Err("not an order to a mounted disk".into()),
-            Act::Arm(rule) => {
+        match request {
+            DiskRequest::Mount { .. } | DiskRequest::Unmount => {
+                Err("invalid request for a mounted disk".into())
+            }
+            DiskRequest::Arm(rule) => {
                 let reads = rule.kind.op() == Op::Read;
                 let id = shared.rules.arm(rule)?;
                 if reads {
@@ -104,7 +106,7 @@ impl Served {
                 }
                 Ok(json!(id))
             }
-            Act::Clear(id) => {
+            DiskRequest::Clear(id) => {
                 let flips = shared.rules.effect(id);
                 let hits = shared.rules.clear(id);
                 shared.gate.wake();
@@ -113,49 +115,53 @@ impl Served {
                 }
                 Ok(json!(hits))
             }
-            Act::Hits(id) => Ok(json!(shared.rules.hits(id))),
-            Act::Acted(id) => Ok(json!(shared.rules.acted(id))),
-            Act::Freeze => {
+            DiskRequest::Hits(id) => Ok(json!(shared.rules.hits(id))),
+            DiskRequest::Acted(id) => Ok(json!(shared.rules.acted(id))),
+            DiskRequest::Freeze => {
                 shared.gate.freeze();
                 Ok(Value::Null)
             }
-            Act::Thaw => {
+            DiskRequest::Thaw => {
                 shared.gate.thaw();
                 Ok(Value::Null)
             }
-            Act::PowerLoss(survival, seed) => {
+            DiskRequest::PowerLoss(survival, seed) => {
                 let known = shared.volume.known();
                 let lost = shared.lose(survival, seed).map_err(failed("power loss"))?;
                 self.invalidate(&known)?;
                 Ok(json!(lost))
             }
-            Act::Unsynced => Ok(json!(shared.volume.unsynced())),
-            Act::Heal => {
+            DiskRequest::Unsynced => Ok(json!(shared.volume.unsynced())),
+            DiskRequest::Heal => {
                 shared.heal().map_err(failed("heal"))?;
                 shared.gate.wake();
                 self.invalidate(&shared.volume.known())?;
                 Ok(Value::Null)
             }
-            Act::Stats => Ok(json!(shared.stats())),
+            DiskRequest::Stats => Ok(json!(shared.stats())),
         }
     }
 }
 
-fn obey(disks: &mut HashMap<String, Served>, name: String, act: Act) -> Answer {
-    match act {
-        Act::Mount {
+fn handle_request(
+    disks: &mut HashMap<String, MountedDisk>,
+    name: String,
+    request: DiskRequest,
+) -> Response {
+    match request {
+        DiskRequest::Mount {
             backing,
             at,
             options,
         } => {
             if disks.contains_key(&name) {
-                return Err(format!("a disk `{name}` is mounted already"));
+                return Err(format!("disk `{name}` is already mounted"));
             }
-            let served = Served::mount(&name, &backing, &at, options)?;
-            disks.insert(name, served);
+            let disk = MountedDisk::mount(&name, &backing, &at, options)?;
+            disks.insert(name, disk);
             Ok(Value::Null)
         }
-        Act::Unmount => {
+        DiskRequest::Unmount => {
             let disk = disks.remove(&name).ok_or_else(|| unknown(&name))?;
             let healed = disk.shared.heal();
             let unmounted = umount2(&disk.at, MntFlags::MNT_DETACH);
@@ -163,7 +169,10 @@ fn obey(disks: &mut HashMap<String, Served>, name: String, act: Act) -> Answer {
             unmounted.map_err(|e| format!("umount2({}): {e}", disk.at.display()))?;
             Ok(Value::Null)
         }
-        act => disks.get(&name).ok_or_else(|| unknown(&name))?.obey(act),
+        request => disks
+            .get(&name)
+            .ok_or_else(|| unknown(&name))?
+            .handle_request(request),
     }
 }
 

@@ -10,16 +10,16 @@ use std::time::Instant;
 
 use super::loss::Survival;
 use super::report::{PowerLoss, Stats};
-use super::rule::{Met, Op, Rules};
+use super::rule::{InjectedFaults, Op, Rules};
 use super::tree::{Ino, Kind};
 use super::volume::{Inode, Volume};
 use crate::helper::lock;
 
-/// Delayed operations that wait on a thread of their own, at most. More wait
-/// on the threads that serve the mount, and so hold up others.
-const MOST_DELAYED: u64 = 256;
+/// The maximum number of delayed operations that each get their own thread. Further ones wait on the FUSE threads,
+/// and so block other operations.
+const MAX_DELAYED: u64 = 256;
 
-/// Something the kernel has open.
+/// A file or directory that the kernel has open.
 #[derive(Clone, Debug)]
 pub(super) enum Handle {
     File { inode: Arc<Inode>, synced: bool },
@@ -36,7 +36,7 @@ pub(super) struct Counters {
 }
 
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct DiskState {
     pub(super) volume: Volume,
     pub(super) gate: Gate,
     pub(super) rules: Rules,
@@ -49,7 +49,7 @@ pub(super) fn eio() -> io::Error {
     io::Error::from_raw_os_error(libc::EIO)
 }
 
-impl Shared {
+impl DiskState {
     pub(super) fn new(volume: Volume) -> Arc<Self> {
         Arc::new(Self {
             volume,
@@ -61,41 +61,41 @@ impl Shared {
         })
     }
 
-    /// Does an operation, after the rules and the gate had their say, and hands
-    /// on its result; on a thread of its own if it is delayed.
+    /// Applies the fault rules and the gate to an operation, runs it and replies with the result. A delayed operation
+    /// runs on its own thread.
     pub(super) fn perform<T>(
         self: &Arc<Self>,
         op: Op,
         ino: Ino,
         name: Option<OsString>,
-        act: impl FnOnce(&Self, &Met) -> io::Result<T> + Send + 'static,
+        act: impl FnOnce(&Self, &InjectedFaults) -> io::Result<T> + Send + 'static,
         reply: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
         let began = self.gate.now();
-        let met = self.rules.meet(op, || {
+        let faults = self.rules.faults_for(op, || {
             let path = self.volume.path(ino)?;
             Some(name.map_or(path.clone(), |name| path.join(name)))
         });
-        let delayed = met.delay.is_some();
+        let delayed = faults.delay.is_some();
         let shared = Arc::clone(self);
         let job = move || {
-            shared.wait(&met);
-            // Reading has no effect that a power loss could race with.
+            shared.wait(&faults);
+            // Reads change nothing, so they cannot race with a power loss.
             let pass = (op != Op::Read).then(|| shared.gate.enter(began));
             let done = match pass {
                 Some(Err(_)) => Err(eio()),
-                _ if met.error => Err(eio()),
-                _ => act(&shared, &met),
+                _ if faults.error => Err(eio()),
+                _ => act(&shared, &faults),
             };
             let full = |error: &io::Error| error.raw_os_error() == Some(libc::ENOSPC);
-            if met.quota.is_some() && done.as_ref().is_err_and(full) {
-                shared.rules.refused();
+            if faults.quota.is_some() && done.as_ref().is_err_and(full) {
+                shared.rules.count_enospc();
             }
             drop(pass);
             reply(done);
         };
         let waiting = self.delayed.load(Ordering::Relaxed);
-        if !delayed || waiting >= MOST_DELAYED {
+        if !delayed || waiting >= MAX_DELAYED {
             return job();
         }
         self.delayed.fetch_add(1, Ordering::Relaxed);
@@ -106,13 +106,13 @@ impl Shared {
             shared.delayed.fetch_sub(1, Ordering::Relaxed);
         });
         if started.is_err() {
-            // The job is dropped, and with it the reply: that answers EIO.
+            // Dropping the job drops its reply, which responds with EIO.
             self.delayed.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    fn wait(&self, met: &Met) {
-        if let Some((delay, id)) = met.delay {
+    fn wait(&self, faults: &InjectedFaults) {
+        if let Some((delay, id)) = faults.delay {
             let until = Instant::now() + delay;
             self.gate.delay(until, || !self.rules.is_armed(id));
         }
@@ -120,16 +120,18 @@ impl Shared {
 
     /// The sync that is part of a write under O_SYNC.
     pub(super) fn sync_after_write(&self, inode: &Inode) -> io::Result<()> {
-        let met = self.rules.meet(Op::Fsync, || self.volume.path(inode.ino));
-        self.wait(&met);
-        if met.error {
+        let faults = self
+            .rules
+            .faults_for(Op::Fsync, || self.volume.path(inode.ino));
+        self.wait(&faults);
+        if faults.error {
             return Err(eio());
         }
         self.counters.syncs.fetch_add(1, Ordering::Relaxed);
         self.volume.sync(inode)
     }
 
-    pub(super) fn keep(&self, handle: Handle) -> u64 {
+    pub(super) fn register_handle(&self, handle: Handle) -> u64 {
         let mut handles = lock(&self.handles);
         handles.0 += 1;
         let number = handles.0;
@@ -160,7 +162,7 @@ impl Shared {
         }
     }
 
-    /// The power loss, between a freeze and a thaw.
+    /// Freezes the disk, simulates a power loss and fails the blocked operations.
     pub(super) fn lose(&self, survival: Survival, seed: u64) -> io::Result<PowerLoss> {
         self.gate.freeze();
         let lost = self.volume.lose(survival, seed);
@@ -169,7 +171,7 @@ impl Shared {
         lost
     }
 
-    /// Everything durable, no rule in force, nothing held.
+    /// Removes all rules, releases blocked operations and makes all data durable.
     pub(super) fn heal(&self) -> io::Result<()> {
         self.rules.clear_all();
         self.gate.thaw();
@@ -192,28 +194,28 @@ impl Shared {
 }
 
 #[derive(Debug, Default)]
-struct Passing {
+struct GateState {
     frozen: bool,
     inside: u64,
     losses: u64,
 }
 
-/// Lets operations by, or holds them while the power is going.
+/// Admits file operations, or blocks them during a power loss.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
-    inner: Mutex<Passing>,
+    inner: Mutex<GateState>,
     changed: Condvar,
 }
 
-/// The power went before the operation took effect.
+/// A power loss happened before the operation took effect.
 #[derive(Debug)]
-pub(super) struct PowerWent;
+pub(super) struct PowerLost;
 
-/// An operation under way.
+/// A guard for an operation in progress.
 #[derive(Debug)]
-pub(super) struct Pass<'a>(&'a Gate);
+pub(super) struct GateGuard<'a>(&'a Gate);
 
-impl Drop for Pass<'_> {
+impl Drop for GateGuard<'_> {
     fn drop(&mut self) {
         self.0.lock().inside -= 1;
         self.0.changed.notify_all();
@@ -221,35 +223,34 @@ impl Drop for Pass<'_> {
 }
 
 impl Gate {
-    fn lock(&self) -> MutexGuard<'_, Passing> {
+    fn lock(&self) -> MutexGuard<'_, GateState> {
         lock(&self.inner)
     }
 
-    fn wait<'a>(&self, inner: MutexGuard<'a, Passing>) -> MutexGuard<'a, Passing> {
+    fn wait<'a>(&self, inner: MutexGuard<'a, GateState>) -> MutexGuard<'a, GateState> {
         let woken = self.changed.wait(inner);
         woken.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of power losses so far: an operation that begins now.
+    /// The number of power losses so far. An operation reads it when it begins and passes it to `enter`.
     pub(super) fn now(&self) -> u64 {
         self.lock().losses
     }
 
-    /// Waits while frozen; refuses what began before a power loss.
-    pub(super) fn enter(&self, began: u64) -> Result<Pass<'_>, PowerWent> {
+    /// Waits while the gate is frozen. Rejects an operation that began before the latest power loss.
+    pub(super) fn enter(&self, began: u64) -> Result<GateGuard<'_>, PowerLost> {
         let mut inner = self.lock();
         while inner.frozen && inner.losses == began {
             inner = self.wait(inner);
         }
         if inner.losses != began {
-            return Err(PowerWent);
+            return Err(PowerLost);
         }
         inner.inside += 1;
-        Ok(Pass(self))
+        Ok(GateGuard(self))
     }
 
-    /// From the return on no operation takes effect, until [`thaw`](Self::thaw)
-    /// or [`lost`](Self::lost).
+    /// Blocks new operations and waits for those in progress. Lasts until [`thaw`](Self::thaw) or [`lost`](Self::lost).
     pub(super) fn freeze(&self) {
         let mut inner = self.lock();
         inner.frozen = true;
@@ -259,13 +260,13 @@ impl Gate {
         }
     }
 
-    /// What was held takes effect.
+    /// Lets the blocked operations proceed.
     pub(super) fn thaw(&self) {
         self.lock().frozen = false;
         self.changed.notify_all();
     }
 
-    /// What was held is refused.
+    /// Records a power loss, which fails the blocked operations.
     pub(super) fn lost(&self) {
         let mut inner = self.lock();
         inner.frozen = false;
@@ -274,13 +275,13 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Wakes delays, to look at their condition again.
+    /// Wakes delayed operations so that they recheck their condition.
     pub(super) fn wake(&self) {
         let _inner = self.lock();
         self.changed.notify_all();
     }
 
-    /// Waits until then; or until frozen, or until `cut_short` is true after a
+    /// Sleeps until `until`. Returns early if the gate is frozen, or if `cut_short` is true after a
     /// [`wake`](Self::wake).
     pub(super) fn delay(&self, until: Instant, cut_short: impl Fn() -> bool) {
         let mut inner = self.lock();

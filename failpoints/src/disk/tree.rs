@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-/// An inode's number, never used twice.
+/// An inode number. Numbers are never reused.
 pub(super) type Ino = u64;
 
-/// The root directory's, as FUSE wants it.
+/// The root directory's inode number, as FUSE requires.
 pub(super) const ROOT: Ino = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(super) enum Kind {
     Symlink,
 }
 
-/// One directory entry set, changed or removed.
+/// The creation, replacement or removal of one directory entry.
 #[derive(Clone, Debug)]
 pub(super) struct Edit {
     pub(super) dir: Ino,
@@ -25,10 +25,9 @@ pub(super) struct Edit {
     pub(super) to: Option<(Ino, Kind)>,
 }
 
-/// Every directory entry there is.
+/// All directory entries of a volume.
 ///
-/// Directories that lost their last entry keep their own: whether something is
-/// part of the tree is a question of reaching it from the root.
+/// An unlinked directory keeps its entries. An inode belongs to the tree only if it is reachable from the root.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
     dirs: BTreeMap<Ino, BTreeMap<OsString, Ino>>,
@@ -56,7 +55,7 @@ impl Tree {
         self.entries(dir).next().is_none()
     }
 
-    /// How many entries lead there.
+    /// The number of directory entries that point to an inode.
     pub(super) fn links(&self, ino: Ino) -> usize {
         self.links.get(&ino).map_or(0, BTreeSet::len)
     }
@@ -89,7 +88,7 @@ impl Tree {
         }
     }
 
-    /// A path from the root to it, if one leads there.
+    /// A path from the root to an inode, if it is reachable.
     pub(super) fn path(&self, ino: Ino) -> Option<PathBuf> {
         let mut names = Vec::new();
         let mut at = ino;
@@ -97,8 +96,7 @@ impl Tree {
             let (dir, name) = self.links.get(&at)?.first()?;
             names.push(name);
             at = *dir;
-            // No legal sequence of renames makes a circle; a wrong one must
-            // not hang the disk.
+            // Valid renames never create a cycle, but a bug must not hang the disk.
             if names.len() > self.links.len() {
                 return None;
             }
@@ -106,7 +104,7 @@ impl Tree {
         Some(names.into_iter().rev().collect())
     }
 
-    /// Everything that can be reached, each directory before what is in it.
+    /// Lists all reachable entries, each directory before its contents.
     pub(super) fn walk(&self) -> Vec<(PathBuf, Ino)> {
         let mut found = Vec::new();
         let mut todo = vec![(PathBuf::new(), ROOT)];
@@ -123,7 +121,7 @@ impl Tree {
         found
     }
 
-    /// Drops what cannot be reached.
+    /// Removes unreachable entries.
     pub(super) fn prune(&mut self) {
         let mut reached: BTreeSet<Ino> = self.walk().into_iter().map(|(_, ino)| ino).collect();
         reached.insert(ROOT);

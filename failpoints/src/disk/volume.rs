@@ -1,8 +1,7 @@
-//! Files and names over a backing directory, and what of them is durable.
+//! A file system over a backing directory that tracks which changes are durable.
 //!
-//! The part of the disk that knows nothing of FUSE: every method is an
-//! operation of a file system, and [`Volume::lose`] is the power loss. Names
-//! are locked before contents, where both are.
+//! This part of the disk is independent of FUSE: each method is a file system operation, and [`Volume::lose`]
+//! simulates a power loss. Lock order: the namespace first, then a file's data.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -21,28 +20,28 @@ use super::image::Ranges;
 use super::journal::{Change, Journal};
 use super::tree::{Edit, Ino, Kind, ROOT, Tree};
 
-/// More changes of names than this are not kept: the oldest become durable.
-const MOST_CHANGES: usize = 4096;
+/// The maximum number of uncommitted directory operations. Beyond it, the oldest are made durable.
+const MAX_CHANGES: usize = 4096;
 
-/// Something with an inode number.
+/// A file, directory or symlink.
 #[derive(Debug)]
 pub(super) struct Inode {
     pub(super) ino: Ino,
     pub(super) kind: Kind,
-    data: Mutex<Data>,
-    /// How often the kernel looked it up, less how often it forgot.
+    data: Mutex<FileState>,
+    /// The kernel's reference count: lookups minus forgets.
     lookups: AtomicU64,
 }
 
-/// What is inside a regular file. It is open while it has to be.
+/// The state of a regular file. The backing file stays open while it has handles or unsynced data.
 #[derive(Debug, Default)]
-pub(super) struct Data {
+pub(super) struct FileState {
     pub(super) file: Option<Arc<File>>,
     pub(super) content: Content,
-    /// The parts that take space.
+    /// The allocated byte ranges.
     pub(super) blocks: Ranges,
     pub(super) handles: u64,
-    /// A power loss took it, name and all.
+    /// Set if a power loss removed the file.
     pub(super) gone: bool,
 }
 
@@ -56,12 +55,12 @@ impl Inode {
         })
     }
 
-    pub(super) fn data(&self) -> MutexGuard<'_, Data> {
+    pub(super) fn data(&self) -> MutexGuard<'_, FileState> {
         self.data.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Data {
+impl FileState {
     pub(super) fn open(&mut self, file: File) -> io::Result<()> {
         self.content = Content::durable(file.metadata()?.len());
         self.blocks = allocated(&file)?;
@@ -69,7 +68,7 @@ impl Data {
         Ok(())
     }
 
-    /// The file, of an inode that was opened before.
+    /// The backing file of an open inode.
     pub(super) fn opened(&self) -> io::Result<Arc<File>> {
         match &self.file {
             Some(file) if !self.gone => Ok(Arc::clone(file)),
@@ -77,7 +76,7 @@ impl Data {
         }
     }
 
-    /// Closes the file if nothing needs it open.
+    /// Closes the backing file if it has no handles and no unsynced data.
     pub(super) fn close_idle(&mut self) {
         if self.handles == 0 && self.content.is_durable() {
             self.file = None;
@@ -85,21 +84,20 @@ impl Data {
     }
 }
 
-/// Names, and what exists.
+/// The volume's namespace: its directory trees, journal and inodes.
 #[derive(Debug)]
-pub(super) struct Space {
+pub(super) struct Namespace {
     pub(super) current: Tree,
     pub(super) durable: Tree,
     pub(super) journal: Journal,
     pub(super) inodes: HashMap<Ino, Arc<Inode>>,
-    /// Modes of directories, to make them again.
+    /// Directory modes, needed to recreate directories after a power loss.
     pub(super) modes: HashMap<Ino, u32>,
     pub(super) next: Ino,
 }
 
-impl Space {
-    /// Files with data that are not durable, by number: what is drawn for them must not depend on
-    /// the order of a hash table.
+impl Namespace {
+    /// Files with unsynced data, sorted by inode number so that random choices do not depend on hash table order.
     pub(super) fn dirty(&self) -> Vec<&Arc<Inode>> {
         let inodes = self.inodes.values();
         let mut dirty: Vec<_> = inodes
@@ -114,18 +112,18 @@ impl Space {
 pub(super) struct Volume {
     pub(super) backing: Backing,
     pub(super) options: Options,
-    space: Mutex<Space>,
+    space: Mutex<Namespace>,
     seq: AtomicU64,
-    /// Bytes in memory for what is not durable.
+    /// The memory used for unsynced data, in bytes.
     pub(super) held: AtomicU64,
     pub(super) writebacks: AtomicU64,
 }
 
 impl Volume {
-    /// Everything in the directory is durable at first.
+    /// Opens a backing directory. Its existing contents count as durable.
     pub(super) fn open(path: &Path, options: Options) -> io::Result<Self> {
         let backing = Backing::open(path)?;
-        let mut space = Space {
+        let mut space = Namespace {
             current: Tree::new(),
             durable: Tree::new(),
             journal: Journal::new(options.metadata),
@@ -168,7 +166,7 @@ impl Volume {
         })
     }
 
-    pub(super) fn space(&self) -> MutexGuard<'_, Space> {
+    pub(super) fn space(&self) -> MutexGuard<'_, Namespace> {
         self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -184,7 +182,7 @@ impl Volume {
         self.space().inode(ino)
     }
 
-    /// The path it is known by: below the root, or none if it has no name.
+    /// An inode's path relative to the root; `None` if it is unlinked.
     pub(super) fn path(&self, ino: Ino) -> Option<PathBuf> {
         self.space().current.path(ino)
     }
@@ -193,8 +191,8 @@ impl Volume {
         self.space().current.get(dir, name).ok_or_else(missing)
     }
 
-    /// The kernel looked it up.
-    pub(super) fn remember(&self, ino: Ino) {
+    /// Counts a lookup by the kernel.
+    pub(super) fn count_lookup(&self, ino: Ino) {
         if let Ok(inode) = self.inode(ino) {
             inode.lookups.fetch_add(1, Ordering::Relaxed);
         }
@@ -225,8 +223,8 @@ impl Volume {
         self.space().current.links(ino)
     }
 
-    /// Where its backing file is now.
-    pub(super) fn location(&self, space: &Space, ino: Ino) -> PathBuf {
+    /// The current path of an inode's backing file.
+    pub(super) fn location(&self, space: &Namespace, ino: Ino) -> PathBuf {
         match space.current.path(ino) {
             Some(path) => self.backing.at(&path),
             None => self.backing.spooled(ino),
@@ -243,7 +241,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Opens a regular file, and counts it as open.
+    /// Opens a regular file and increments its handle count.
     pub(super) fn open_file(&self, ino: Ino) -> io::Result<Arc<Inode>> {
         let space = self.space();
         let inode = space.inode(ino)?;
@@ -261,14 +259,14 @@ impl Volume {
         Ok(inode)
     }
 
-    /// Takes back one [`open_file`](Self::open_file).
+    /// Closes one handle from [`open_file`](Self::open_file).
     pub(super) fn release(&self, inode: &Inode) {
         let mut data = inode.data();
         data.handles = data.handles.saturating_sub(1);
         data.close_idle();
     }
 
-    /// Names, kinds and numbers of what is in a directory.
+    /// The name, inode number and type of each entry in a directory.
     pub(super) fn list(&self, dir: Ino) -> Vec<(std::ffi::OsString, Ino, Kind)> {
         let space = self.space();
         let entries = space.current.entries(dir);
@@ -281,19 +279,19 @@ impl Volume {
         self.space().current.parent(ino)
     }
 
-    /// Every inode the kernel may know.
+    /// All inodes that the kernel may have cached.
     pub(super) fn known(&self) -> Vec<Ino> {
         self.space().inodes.keys().copied().collect()
     }
 
-    /// Adds to the journal, and keeps it short.
-    pub(super) fn record(&self, space: &mut Space, change: Change) -> io::Result<()> {
+    /// Applies a directory operation and journals it. Commits the oldest half of the journal if it is full.
+    pub(super) fn record(&self, space: &mut Namespace, change: Change) -> io::Result<()> {
         for edit in &change.edits {
             space.current.apply(edit);
         }
         space.journal.push(change);
-        if space.journal.len() > MOST_CHANGES {
-            let middle = space.journal.iter().nth(MOST_CHANGES / 2);
+        if space.journal.len() > MAX_CHANGES {
+            let middle = space.journal.iter().nth(MAX_CHANGES / 2);
             let seq = middle.map_or(0, |change| change.seq);
             self.writebacks.fetch_add(1, Ordering::Relaxed);
             let changes = space.journal.commit_until(seq);
@@ -302,11 +300,11 @@ impl Volume {
         Ok(())
     }
 
-    /// Makes changes of names durable.
-    pub(super) fn commit(&self, space: &mut Space, changes: Vec<Change>) -> io::Result<()> {
+    /// Makes directory operations durable.
+    pub(super) fn commit(&self, space: &mut Namespace, changes: Vec<Change>) -> io::Result<()> {
         for change in &changes {
             if let Some(inode) = change.flush.and_then(|ino| space.inodes.get(&ino)) {
-                self.settle(&mut inode.data(), change.seq)?;
+                self.make_durable(&mut inode.data(), change.seq)?;
             }
             for edit in &change.edits {
                 space.durable.apply(edit);
@@ -321,8 +319,8 @@ impl Volume {
                 if let Some(inode) = space.inodes.get(&ino) {
                     let mut data = inode.data();
                     let before = data.content.held();
-                    data.content.settle(u64::MAX);
-                    self.released(before, 0);
+                    data.content.make_durable(u64::MAX);
+                    self.update_held_bytes(before, 0);
                 }
                 space.drop_unused(ino);
             }
@@ -330,20 +328,19 @@ impl Volume {
         Ok(())
     }
 
-    /// Makes a file's data durable up to a moment; says whether its durable
-    /// size changed. The real file is synced first.
-    pub(super) fn settle(&self, data: &mut Data, seq: u64) -> io::Result<bool> {
+    /// Syncs the backing file and makes its changes up to `seq` durable. Returns whether the durable size changed.
+    pub(super) fn make_durable(&self, data: &mut FileState, seq: u64) -> io::Result<bool> {
         if let Some(file) = &data.file {
             file.sync_data()?;
         }
         let before = data.content.held();
-        let grew = data.content.settle(seq);
-        self.released(before, data.content.held());
+        let grew = data.content.make_durable(seq);
+        self.update_held_bytes(before, data.content.held());
         data.close_idle();
         Ok(grew)
     }
 
-    pub(super) fn released(&self, before: u64, after: u64) {
+    pub(super) fn update_held_bytes(&self, before: u64, after: u64) {
         if after >= before {
             self.held.fetch_add(after - before, Ordering::Relaxed);
         } else {
@@ -352,7 +349,7 @@ impl Volume {
     }
 }
 
-impl Space {
+impl Namespace {
     pub(super) fn inode(&self, ino: Ino) -> io::Result<Arc<Inode>> {
         let inode = self.inodes.get(&ino).cloned();
         inode.ok_or_else(|| io::Error::from_raw_os_error(libc::ESTALE))
@@ -368,7 +365,7 @@ impl Space {
         inode
     }
 
-    /// Whether it has a name, or would have after some power loss.
+    /// Whether an inode is linked now, or could be after a power loss.
     fn has_a_name(&self, ino: Ino) -> bool {
         ino == ROOT
             || self.current.links(ino) > 0

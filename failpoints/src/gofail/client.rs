@@ -1,4 +1,4 @@
-//! gofail's HTTP endpoint.
+//! A client for gofail's HTTP endpoint.
 //!
 //! Source: gofail's `runtime/http.go`. Names are not escaped in paths.
 
@@ -12,33 +12,32 @@ use tokio::time::timeout;
 
 use super::{GofailError, Terms};
 
-/// How long one answer may take. A process under load takes milliseconds.
-const REQUEST_LIMIT: Duration = Duration::from_secs(10);
-/// The longest answer that is read. etcd has about 60 points.
-const ANSWER_LIMIT: u64 = 1 << 20;
+/// Timeout for a request. Even a loaded process responds in milliseconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum response size, in bytes. etcd has about 60 failpoints.
+const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
-/// The endpoint of one process that was built with gofail and started with
-/// [`endpoint`](super::endpoint).
+/// The endpoint of one process that was built with gofail and started with [`endpoint`](super::endpoint).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gofail {
     address: SocketAddr,
 }
 
-/// A point, as [`Gofail::list`] has it.
+/// A failpoint, as returned by [`Gofail::list`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub name: String,
-    /// Its terms as they were set; none if it is off.
+    /// The failpoint's terms; `None` if it is disabled.
     pub terms: Option<String>,
 }
 
-struct Answer {
+struct HttpResponse {
     status: u16,
     body: String,
 }
 
 impl Gofail {
-    /// The endpoint at an address.
+    /// A client for the endpoint at `address`.
     pub fn new(address: SocketAddr) -> Self {
         Self { address }
     }
@@ -47,13 +46,13 @@ impl Gofail {
         self.address
     }
 
-    /// Every point of the process, by name.
+    /// Lists all failpoints of the process, by name.
     pub async fn list(&self) -> Result<Vec<Listed>, GofailError> {
-        let answer = self.ask("GET", "", "").await?;
-        if answer.status != 200 {
-            return Err(self.refused(answer));
+        let response = self.request("GET", "", "").await?;
+        if response.status != 200 {
+            return Err(self.status_error(response));
         }
-        let lines = answer.body.lines().filter(|line| !line.is_empty());
+        let lines = response.body.lines().filter(|line| !line.is_empty());
         let listed = lines.map(|line| {
             let (name, terms) = line.split_once('=').unwrap_or((line, ""));
             Listed {
@@ -64,58 +63,61 @@ impl Gofail {
         Ok(listed.collect())
     }
 
-    /// The terms of a point as they were set; none if it is off.
+    /// Returns a failpoint's terms; `None` if it is disabled.
     pub async fn get(&self, name: &str) -> Result<Option<String>, GofailError> {
-        let answer = self.ask("GET", name, "").await?;
-        match answer.status {
-            200 => Ok(Some(answer.body.trim_end().to_owned())),
-            _ if is_off(&answer) => Ok(None),
-            _ => Err(self.failed(name, answer).await),
+        let response = self.request("GET", name, "").await?;
+        match response.status {
+            200 => Ok(Some(response.body.trim_end().to_owned())),
+            _ if is_disabled(&response) => Ok(None),
+            _ => Err(self.point_error(name, response).await),
         }
     }
 
-    /// Sets a point.
+    /// Enables a failpoint with these terms.
     pub async fn set(&self, name: &str, terms: &Terms) -> Result<(), GofailError> {
-        let answer = self.ask("PUT", name, &terms.to_string()).await?;
-        match answer.status {
+        let response = self.request("PUT", name, &terms.to_string()).await?;
+        match response.status {
             200..300 => Ok(()),
-            _ => Err(self.failed(name, answer).await),
+            _ => Err(self.point_error(name, response).await),
         }
     }
 
-    /// Switches a point off; says whether it was on. A thread that sleeps in it
-    /// sleeps on.
+    /// Disables a failpoint and returns whether it was enabled. Does not wake a thread that is sleeping in it.
     pub async fn clear(&self, name: &str) -> Result<bool, GofailError> {
-        let answer = self.ask("DELETE", name, "").await?;
-        match answer.status {
+        let response = self.request("DELETE", name, "").await?;
+        match response.status {
             200..300 => Ok(true),
-            _ if is_off(&answer) => Ok(false),
-            _ => Err(self.failed(name, answer).await),
+            _ if is_disabled(&response) => Ok(false),
+            _ => Err(self.point_error(name, response).await),
         }
     }
 
-    /// How often a point has acted since it was set; none if it is off.
-    /// Releases of gofail before 0.2 cannot tell: to them there is no such
-    /// point.
+    /// The number of times that a failpoint has triggered since it was enabled; `None` if it is disabled.
+    /// gofail before 0.2 has no counters and reports that the failpoint does not exist.
     pub async fn count(&self, name: &str) -> Result<Option<u64>, GofailError> {
-        let answer = self.ask("GET", &format!("{name}/count"), "").await?;
-        match (answer.status, answer.body.trim().parse()) {
+        let response = self.request("GET", &format!("{name}/count"), "").await?;
+        match (response.status, response.body.trim().parse()) {
             (200, Ok(count)) => Ok(Some(count)),
-            _ if is_off(&answer) => Ok(None),
-            _ => Err(self.failed(name, answer).await),
+            _ if is_disabled(&response) => Ok(None),
+            _ => Err(self.point_error(name, response).await),
         }
     }
 
-    async fn failed(&self, name: &str, answer: Answer) -> GofailError {
-        if !answer.body.contains("does not exist") {
-            return self.refused(answer);
+    async fn point_error(&self, name: &str, response: HttpResponse) -> GofailError {
+        if !response.body.contains("does not exist") {
+            return self.status_error(response);
         }
         let all = self.list().await.unwrap_or_default();
         let mut near: Vec<_> = all
             .into_iter()
-            .map(|one| (strsim::normalized_levenshtein(&one.name, name), one.name))
+            .map(|point| {
+                (
+                    strsim::normalized_levenshtein(&point.name, name),
+                    point.name,
+                )
+            })
             .collect();
-        near.sort_by(|(a, one), (b, other)| b.total_cmp(a).then(one.cmp(other)));
+        near.sort_by(|(a, a_name), (b, b_name)| b.total_cmp(a).then(a_name.cmp(b_name)));
         GofailError::NoSuchPoint {
             address: self.address,
             name: name.to_owned(),
@@ -123,17 +125,22 @@ impl Gofail {
         }
     }
 
-    fn refused(&self, answer: Answer) -> GofailError {
+    fn status_error(&self, response: HttpResponse) -> GofailError {
         GofailError::Refused {
             address: self.address,
-            status: answer.status,
-            answer_text: answer.body.trim().chars().take(500).collect(),
+            status: response.status,
+            answer_text: response.body.trim().chars().take(500).collect(),
         }
     }
 
-    /// One request on a connection of its own. By HTTP/1.0, so that the body
-    /// is not chunked and ends with the connection.
-    async fn ask(&self, method: &str, path: &str, body: &str) -> Result<Answer, GofailError> {
+    /// Sends one request on a new connection. Uses HTTP/1.0, so that the body is not chunked and ends with the
+    /// connection.
+    async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<HttpResponse, GofailError> {
         super::check_name(path)?;
         let request = format!(
             "{method} /{path} HTTP/1.0\r\nHost: {}\r\nContent-Length: {}\r\n\r\n{body}",
@@ -143,34 +150,37 @@ impl Gofail {
         let exchange = async {
             let mut stream = TcpStream::connect(self.address).await?;
             stream.write_all(request.as_bytes()).await?;
-            let mut answer = Vec::new();
-            let read = stream.take(ANSWER_LIMIT).read_to_end(&mut answer).await;
-            // A process that a point has just killed answers first, and resets
-            // what it did not read.
+            let mut response = Vec::new();
+            let read = stream
+                .take(MAX_RESPONSE_BYTES)
+                .read_to_end(&mut response)
+                .await;
+            // A process that a failpoint has just killed may send its response and then reset the connection.
             match read {
-                Err(error) if answer.is_empty() => Err(error),
-                _ => Ok(answer),
+                Err(error) if response.is_empty() => Err(error),
+                _ => Ok(response),
             }
         };
         let unreachable = |reason| GofailError::Unreachable {
             address: self.address,
             reason,
         };
-        let answer = timeout(REQUEST_LIMIT, exchange)
+        let response = timeout(REQUEST_TIMEOUT, exchange)
             .await
             .unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut)))
             .map_err(unreachable)?;
-        parse(&answer).ok_or_else(|| unreachable(io::Error::other("its answer is no whole HTTP")))
+        parse(&response)
+            .ok_or_else(|| unreachable(io::Error::other("the response is not complete HTTP")))
     }
 }
 
-/// gofail says so with three different codes.
-fn is_off(answer: &Answer) -> bool {
-    answer.body.contains("failpoint is disabled")
+/// Checks the body, because gofail reports a disabled failpoint with three different status codes.
+fn is_disabled(response: &HttpResponse) -> bool {
+    response.body.contains("failpoint is disabled")
 }
 
-fn parse(answer: &[u8]) -> Option<Answer> {
-    let text = std::str::from_utf8(answer).ok()?;
+fn parse(response: &[u8]) -> Option<HttpResponse> {
+    let text = std::str::from_utf8(response).ok()?;
     let (head, body) = text.split_once("\r\n\r\n")?;
     let mut lines = head.split("\r\n");
     let first = lines.next()?.strip_prefix("HTTP/1.")?;
@@ -184,7 +194,7 @@ fn parse(answer: &[u8]) -> Option<Answer> {
         Some(length) => body.get(..length)?,
         None => body,
     };
-    Some(Answer {
+    Some(HttpResponse {
         status,
         body: body.to_owned(),
     })

@@ -1,11 +1,10 @@
-//! Points of gofail, for binaries that were built with them.
+//! Controls gofail failpoints in binaries that were built with them.
 //!
-//! etcd's own robustness test builds every release with gofail
-//! (<https://github.com/etcd-io/gofail>), which makes marked comments in the
-//! source into points that can sleep, panic or return. A process so built
-//! serves them over HTTP ([`Gofail`]) where [`endpoint`] says.
+//! etcd's own robustness test builds every release with gofail (<https://github.com/etcd-io/gofail>), which turns
+//! special comments in the source into failpoints that can sleep, panic or return. Such a process serves its
+//! failpoints over HTTP ([`Gofail`]) at the address set with [`endpoint`].
 //!
-//! Release binaries have no such points: see [`symbol`](crate::symbol).
+//! Release binaries have no gofail failpoints: see [`symbol`](crate::symbol).
 
 mod client;
 mod terms;
@@ -17,35 +16,34 @@ use std::net::SocketAddr;
 pub use client::{Gofail, Listed};
 pub use terms::{Action, Modifier, Term, TermError, Terms, Value};
 
-/// What went wrong with a point.
+/// An error from controlling a gofail failpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum GofailError {
-    /// The name cannot be a point's.
-    #[error("`{name}` cannot name a gofail point: {what}")]
+    /// The name is not a valid failpoint name.
+    #[error("`{name}` is not a valid gofail failpoint name: {what}")]
     BadName {
         name: String,
-        /// What is wrong with it.
+        /// The reason that the name is invalid.
         what: &'static str,
     },
-    /// Nobody answers, or not in time, or not in HTTP.
+    /// The connection failed, timed out or did not return HTTP.
     #[error(
-        "no gofail endpoint answers at {address}: {reason}; the binary must be built with gofail, be started with GOFAIL_HTTP={address}, and run"
+        "no gofail endpoint responds at {address}: {reason}; the binary must be built with gofail, started with GOFAIL_HTTP={address}, and running"
     )]
     Unreachable {
-        /// Where it was looked for.
         address: SocketAddr,
         reason: io::Error,
     },
-    /// The process has no point of this name.
+    /// The process has no failpoint with this name.
     #[error("the process at {address} has no gofail point `{name}`; nearest: {}", .nearest.join(", "))]
     NoSuchPoint {
         address: SocketAddr,
         name: String,
-        /// The names nearest to it, nearest first; none if it has no points.
+        /// The most similar failpoint names, best first; empty if the process has no failpoints.
         nearest: Vec<String>,
     },
-    /// The process answered with an error.
-    #[error("the gofail endpoint at {address} answered {status}: {answer_text}")]
+    /// The process responded with an error.
+    #[error("the gofail endpoint at {address} returned {status}: {answer_text}")]
     Refused {
         address: SocketAddr,
         status: u16,
@@ -56,10 +54,10 @@ pub enum GofailError {
 fn check_name(name: &str) -> Result<(), GofailError> {
     let what = if name.len() > 1024 {
         "it is too long"
-    } else if name.contains(|one: char| !one.is_ascii_graphic() || one == '=' || one == ';') {
+    } else if name.contains(|c: char| !c.is_ascii_graphic() || c == '=' || c == ';') {
         "it may not contain spaces, = or ;"
     } else if name.eq_ignore_ascii_case("failpoints") {
-        "gofail takes it for the list of all points"
+        "gofail reserves it for the list of all failpoints"
     } else {
         return Ok(());
     };
@@ -69,7 +67,7 @@ fn check_name(name: &str) -> Result<(), GofailError> {
     })
 }
 
-/// The variable that makes a process serve its points at an address, for
+/// The environment variable that makes a process serve its failpoints at `address`, for
 /// [`SpawnSpec::envs`](crate::process::SpawnSpec::envs).
 pub fn endpoint(address: SocketAddr) -> (OsString, OsString) {
     ("GOFAIL_HTTP".into(), address.to_string().into())

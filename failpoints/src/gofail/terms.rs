@@ -1,34 +1,32 @@
-//! The terms of a gofail point: what happens when it is reached.
+//! gofail terms, which say what happens when a failpoint is reached.
 //!
-//! Source: gofail's `runtime/terms.go`. Its parser takes more than is good: a
-//! modifier without an action ends the process when the point is reached, a
-//! `sleep` that is no time is ignored, a quoted string with an escape is cut
-//! wrongly, `50%` is refused (it wants `50.0%`). So terms are read here, and
-//! written in the one form that every release of gofail understands.
+//! Source: gofail's `runtime/terms.go`. Its parser has pitfalls: a modifier without an action crashes the process when
+//! the failpoint is reached, a `sleep` with an invalid duration is ignored, a quoted string with an escape is cut at
+//! the wrong place, and `50%` is rejected (it must be `50.0%`). So this module parses terms itself and writes them in
+//! the form that every gofail release understands.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The longest text that is read.
+/// The maximum length of the text to parse, in bytes.
 const TEXT_LIMIT: usize = 4096;
 
-/// `[N*][P%]ACTION[(VALUE)]`, any number of them with `->` between: the first
-/// whose modifiers allow it acts.
+/// Terms of the form `[N*][P%]ACTION[(VALUE)]`, separated by `->`. The first term whose modifiers allow it is executed.
 ///
-/// Read from text and written as text: `3*sleep(100)->1*panic`.
+/// Parsed from and displayed as text: `3*sleep(100)->1*panic`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Terms(Vec<Term>);
 
 /// One term of [`Terms`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Term {
-    /// When it acts: all must allow it, asked in this order.
+    /// Evaluated in order; the term is executed only if all allow it.
     pub modifiers: Vec<Modifier>,
     pub action: Action,
 }
 
-/// What limits a term.
+/// A limit on how often a term is executed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Modifier {
     /// `N*`: the first N times.
@@ -40,21 +38,21 @@ pub enum Modifier {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     Off,
-    /// Hands a value to the code behind the point, which says what it takes.
+    /// Passes a value to the failpoint's code, which determines the expected type.
     Return(Value),
     /// Sleeps. gofail's number is in milliseconds.
     Sleep(Duration),
-    /// Panics, which ends a Go process with exit code 2.
+    /// Panics, which makes a Go process exit with code 2.
     Panic(Value),
     /// Starts gdb on the process.
     Break,
-    /// Prints the point's name on standard output.
+    /// Prints the failpoint's name to standard output.
     Print,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// None, with parentheses or without.
+    /// No value: empty parentheses, or no parentheses.
     Nothing,
     /// `(7)`.
     Number(i64),
@@ -64,14 +62,14 @@ pub enum Value {
     Text(String),
 }
 
-/// Why a text is no term of gofail.
+/// An error from parsing gofail terms.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{text}` is no gofail term: {what}, at `{rest}`; write [N*][P%]ACTION[(VALUE)], such as 3*sleep(100)->1*panic"
+    "`{text}` is not a valid gofail term: {what}, at `{rest}`; write [N*][P%]ACTION[(VALUE)], such as 3*sleep(100)->1*panic"
 )]
 pub struct TermError {
     pub text: String,
-    /// Where it goes wrong: the text from there.
+    /// The remaining text, starting at the error.
     pub rest: String,
     pub what: String,
 }
@@ -92,7 +90,7 @@ impl fmt::Display for Terms {
             for modifier in &term.modifiers {
                 match modifier {
                     Modifier::Times(times) => write!(f, "{times}*")?,
-                    // A number without a dot would be taken for a count.
+                    // gofail would parse a number without a decimal point as a count.
                     Modifier::Percent(percent) if percent.fract() == 0.0 => {
                         write!(f, "{percent}.0%")?;
                     }
@@ -105,10 +103,10 @@ impl fmt::Display for Terms {
                 Action::Print => f.write_str("print")?,
                 Action::Return(value) => write!(f, "return{value}")?,
                 Action::Panic(value) => write!(f, "panic{value}")?,
-                Action::Sleep(time) if time.subsec_nanos() % 1_000_000 == 0 => {
-                    write!(f, "sleep({})", time.as_millis())?;
+                Action::Sleep(duration) if duration.subsec_nanos() % 1_000_000 == 0 => {
+                    write!(f, "sleep({})", duration.as_millis())?;
                 }
-                Action::Sleep(time) => write!(f, "sleep(\"{}ns\")", time.as_nanos())?,
+                Action::Sleep(duration) => write!(f, "sleep(\"{}ns\")", duration.as_nanos())?,
             }
         }
         Ok(())
@@ -130,29 +128,29 @@ impl FromStr for Terms {
     type Err = TermError;
 
     fn from_str(text: &str) -> Result<Self, TermError> {
-        let mut reader = Reader { text, rest: text };
+        let mut parser = Parser { text, rest: text };
         if text.len() > TEXT_LIMIT {
-            return Err(reader.error("it is too long"));
+            return Err(parser.error("it is too long"));
         }
         let mut all = Vec::new();
         loop {
-            all.push(reader.term()?);
-            if reader.rest.is_empty() {
+            all.push(parser.term()?);
+            if parser.rest.is_empty() {
                 return Ok(Self(all));
             }
-            if !reader.eat("->") {
-                return Err(reader.error("expected -> or the end"));
+            if !parser.eat("->") {
+                return Err(parser.error("expected -> or the end"));
             }
         }
     }
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     text: &'a str,
     rest: &'a str,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Parser<'a> {
     fn error(&self, what: impl Into<String>) -> TermError {
         let short = |text: &str| text.chars().take(80).collect();
         TermError {
@@ -174,7 +172,7 @@ impl<'a> Reader<'a> {
 
     fn term(&mut self) -> Result<Term, TermError> {
         let mut modifiers = Vec::new();
-        while self.rest.starts_with(|one: char| one.is_ascii_digit()) {
+        while self.rest.starts_with(|c: char| c.is_ascii_digit()) {
             modifiers.push(self.modifier()?);
         }
         let names = ["off", "return", "sleep", "panic", "break", "print"];
@@ -187,8 +185,8 @@ impl<'a> Reader<'a> {
         let action = match (name, value) {
             ("return", value) => Action::Return(value),
             ("panic", value) => Action::Panic(value),
-            ("sleep", value) => match time(&value) {
-                Some(time) => Action::Sleep(time),
+            ("sleep", value) => match duration(&value) {
+                Some(duration) => Action::Sleep(duration),
                 None => {
                     self.rest = before;
                     let what = "sleep takes milliseconds, (100), or a time, (\"1.5s\")";
@@ -207,16 +205,18 @@ impl<'a> Reader<'a> {
     }
 
     fn modifier(&mut self) -> Result<Modifier, TermError> {
-        let is_number = |one: char| one.is_ascii_digit() || one == '.';
-        let end = self.rest.find(|one| !is_number(one));
+        let is_number = |c: char| c.is_ascii_digit() || c == '.';
+        let end = self.rest.find(|c| !is_number(c));
         let (number, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         let percent = number
             .parse()
             .ok()
-            .filter(|one| (0.0..=100.0).contains(one));
+            .filter(|percent| (0.0..=100.0).contains(percent));
         let modifier = match rest.chars().next() {
             Some('*') => number.parse().ok().map(Modifier::Times),
-            Some('%') => percent.filter(|one| *one > 0.0).map(Modifier::Percent),
+            Some('%') => percent
+                .filter(|percent| *percent > 0.0)
+                .map(Modifier::Percent),
             _ => None,
         };
         let Some(modifier) = modifier else {
@@ -232,11 +232,10 @@ impl<'a> Reader<'a> {
             return Ok(Value::Nothing);
         }
         let value = if self.eat("\"") {
-            // Not what gofail would have to unescape, as it takes the wrong
-            // length then.
+            // Reject escapes: gofail computes the wrong length for a string that it has to unescape.
             let end = self
                 .rest
-                .find(|one: char| matches!(one, '"' | '\\') || one.is_control());
+                .find(|c: char| matches!(c, '"' | '\\') || c.is_control());
             let (text, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
             self.rest = rest;
             self.eat("\"").then(|| Value::Text(text.to_owned()))
@@ -247,7 +246,7 @@ impl<'a> Reader<'a> {
             match plain {
                 "true" => Some(Value::Bool(true)),
                 "false" => Some(Value::Bool(false)),
-                // As it would be written: gofail counts its characters.
+                // Accept only the canonical form, from which gofail computes the number's length.
                 number => number
                     .parse::<i64>()
                     .ok()
@@ -267,8 +266,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Go's `time.ParseDuration`, without signs; or milliseconds.
-fn time(value: &Value) -> Option<Duration> {
+/// Parses a number as milliseconds, or a string like Go's `duration.ParseDuration` but without signs.
+fn duration(value: &Value) -> Option<Duration> {
     let text = match value {
         Value::Number(ms) => return Some(Duration::from_millis(u64::try_from(*ms).ok()?)),
         Value::Text(text) => text,
@@ -277,8 +276,8 @@ fn time(value: &Value) -> Option<Duration> {
     let mut rest = text.as_str();
     let mut seconds = 0.0;
     while !rest.is_empty() {
-        let end = rest.find(|one: char| !one.is_ascii_digit() && one != '.')?;
-        let (number, behind) = rest.split_at(end);
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let (number, suffix) = rest.split_at(end);
         let units = [
             ("ns", 1e-9),
             ("us", 1e-6),
@@ -290,9 +289,9 @@ fn time(value: &Value) -> Option<Duration> {
         ];
         let (unit, size) = units
             .into_iter()
-            .find(|(unit, _)| behind.starts_with(unit))?;
+            .find(|(unit, _)| suffix.starts_with(unit))?;
         seconds += number.parse::<f64>().ok()? * size;
-        rest = &behind[unit.len()..];
+        rest = &suffix[unit.len()..];
     }
     // Go's own limit is 292 years.
     (!text.is_empty() && seconds < 1e9)

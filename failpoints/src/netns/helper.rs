@@ -1,10 +1,8 @@
-//! The helper process: it holds the namespaces, and carries connections into
-//! them.
+//! The helper process that owns the network namespaces and forwards connections into them.
 //!
-//! A network namespace lives as long as a thread or process is in it. Each is
-//! made by a thread of the helper that stays in it; so all are gone once the
-//! helper and the members are. The helper ends when its standard input does,
-//! that is with the harness, however that dies.
+//! A network namespace exists as long as a thread or process is in it. Each one is created by a helper thread that
+//! stays in it, so all disappear once the helper and the members have exited. The helper exits when its standard input
+//! closes, which happens however the harness dies.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -22,31 +20,31 @@ use nix::unistd::gettid;
 
 use serde_json::{Value, json};
 
-use super::{MARK, Request, address};
-use crate::helper::{self, Answer};
+use super::{Request, SUBCOMMAND, address};
+use crate::helper::{self, Response};
 
-/// Connections carried into namespaces at a time; more are closed at once.
+/// The maximum number of concurrently forwarded connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 1_000;
 
-/// Members at a time and over time: each has a subnet of its own.
+/// The maximum number of members ever added, since each gets its own subnet.
 const MEMBERS_MAX: u8 = 250;
 
-/// Becomes the helper if this process was started as one, else returns.
+/// Runs the helper if this process was started as one; otherwise returns.
 /// [`launcher_main`](crate::process::launcher_main) calls it.
 pub(crate) fn helper_main() {
-    if helper::arguments(MARK).is_some() {
-        let mut namespaces = Helper::default();
-        helper::serve(Ok(()), |request| namespaces.obey(request));
+    if helper::arguments(SUBCOMMAND).is_some() {
+        let mut namespaces = NetnsHelper::default();
+        helper::serve(Ok(()), |request| namespaces.handle_request(request));
     }
 }
 
-/// A thread in a namespace of its own, which does jobs there.
-struct Room {
+/// A thread that runs jobs in its own network namespace.
+struct NamespaceThread {
     tid: i32,
     jobs: mpsc::Sender<Box<dyn FnOnce() + Send>>,
 }
 
-impl Room {
+impl NamespaceThread {
     fn new() -> Result<Self, String> {
         let (jobs, queue) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
         let (report, reported) = mpsc::channel();
@@ -77,15 +75,15 @@ fn text(error: impl Display) -> String {
 }
 
 #[derive(Default)]
-struct Helper {
-    /// Where members' links meet, and are cut.
-    hub: Option<Room>,
-    members: HashMap<String, (u8, Room)>,
-    carried: Arc<AtomicUsize>,
+struct NetnsHelper {
+    /// The namespace that routes between the members, and drops packets to partition them.
+    hub: Option<NamespaceThread>,
+    members: HashMap<String, (u8, NamespaceThread)>,
+    forwarded: Arc<AtomicUsize>,
 }
 
-impl Helper {
-    fn obey(&mut self, request: Request) -> Answer {
+impl NetnsHelper {
+    fn handle_request(&mut self, request: Request) -> Response {
         match request {
             Request::Add { member, ports } => self.add(member, &ports),
             Request::Block { from, to } => self.rule("add", &from, &to),
@@ -93,65 +91,64 @@ impl Helper {
         }
     }
 
-    fn hub(&mut self) -> Result<&Room, String> {
+    fn hub(&mut self) -> Result<&NamespaceThread, String> {
         if self.hub.is_none() {
-            let hub = Room::new()?;
+            let hub = NamespaceThread::new()?;
             hub.run(|| {
                 ip(&["link set lo up".into()])?;
                 std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")
-                    .map_err(|e| format!("cannot switch forwarding on: {e}"))
+                    .map_err(|e| format!("cannot enable IP forwarding: {e}"))
             })?;
             self.hub = Some(hub);
         }
         self.hub.as_ref().ok_or_else(|| "no hub".into())
     }
 
-    fn add(&mut self, member: String, ports: &[u16]) -> Answer {
+    fn add(&mut self, member: String, ports: &[u16]) -> Response {
         if self.members.contains_key(&member) {
-            return Err(format!("{member} has a namespace already"));
+            return Err(format!("{member} already has a namespace"));
         }
         let number = u8::try_from(self.members.len() + 1).map_err(text)?;
         if number > MEMBERS_MAX {
             return Err("there are too many members".into());
         }
-        // A socket belongs to the namespace it was made in: these are outside.
+        // A socket belongs to the namespace in which it was created, so these listen in the host's.
         let bind = |port: &u16| {
             TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).map_err(|e| format!("port {port}: {e}"))
         };
         let listeners: Vec<_> = ports.iter().map(bind).collect::<Result<_, _>>()?;
-        let room = Room::new()?;
-        let (tid, inside) = (room.tid, address(number));
-        let gate = Ipv4Addr::from(u32::from(inside) - 1);
+        let namespace = NamespaceThread::new()?;
+        let (tid, inside) = (namespace.tid, address(number));
+        let gateway = Ipv4Addr::from(u32::from(inside) - 1);
         self.hub()?.run(move || {
             ip(&[
                 format!("link add v{number} type veth peer name eth0 netns {tid}"),
-                format!("addr add {gate}/30 dev v{number}"),
+                format!("addr add {gateway}/30 dev v{number}"),
                 format!("link set v{number} up"),
             ])
         })?;
-        let carried = Arc::clone(&self.carried);
-        room.run(move || {
+        let forwarded = Arc::clone(&self.forwarded);
+        namespace.run(move || {
             ip(&[
                 "link set lo up".into(),
                 format!("addr add {inside}/30 dev eth0"),
                 "link set eth0 up".into(),
-                format!("route add default via {gate}"),
+                format!("route add default via {gateway}"),
             ])?;
             for listener in listeners {
-                let carried = Arc::clone(&carried);
-                // Its threads stay in this namespace.
-                let serve = move || serve(&listener, &carried);
+                let forwarded = Arc::clone(&forwarded);
+                // Threads spawned here inherit this namespace.
+                let serve = move || serve(&listener, &forwarded);
                 thread::Builder::new().spawn(serve).map_err(text)?;
             }
             Ok(())
         })?;
-        self.members.insert(member, (number, room));
+        self.members.insert(member, (number, namespace));
         Ok(json!((inside, tid)))
     }
 
-    /// Packets from one to the other are dropped by the hub, which forwards
-    /// them: ip-rule(8), type blackhole.
-    fn rule(&mut self, verb: &'static str, from: &str, to: &str) -> Answer {
+    /// Adds or deletes a blackhole rule (ip-rule(8)) in the hub, which drops packets from `from` to `to`.
+    fn rule(&mut self, verb: &'static str, from: &str, to: &str) -> Response {
         let of = |member: &str| {
             let known = self.members.get(member);
             known
@@ -174,47 +171,47 @@ fn ip(commands: &[String]) -> Result<(), String> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|e| format!("ip (of iproute2) cannot be run: {e}"))?;
+        .map_err(|e| format!("cannot run ip (from iproute2): {e}"))?;
     let lines = commands.join("\n") + "\n";
     let ready = child
         .stdin
         .take()
         .map(|mut pipe| pipe.write_all(lines.as_bytes()));
-    let ended = child.wait_with_output().map_err(text)?;
-    if ended.status.success() && matches!(ready, Some(Ok(()))) {
+    let output = child.wait_with_output().map_err(text)?;
+    if output.status.success() && matches!(ready, Some(Ok(()))) {
         return Ok(());
     }
-    let why = String::from_utf8_lossy(&ended.stderr);
+    let why = String::from_utf8_lossy(&output.stderr);
     Err(format!("ip {}: {}", commands.join("; "), why.trim()))
 }
 
-/// Carries connections from outside to the same port in here.
-fn serve(listener: &TcpListener, carried: &Arc<AtomicUsize>) {
+/// Forwards connections from the host's listener to the same port in this thread's namespace.
+fn serve(listener: &TcpListener, forwarded: &Arc<AtomicUsize>) {
     let Ok(outside) = listener.local_addr() else {
         return;
     };
     for stream in listener.incoming() {
         let Ok(stream) = stream else {
-            // Out of descriptors, or a connection that is gone already.
+            // Out of file descriptors, or the connection has already closed.
             thread::sleep(Duration::from_millis(10));
             continue;
         };
-        if carried.fetch_add(1, Ordering::SeqCst) >= CONNECTIONS_MAX {
-            carried.fetch_sub(1, Ordering::SeqCst);
+        if forwarded.fetch_add(1, Ordering::SeqCst) >= CONNECTIONS_MAX {
+            forwarded.fetch_sub(1, Ordering::SeqCst);
             continue;
         }
-        let count = Arc::clone(carried);
-        let carry = move || {
-            let _ = carry(&stream, outside.port());
+        let count = Arc::clone(forwarded);
+        let forward = move || {
+            let _ = forward(&stream, outside.port());
             count.fetch_sub(1, Ordering::SeqCst);
         };
-        if thread::Builder::new().spawn(carry).is_err() {
-            carried.fetch_sub(1, Ordering::SeqCst);
+        if thread::Builder::new().spawn(forward).is_err() {
+            forwarded.fetch_sub(1, Ordering::SeqCst);
         }
     }
 }
 
-fn carry(outside: &TcpStream, port: u16) -> io::Result<()> {
+fn forward(outside: &TcpStream, port: u16) -> io::Result<()> {
     let inside = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     outside.set_nodelay(true)?;
     inside.set_nodelay(true)?;
@@ -225,7 +222,7 @@ fn carry(outside: &TcpStream, port: u16) -> io::Result<()> {
     Ok(())
 }
 
-/// To the end of one direction; a break of either end ends both.
+/// Copies one direction until EOF. An error on either socket shuts down both.
 fn pump(mut from: &TcpStream, mut to: &TcpStream) {
     match io::copy(&mut from, &mut to) {
         Ok(_) => drop(to.shutdown(Shutdown::Write)),

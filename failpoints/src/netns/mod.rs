@@ -1,19 +1,16 @@
-//! Members in network namespaces of their own, where links lose packets.
+//! Runs each member in its own network namespace, and drops packets between members.
 //!
-//! For root. Each member has an address, and a link to a hub that forwards
-//! between them. The hub drops the packets of ordered pairs: a partition as
-//! networks make it, with acknowledgements and resets lost too, whatever the
-//! members speak (TLS). Nothing is slow here: that needs netem, which many
-//! kernels lack, or the proxies of [`network`](crate::network).
+//! Requires root. Each member has an address and a link to a hub that routes between the members. The hub drops the
+//! packets of chosen (sender, receiver) pairs. As in a real partition, acknowledgements and resets are lost too, and
+//! the protocol (such as TLS) does not matter. Slow links are not supported here: they need netem, which many kernels
+//! lack, or the proxies of [`network`](crate::network).
 //!
-//! The namespaces are held by a helper process, our own executable started
-//! again, and are gone once it and the members have ended. It ends with the
-//! harness. Members are put in by
+//! A helper process, which is this executable started again, owns the namespaces. They disappear once the helper and
+//! the members have exited, and the helper exits with the harness. Members enter them through
 //! [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
 //!
-//! Nobody outside can dial into a namespace. For the ports that clients use,
-//! the helper listens on the same port of 127.0.0.1 outside and carries
-//! connections in; those links are never broken.
+//! A namespace is not reachable from the host. For each client port, the helper listens on the same port of the
+//! host's 127.0.0.1 and forwards connections into the namespace. Faults never affect these connections.
 //!
 //! Sources: network_namespaces(7), veth(4), ip-rule(8).
 
@@ -30,16 +27,16 @@ use tokio::sync::Mutex;
 
 pub(crate) use helper::helper_main;
 
-use crate::helper::{AskError, Helper, StartError};
+use crate::helper::{Helper, RequestError, StartError};
 use crate::network::{Link, shapes};
 
-const MARK: &str = "__netns";
+const SUBCOMMAND: &str = "__netns";
 
-/// Where ip(8) may be.
+/// The directories to search for ip(8).
 const PATH: &str = "/usr/sbin:/sbin:/usr/bin:/bin:/usr/local/sbin:/usr/local/bin";
 
-/// How long the helper may take to answer; it takes milliseconds.
-const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for a request to the helper, which normally takes milliseconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Serialize, Deserialize)]
 enum Request {
@@ -48,18 +45,17 @@ enum Request {
     Unblock { from: String, to: String },
 }
 
-/// The address of the member of this number, from 1, in its namespace: the
-/// second one of a subnet of four.
+/// The address of member `number` (from 1) in its namespace: the second host address of a /30 subnet.
 fn address(number: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 215, number, 2)
 }
 
-/// The addresses that the first so many members of a cluster get.
+/// The addresses assigned to a cluster's first `members` members.
 pub fn addresses_of(members: u8) -> impl Iterator<Item = Ipv4Addr> {
     (1..=members).map(address)
 }
 
-/// Why namespaces could not be set up or changed.
+/// An error from setting up or changing network namespaces.
 #[derive(Debug, thiserror::Error)]
 pub enum NetnsError {
     /// The helper could not be started.
@@ -68,27 +64,25 @@ pub enum NetnsError {
         launcher: PathBuf,
         source: std::io::Error,
     },
-    /// The helper refused, or the kernel did.
+    /// The helper or the kernel rejected the request.
     #[error("network namespaces: {0}")]
     Refused(String),
-    #[error("the helper for network namespaces is gone, or hangs")]
+    #[error("the network namespace helper has exited or is not responding")]
     Gone,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Home {
-    /// Its address, for its peers.
+    /// The address at which peers reach the member.
     pub address: Ipv4Addr,
-    /// Its network namespace, for
-    /// [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
+    /// The member's network namespace, for [`SpawnSpec::namespaces`](crate::process::SpawnSpec::namespaces).
     pub namespace: PathBuf,
 }
 
-/// The namespaces of one cluster. Dropping it ends the helper; members that
-/// still run in a namespace then reach nobody.
+/// The namespaces of one cluster. Dropping this kills the helper, which disconnects any members that still run.
 pub struct Namespaces {
     helper: Helper,
-    /// How often each ordered link is cut.
+    /// The number of active cuts on each directed link.
     cuts: Mutex<BTreeMap<Link, u32>>,
 }
 
@@ -107,11 +101,11 @@ impl std::fmt::Debug for Namespaces {
 }
 
 impl Namespaces {
-    /// Starts the helper: an executable that calls
-    /// [`launcher_main`](crate::process::launcher_main) first.
-    /// Fails with [`NetnsError::Start`]. What is off on this machine shows at the first [`add`](Self::add).
+    /// Starts the helper. `launcher` is an executable that calls [`launcher_main`](crate::process::launcher_main)
+    /// first.
+    /// Fails with [`NetnsError::Start`]. Missing system support is detected only by the first [`add`](Self::add).
     pub async fn start(launcher: &Path) -> Result<Self, NetnsError> {
-        let helper = Helper::start(launcher, MARK, &[], |()| {}, |_| {}).await;
+        let helper = Helper::start(launcher, SUBCOMMAND, &[], |()| {}, |_| {}).await;
         let helper = helper.map_err(|error| NetnsError::Start {
             launcher: launcher.into(),
             source: match error {
@@ -126,30 +120,28 @@ impl Namespaces {
         })
     }
 
-    /// Makes a namespace for a member, which lasts as long as this. The member
-    /// can be reached on `ports` of 127.0.0.1 from outside, if it listens on
-    /// them on 127.0.0.1 inside.
-    /// Fails with what is missing: rights, ip(8), the kernel's support.
+    /// Creates a namespace for a member, which lasts as long as `self`. Connections to `ports` on the host's 127.0.0.1
+    /// are forwarded to the same ports on 127.0.0.1 in the namespace.
+    /// Fails if privileges, ip(8) or kernel support are missing.
     pub async fn add(&self, member: &str, ports: &[u16]) -> Result<Home, NetnsError> {
         let request = Request::Add {
             member: member.into(),
             ports: ports.to_vec(),
         };
-        let (address, tid): (_, i32) = self.ask(request).await?;
+        let (address, tid): (_, i32) = self.request(request).await?;
         Ok(Home {
             address,
             namespace: format!("/proc/{}/task/{tid}/ns/net", self.helper.pid()).into(),
         })
     }
 
-    /// Drops all packets of these ordered links from now on. Each cut of a
-    /// link needs its own [`heal`](Self::heal).
-    /// When it fails, nothing is cut.
+    /// Starts dropping all packets on these directed links. Each cut of a link needs its own [`heal`](Self::heal).
+    /// On error, no link is cut.
     pub async fn cut(&self, links: &BTreeSet<Link>) -> Result<(), NetnsError> {
         let mut done = BTreeSet::new();
         for link in links {
             if let Err(error) = self.cut_one(link).await {
-                // What cannot be taken back either is as broken as the helper.
+                // If the rollback fails too, the helper is broken and nothing more can be done.
                 let _ = self.heal(&done).await;
                 return Err(error);
             }
@@ -162,23 +154,23 @@ impl Namespaces {
         let mut cuts = self.cuts.lock().await;
         let count = cuts.entry(link.clone()).or_default();
         if *count == 0 {
-            let (from, to) = ends(link)?;
-            self.ask::<()>(Request::Block { from, to }).await?;
+            let (from, to) = endpoints(link)?;
+            self.request::<()>(Request::Block { from, to }).await?;
         }
         *count += 1;
         Ok(())
     }
 
-    /// Takes back one cut of each of these links that is cut.
-    /// Fails for the first link that stays cut.
+    /// Undoes one cut of each of these links, skipping links that are not cut. Fails at the first that cannot be
+    /// healed.
     pub async fn heal(&self, links: &BTreeSet<Link>) -> Result<(), NetnsError> {
         let mut cuts = self.cuts.lock().await;
         for link in links {
             match cuts.get_mut(link) {
                 None | Some(0) => {}
                 Some(1) => {
-                    let (from, to) = ends(link)?;
-                    self.ask::<()>(Request::Unblock { from, to }).await?;
+                    let (from, to) = endpoints(link)?;
+                    self.request::<()>(Request::Unblock { from, to }).await?;
                     cuts.remove(link);
                 }
                 Some(count) => *count -= 1,
@@ -197,34 +189,32 @@ impl Namespaces {
         self.heal(&links).await
     }
 
-    async fn ask<T: DeserializeOwned>(&self, request: Request) -> Result<T, NetnsError> {
-        let asked = self.helper.ask(request);
-        match tokio::time::timeout(ANSWER_LIMIT, asked).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(AskError::Refused(why))) => Err(NetnsError::Refused(why)),
-            Ok(Err(AskError::Gone)) | Err(_) => Err(NetnsError::Gone),
+    async fn request<T: DeserializeOwned>(&self, request: Request) -> Result<T, NetnsError> {
+        let pending = self.helper.request(request);
+        match tokio::time::timeout(REQUEST_TIMEOUT, pending).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(RequestError::Refused(why))) => Err(NetnsError::Refused(why)),
+            Ok(Err(RequestError::Gone)) | Err(_) => Err(NetnsError::Gone),
         }
     }
 }
 
-fn ends(link: &Link) -> Result<(String, String), NetnsError> {
+fn endpoints(link: &Link) -> Result<(String, String), NetnsError> {
     let both = link.from.clone().zip(link.to.clone());
-    both.ok_or_else(|| NetnsError::Refused(format!("{link} has an unknown end")))
+    both.ok_or_else(|| NetnsError::Refused(format!("{link} has an unknown endpoint")))
 }
 
-/// Whether members can have network namespaces here, by making two and
-/// cutting the link between them.
+/// Checks that network namespaces work on this machine by creating two and cutting the link between them.
 pub async fn probe(launcher: &Path) -> Result<(), String> {
     if !nix::unistd::geteuid().is_root() {
         return Err("network namespaces need root".into());
     }
-    let tried = async {
+    let attempt = async {
         let namespaces = Namespaces::start(launcher).await?;
         namespaces.add("a", &[]).await?;
         namespaces.add("b", &[]).await?;
         namespaces.cut(&shapes::one_way(&["a"], &["b"])).await?;
         namespaces.heal_all().await
     };
-    let tried: Result<(), NetnsError> = tried.await;
-    tried.map_err(|error| error.to_string())
+    attempt.await.map_err(|error: NetnsError| error.to_string())
 }

@@ -1,59 +1,56 @@
-//! The faults that a link can have.
+//! The faults that can be injected into a link.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::Link;
-use crate::draw::{Draw, fnv1a};
+use crate::rng::{SplitMix64, fnv1a};
 
-/// How a cut breaks links.
+/// The way in which a cut breaks a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// Connections between the two members are reset, and new ones too: both
-    /// ways, whichever way the link is named.
+    /// Resets existing and new connections between the two members, in both directions, whichever direction the link
+    /// has.
     #[default]
     Reset,
-    /// No byte passes in the link's direction, whichever side dialled, and nothing
-    /// says so. Bytes are held back, and flow on after the heal. That is what a
-    /// network that drops packets does to a TCP connection (retransmission, RFC
-    /// 9293 3.8.1): the stream has no hole, the sender stalls once its buffers
-    /// are full, and the side that times out closes the connection itself.
+    /// Silently stops all bytes in the link's direction, whichever side dialled. The bytes are held and delivered after
+    /// the heal. Packet loss has the same effect on a TCP connection (retransmission, RFC 9293 3.8.1): the stream has
+    /// no gap, the sender stalls once its buffers are full, and the side that times out closes the connection.
     Blackhole,
-    /// A blackhole whose bytes are taken from the sender and thrown away, so
-    /// that it never stalls. A stream cannot go on behind a hole: connections
-    /// that lost bytes are reset at the heal.
+    /// A blackhole that reads and discards the bytes, so that the sender never stalls. A stream cannot continue after a
+    /// gap, so connections that lost bytes are reset at the heal.
     Lossy,
 }
 
-/// A link that is slow. All zero and none: as it was.
+/// The delay, jitter and bandwidth limit of a slow link. The default has no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slow {
-    /// How long each chunk of bytes waits at least, in microseconds.
+    /// The minimum delay of each chunk of bytes, in microseconds.
     pub delay_us: u64,
-    /// How much longer it may wait, in microseconds: drawn evenly from zero to
-    /// this, for each chunk. Bytes never overtake each other.
+    /// The maximum extra delay, in microseconds, sampled uniformly for each chunk. Bytes are never reordered.
     pub jitter_us: u64,
-    /// How fast bytes leave, for all connections of the link together.
+    /// The bandwidth limit, shared by all connections of the link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
-    /// What the jitter is drawn from.
+    /// The random seed for the jitter.
     #[serde(with = "crate::decimal")]
     pub seed: u64,
 }
 
 impl Slow {
-    /// How long the `number`-th chunk (from zero) of a connection's direction
-    /// waits on this link. The same for the same seed, link and number.
+    /// The delay of chunk `number` (from zero) in one direction of a connection. It depends only on the seed, the link
+    /// and the number.
     pub fn wait(&self, link: &Link, number: u64) -> Duration {
         let nanos = self.jitter_us.saturating_mul(1_000);
-        let draw = Draw::after(self.seed ^ fnv1a(link.to_string().as_bytes()), number).next();
-        let extra = ((u128::from(draw) * (u128::from(nanos) + 1)) >> 64) as u64;
+        let sample =
+            SplitMix64::after(self.seed ^ fnv1a(link.to_string().as_bytes()), number).next();
+        let extra = ((u128::from(sample) * (u128::from(nanos) + 1)) >> 64) as u64;
         Duration::from_micros(self.delay_us) + Duration::from_nanos(extra)
     }
 
-    /// Both at once: the waits add up, the lower bandwidth counts.
+    /// Combines two slowdowns: the delays add up, and the lower bandwidth applies.
     pub(super) fn and(self, other: Self) -> Self {
         let bandwidths = [self.bytes_per_second, other.bytes_per_second];
         Self {
@@ -69,7 +66,7 @@ impl Slow {
     }
 }
 
-/// One thing that lasts on a link until it is healed.
+/// A fault that stays on a link until it is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Cut(How),

@@ -1,42 +1,32 @@
-//! Proxies between members, and between clients and members, which break links.
+//! TCP proxies that inject network faults between members, and between clients and members.
 //!
-//! Every member advertises its proxy's port to its peers, so all peer traffic
-//! passes through here, as bytes: TLS stays closed. A link is named by *two*
-//! members, but a connection shows only whom it is for. Who dialled is found
-//! from its source port: `/proc/net/tcp` gives the socket's inode, and
-//! `/proc/<pid>/fd` shows which member holds it. A connection's bytes wait
-//! until that is known, normally well under a millisecond.
+//! Every member advertises its proxy's port to its peers, so all peer traffic passes through here. The proxies forward
+//! raw bytes and do not terminate TLS. A link is defined by two members, but a connection reveals only its destination.
+//! The dialler is identified by the source port: `/proc/net/tcp` gives the socket's inode, and `/proc/<pid>/fd` shows
+//! which member owns it. A connection's bytes wait until then, normally well under a millisecond.
 //!
-//! Clients have a proxy of their own in front of each member's client port.
-//! All of them together are one more end of links, called [`CLIENTS`].
+//! A separate proxy sits in front of each member's client port. All clients together count as one link endpoint,
+//! called [`CLIENTS`].
 //!
-//! **Unknown diallers.** A process that is not registered (the harness itself,
-//! a member between its start and [`PeerProxies::register`]) stays unknown
-//! after half a second of trying. Its connections are carried, except that
-//! while a cut *could* apply to them they are reset and refused: a member
-//! dials again, and a wrongly open link would void the experiment while a
-//! wrongly reset connection only costs that dial. Blackholes apply to them in
-//! the same way, slowness does not.
+//! **Unknown diallers.** An unregistered process (the harness itself, or a member between its start and
+//! [`PeerProxies::register`]) is treated as unknown after half a second of retries. Its connections are forwarded, but
+//! are reset and refused while any cut *could* apply to them: a wrongly open link would invalidate the test, whereas a
+//! wrongly reset connection only makes the member redial. Blackholes apply to them in the same way; slowdowns do not.
 //!
-//! **Faults count.** Two faults of one link need two heals, so that faults that
-//! overlap do not heal each other.
+//! **Faults are counted.** Two faults on one link need two heals, so that overlapping faults do not heal each other.
 //!
-//! **A cut** is a reset, not a silent loss: both ends learn of it at once, and
-//! a new connection is accepted and reset. A member that does not run looks the
-//! same to its peers, where without a proxy they would be refused.
+//! **A cut** is a reset, not a silent loss: both ends notice it immediately, and new connections are accepted and then
+//! reset. A stopped member looks the same to its peers, although without a proxy they would get "connection refused".
 //!
-//! **A blackhole** ([`How::Blackhole`]) is silent, and one way: from A to B
-//! no byte flows on any connection between them, whichever side dialled (the receiver
-//! of a raft stream dials it), while bytes from B to A flow. News that would
-//! have travelled from A to B (an end closed, reset, gone) waits too. A new
-//! dial from A is accepted here and its bytes kept from B, which learns of it
-//! only if the dialler still waits at the heal. Unlike a network that drops
-//! packets one way, acknowledgements still pass; namespaces do that one.
+//! **A blackhole** ([`How::Blackhole`]) is silent and one-way. No bytes flow from A to B on any connection between
+//! them, whichever side dialled (a raft stream is dialled by its receiver), while bytes still flow from B to A. Closes
+//! and resets from A to B are held back too. A new connection from A is accepted by the proxy, and reaches B only if A
+//! is still waiting at the heal. Unlike with one-way packet loss, TCP acknowledgements still pass; use network
+//! namespaces to drop them.
 //!
-//! **Slow links** ([`Effect::Slow`]) keep the order of bytes: delay, jitter,
-//! bandwidth.
+//! **Slow links** ([`Effect::Slow`]) add delay, jitter and a bandwidth limit, and preserve the order of bytes.
 //!
-//! A member's own connection to itself counts as one from and to that member.
+//! A member's connection to itself uses the link from that member to itself.
 
 mod dialler;
 mod effect;
@@ -59,20 +49,20 @@ use tokio::task::JoinHandle;
 pub use dialler::probe;
 pub use effect::{Effect, How, Slow};
 pub use observe::{Conversation, Observer, Side};
-use relay::Door;
-use table::Table;
+use relay::ProxyConfig;
+use table::ProxyTable;
 
 use crate::helper::lock;
 
-/// What all clients together are called as an end of links.
+/// The link endpoint name that stands for all clients.
 pub const CLIENTS: &str = "clients";
 
-/// An ordered link: bytes and dials from one member to another.
+/// A directed link, which carries bytes and connection attempts from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Link {
-    /// The sender; none if unknown.
+    /// The sender; `None` if unknown.
     pub from: Option<String>,
-    /// The receiver; none if unknown.
+    /// The receiver; `None` if unknown.
     pub to: Option<String>,
 }
 
@@ -85,7 +75,7 @@ impl Link {
         }
     }
 
-    /// The same link the other way.
+    /// The link in the opposite direction.
     pub fn reversed(&self) -> Self {
         Self {
             from: self.to.clone(),
@@ -101,12 +91,12 @@ impl Link {
         self.ends().contains(&Some(name))
     }
 
-    /// Whether it is between these two, either way.
+    /// Whether the link connects `a` and `b`, in either direction.
     fn joins(&self, a: &str, b: &str) -> bool {
         self.ends() == [Some(a), Some(b)] || self.ends() == [Some(b), Some(a)]
     }
 
-    /// Whether it is between this member and another one.
+    /// Whether the link connects `member` to a peer.
     fn could_join(&self, member: &str) -> bool {
         self.touches(member) && !self.touches(CLIENTS)
     }
@@ -119,48 +109,46 @@ impl fmt::Display for Link {
     }
 }
 
-/// What happened on an ordered link so far. Connections count for the
-/// direction they were dialled in, bytes for the direction they flowed in.
+/// Counters of a directed link. Connections count in the direction in which they were dialled, and bytes in the
+/// direction in which they flowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkStats {
     pub accepted: u64,
-    /// Carried connections reset by a cut.
+    /// Forwarded connections that a cut reset.
     pub reset: u64,
-    /// Connections refused because of a cut. Those to an isolated member are
-    /// refused unseen, so they count from an unknown dialler.
+    /// Connections refused because of a cut. Connections to an isolated member are refused before the dialler is
+    /// identified, so they count on the link with an unknown sender.
     pub refused: u64,
-    /// Accepted connections that found nobody listening at the member.
+    /// Accepted connections that could not be forwarded because the member was not listening.
     pub unreachable: u64,
     /// Bytes delivered to the receiver's socket.
     pub bytes: u64,
-    /// Bytes that were read in a blackhole and had to wait for its heal. The
-    /// sender's kernel holds more.
+    /// Bytes that were read during a blackhole and held until the heal. The sender's kernel buffers more.
     pub held: u64,
-    /// Bytes that a blackhole threw away.
+    /// Bytes that a lossy blackhole discarded.
     pub lost: u64,
-    /// Bytes that had to wait because the link was slow.
+    /// Bytes delayed by a slow link.
     pub slowed: u64,
 }
 
-/// Why a proxy could not be set up or changed.
+/// An error from setting up or changing a proxy.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// The member's proxy could not listen.
     #[error("the proxy of {member} cannot listen on port {port}: {source}")]
     Listen {
         member: String,
-        /// The port it was to listen on.
         port: u16,
         source: io::Error,
     },
-    /// No proxy of that name was added.
+    /// No proxy was added for this member.
     #[error("there is no proxy for a member called {0}")]
     UnknownMember(String),
-    /// A link whose ends are not both named, or none at all.
-    #[error("no fault can be put on {0}")]
+    /// The set of links is empty, or a link has an unknown endpoint.
+    #[error("cannot inject a fault into {0}")]
     NoLink(String),
-    /// A proxy of that name exists.
-    #[error("there already is a proxy in front of {0}")]
+    /// The member already has a proxy.
+    #[error("there is already a proxy in front of {0}")]
     Duplicate(String),
 }
 
@@ -176,13 +164,13 @@ impl Drop for Listener {
 ///
 /// Dropping it closes every port and every connection.
 pub struct PeerProxies {
-    table: Arc<Table>,
-    /// By member, and whether it is the one for clients.
+    table: Arc<ProxyTable>,
+    /// Keyed by member name and by whether the listener is for clients.
     listeners: Mutex<HashMap<(String, bool), Listener>>,
     observer: Arc<OnceLock<Arc<dyn Observer>>>,
 }
 
-/// An effect in force; give it to [`PeerProxies::lift`].
+/// A handle to an active effect. Pass it to [`PeerProxies::lift`] to remove the effect.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "the effect lasts until it is lifted"]
 pub struct Imposed(u64);
@@ -202,17 +190,17 @@ impl Default for PeerProxies {
 }
 
 impl PeerProxies {
-    /// Without members.
+    /// Creates an empty set of proxies.
     pub fn new() -> Self {
         Self {
-            table: Arc::new(Table::default()),
+            table: Arc::new(ProxyTable::default()),
             listeners: Mutex::default(),
             observer: Arc::default(),
         }
     }
 
-    /// Starts a member's proxy: from the port its peers know to the one it
-    /// listens on, both on 127.0.0.1. Works at any time.
+    /// Starts a member's peer proxy, from the advertised `listen_port` to the member's `target_port`, both on
+    /// 127.0.0.1. Can be called at any time.
     pub async fn add(
         &self,
         member: &str,
@@ -227,9 +215,8 @@ impl PeerProxies {
         Ok(())
     }
 
-    /// Starts the proxy between clients and a member's client port, both on
-    /// 127.0.0.1. Works at any time, also for members without
-    /// [`add`](Self::add).
+    /// Starts the proxy between clients and a member's client port, both on 127.0.0.1. Can be called at any time, with
+    /// or without [`add`](Self::add).
     pub async fn add_clients(
         &self,
         member: &str,
@@ -244,33 +231,33 @@ impl PeerProxies {
         Ok(())
     }
 
-    /// From now on this one sees the bytes of clients' new connections. There can be one; a second is left out.
+    /// Sets the observer of new client connections. Only the first call has an effect.
     pub fn observe_clients(&self, observer: Arc<dyn Observer>) {
         let _ = self.observer.set(observer);
     }
 
     fn serve(&self, member: &str, from: Option<&'static str>, port: u16, listener: TcpListener) {
-        let door = Door {
+        let proxy = ProxyConfig {
             table: Arc::clone(&self.table),
             to: member.into(),
             from,
             port,
             observer: Arc::clone(&self.observer),
         };
-        let serving = tokio::spawn(relay::serve(door, listener));
+        let serving = tokio::spawn(relay::serve(proxy, listener));
         self.listeners()
             .insert((member.into(), from.is_some()), Listener(serving));
     }
 
-    /// Stops a member's proxies and closes the connections to it. Faults of
-    /// its links are forgotten; its statistics are not.
+    /// Stops a member's proxies and closes the connections to it. Removes the faults on its links but keeps their
+    /// statistics.
     pub fn remove(&self, member: &str) {
         self.listeners().retain(|(name, _), _| name != member);
         self.table.remove(member);
     }
 
-    /// Says which process the member runs as from now on. Call it right after
-    /// every start: until then its connections have an unknown dialler.
+    /// Records a member's current pid. Call it right after every start; until then, connections from the member have an
+    /// unknown dialler.
     pub fn register(&self, member: &str, pid: i32) -> Result<(), NetworkError> {
         if self.table.register(member, pid) {
             Ok(())
@@ -279,76 +266,72 @@ impl PeerProxies {
         }
     }
 
-    /// Cuts the member off from all others. Once this resolves, every
-    /// connection from and to it has been reset, and no byte passes until the
-    /// matching [`heal`](Self::heal). The cut is in force from the first poll.
-    /// With [`NetworkError::UnknownMember`] nothing is cut.
+    /// Isolates a member from all its peers. Once this resolves, all its peer connections have been reset, and no bytes
+    /// pass until the matching [`heal`](Self::heal). The cut takes effect at the first poll.
+    /// Fails with [`NetworkError::UnknownMember`], in which case nothing is cut.
     pub async fn cut(&self, member: &str) -> Result<(), NetworkError> {
-        self.known(member)?;
-        table::gone(self.table.cut_member(member)).await;
+        self.check_member(member)?;
+        table::wait_closed(self.table.cut_member(member)).await;
         Ok(())
     }
 
-    /// Takes back one [`cut`](Self::cut). Nothing happens if there is none.
+    /// Undoes one [`cut`](Self::cut), if there is any.
     pub fn heal(&self, member: &str) {
         self.table.heal_member(member);
     }
 
-    /// Puts an effect on these links. Once this resolves, every connection that
-    /// it ends is closed, and no byte passes by the rules of before. It is in
-    /// force from the first poll; if the wait is cancelled, only
-    /// [`heal_all`](Self::heal_all) takes it back.
-    /// Fails with [`NetworkError::UnknownMember`], [`NetworkError::NoLink`]; then nothing is changed.
+    /// Applies an effect to these links. Once this resolves, the connections that it resets are closed, and all bytes
+    /// follow the new rules. It takes effect at the first poll; if the future is then dropped, only
+    /// [`heal_all`](Self::heal_all) removes the effect.
+    /// Fails with [`NetworkError::UnknownMember`] or [`NetworkError::NoLink`], in which case nothing is changed.
     pub async fn impose(
         &self,
         effect: Effect,
         links: BTreeSet<Link>,
     ) -> Result<Imposed, NetworkError> {
-        self.all_known(&links)?;
+        self.check_links(&links)?;
         let (id, severed) = self.table.impose(effect, links);
-        table::gone(severed).await;
+        table::wait_closed(severed).await;
         Ok(Imposed(id))
     }
 
-    /// Takes an effect back. What other effects and cuts do to the same links
-    /// stays.
+    /// Removes an effect. Other effects and cuts on the same links stay active.
     pub fn lift(&self, imposed: Imposed) {
         self.table.lift(imposed.0);
     }
 
-    /// Resets the connections that these links have now, both ways, once; new
-    /// ones are carried.
+    /// Resets the current connections of these links, in both directions. New connections are not affected.
     pub async fn drop_connections(&self, links: &BTreeSet<Link>) -> Result<(), NetworkError> {
-        self.all_known(links)?;
-        table::gone(self.table.drop_connections(links)).await;
+        self.check_links(links)?;
+        table::wait_closed(self.table.drop_connections(links)).await;
         Ok(())
     }
 
-    /// Takes back every cut and effect there is.
+    /// Removes all cuts and effects.
     pub fn heal_all(&self) {
         self.table.heal_all();
     }
 
-    /// What happened so far, by ordered link.
+    /// The counters of each directed link.
     pub fn stats(&self) -> BTreeMap<Link, LinkStats> {
         self.table.stats()
     }
 
-    fn all_known(&self, links: &BTreeSet<Link>) -> Result<(), NetworkError> {
+    fn check_links(&self, links: &BTreeSet<Link>) -> Result<(), NetworkError> {
         if links.is_empty() {
-            return Err(NetworkError::NoLink("no link".into()));
+            return Err(NetworkError::NoLink("an empty set of links".into()));
         }
         for link in links {
             let (Some(from), Some(to)) = (&link.from, &link.to) else {
                 return Err(NetworkError::NoLink(link.to_string()));
             };
-            self.known(from)?;
-            self.known(to)?;
+            self.check_member(from)?;
+            self.check_member(to)?;
         }
         Ok(())
     }
 
-    fn known(&self, member: &str) -> Result<(), NetworkError> {
+    fn check_member(&self, member: &str) -> Result<(), NetworkError> {
         if self.table.knows(member) {
             Ok(())
         } else {
@@ -362,10 +345,11 @@ impl PeerProxies {
 }
 
 async fn listen(member: &str, port: u16) -> Result<TcpListener, NetworkError> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
-    listener.map_err(|source| NetworkError::Listen {
-        member: member.into(),
-        port,
-        source,
-    })
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+        .await
+        .map_err(|source| NetworkError::Listen {
+            member: member.into(),
+            port,
+            source,
+        })
 }

@@ -4,21 +4,21 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Who sent something.
+/// The sender of observed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Client,
     Member,
 }
 
-/// Observes every connection of a client. It changes none of them.
+/// Observes every client connection without modifying it.
 pub trait Observer: Send + Sync {
     fn connected(&self, member: &str) -> Arc<dyn Conversation>;
 }
 
-/// One connection. It is dropped when the connection is over.
+/// Observes one connection, and is dropped when the connection closes.
 pub trait Conversation: Send + Sync {
-    /// The bytes go on when this is done.
+    /// The proxy forwards the bytes after the returned future completes.
     fn observe<'a>(
         &'a self,
         from: Side,
@@ -26,5 +26,5 @@ pub trait Conversation: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 }
 
-/// One direction of a conversation.
+/// The observer of one direction of a connection.
 pub(super) type Observed = (Arc<dyn Conversation>, Side);

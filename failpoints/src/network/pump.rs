@@ -11,20 +11,20 @@ use tokio::time::{Instant, sleep_until};
 use super::Link;
 use super::effect::Slow;
 use super::observe::Observed;
-use super::wire::{Rules, Wire};
+use super::wire::{LinkRules, LinkState};
 
-/// Read at once, and kept back by a hold: beyond that the sender waits.
+/// The read size, and the most that a blackhole holds before the sender blocks.
 const BUFFER: usize = 64 * 1024;
 
-/// Under way on a slow link, per connection and direction.
-const UNDER_WAY_MAX: usize = 4 << 20;
+/// The maximum bytes in flight on a slow link, per connection and direction.
+const MAX_IN_FLIGHT: usize = 4 << 20;
 
-/// Why a connection is to be reset.
+/// The reason for resetting a connection.
 #[derive(Debug)]
-pub(super) enum End {
-    /// One end is gone, and the other may know.
+pub(super) enum ResetReason {
+    /// One end has failed, and the link allows the other end to notice.
     Broken,
-    /// Bytes of it were lost, and it would go on behind the hole.
+    /// Bytes were lost, so the stream would continue after a gap.
     Torn,
 }
 
@@ -34,22 +34,21 @@ struct Chunk {
     due: Instant,
 }
 
-/// Carries bytes from one socket to the other.
+/// Copies bytes from one socket to the other.
 ///
-/// A close travels as bytes do: that an end is closed or gone reaches the
-/// other only while the link towards it passes.
+/// A close or reset is treated like data: it reaches the other end only while the link in that direction is open.
 pub(super) struct Pump<'a> {
     from: ReadHalf<'a>,
     to: WriteHalf<'a>,
     link: &'a Link,
-    wire: &'a Wire,
-    back: &'a Wire,
-    changes: watch::Receiver<Rules>,
-    /// What could not be sent yet, oldest first.
+    wire: &'a LinkState,
+    back: &'a LinkState,
+    changes: watch::Receiver<LinkRules>,
+    /// Chunks waiting to be sent, oldest first.
     queue: VecDeque<Chunk>,
     queued: usize,
     last_due: Instant,
-    /// Chunks that this slowness has seen.
+    /// The current slowdown. `number` counts the chunks that it has delayed.
     slow: Slow,
     number: u64,
     ended: bool,
@@ -60,8 +59,8 @@ impl<'a> Pump<'a> {
     pub(super) fn new(
         (from, to): (ReadHalf<'a>, WriteHalf<'a>),
         link: &'a Link,
-        wire: &'a Wire,
-        back: &'a Wire,
+        wire: &'a LinkState,
+        back: &'a LinkState,
     ) -> Self {
         Self {
             from,
@@ -80,16 +79,16 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// To the direction's end: the other may go on when this one is closed. An observer that reads what is sent does so
-    /// first.
-    pub(super) async fn run(mut self, observed: Option<Observed>) -> Result<(), End> {
+    /// Runs until this direction closes; the opposite direction may continue. The observer, if any, sees each chunk
+    /// before it is forwarded.
+    pub(super) async fn run(mut self, observed: Option<Observed>) -> Result<(), ResetReason> {
         let mut buffer = vec![0; BUFFER];
         loop {
             let rules = *self.changes.borrow_and_update();
             if rules.loses() {
                 self.lose();
             } else if rules.passes() && self.torn {
-                return Err(End::Torn);
+                return Err(ResetReason::Torn);
             } else if rules.passes() && self.ended && self.queue.is_empty() {
                 return match self.to.shutdown().await {
                     Ok(()) => Ok(()),
@@ -98,7 +97,7 @@ impl<'a> Pump<'a> {
             }
             let due = self.due(&rules);
             let now = due.is_some_and(|due| due <= Instant::now());
-            let room = self.room(&rules);
+            let read_limit = self.read_limit(&rules);
             tokio::select! {
                 biased;
                 _ = self.changes.changed() => {}
@@ -108,7 +107,7 @@ impl<'a> Pump<'a> {
                     }
                 }
                 () = sleep_until(due.unwrap_or(self.last_due)), if due.is_some() && !now => {}
-                read = self.from.read(&mut buffer[..room]), if room > 0 => match read {
+                read = self.from.read(&mut buffer[..read_limit]), if read_limit > 0 => match read {
                     Ok(0) => self.end(),
                     Ok(read) => {
                         if let Some((conversation, side)) = &observed {
@@ -120,32 +119,32 @@ impl<'a> Pump<'a> {
                     }
                     Err(_) => {
                         self.wire.passing().await;
-                        return Err(End::Broken);
+                        return Err(ResetReason::Broken);
                     }
                 },
             }
         }
     }
 
-    /// That is news for the sender, and comes from the receiver.
-    async fn receiver_is_gone(&self) -> Result<(), End> {
+    /// Reports the receiver's failure to the sender once the reverse link is open.
+    async fn receiver_is_gone(&self) -> Result<(), ResetReason> {
         self.back.passing().await;
-        Err(End::Broken)
+        Err(ResetReason::Broken)
     }
 
-    /// When the next bytes may be sent; none if there are none, or none may.
-    fn due(&self, rules: &Rules) -> Option<Instant> {
+    /// The time at which the next chunk may be sent; `None` if the queue is empty or the link is blocked.
+    fn due(&self, rules: &LinkRules) -> Option<Instant> {
         let front = self.queue.front().filter(|_| rules.passes())?;
         Some(if rules.slow.is_slow() {
             front.due
         } else {
-            // Healed: nothing waits any longer.
+            // The slowdown was healed, so queued chunks are due immediately.
             Instant::now()
         })
     }
 
-    /// How many bytes to read at most; 0 for none.
-    fn room(&self, rules: &Rules) -> usize {
+    /// The maximum number of bytes to read now; 0 pauses reading.
+    fn read_limit(&self, rules: &LinkRules) -> usize {
         if self.ended {
             0
         } else if rules.loses() {
@@ -155,17 +154,17 @@ impl<'a> Pump<'a> {
         } else {
             let slow = rules.slow;
             let Some(rate) = slow.bytes_per_second else {
-                return if self.queued < UNDER_WAY_MAX {
+                return if self.queued < MAX_IN_FLIGHT {
                     BUFFER
                 } else {
                     0
                 };
             };
-            // What is on the way for as long as it takes, and a little more;
-            // in chunks of 20 ms, so that connections share the link evenly.
+            // Buffer slightly more than the bandwidth-delay product. Read 20 ms of data at a time, so that connections
+            // share the link evenly.
             let seconds = (slow.delay_us + slow.jitter_us) as f64 / 1e6 + 0.1;
-            let under_way = (rate as f64 * seconds) as usize;
-            if self.queued < under_way.clamp(1, UNDER_WAY_MAX) {
+            let in_flight = (rate as f64 * seconds) as usize;
+            if self.queued < in_flight.clamp(1, MAX_IN_FLIGHT) {
                 usize::try_from(rate / 50).map_or(BUFFER, |chunk| chunk.clamp(64, BUFFER))
             } else {
                 0
@@ -186,7 +185,7 @@ impl<'a> Pump<'a> {
         self.queue.clear();
     }
 
-    /// Sends what was read, as far as it may be sent now, and queues the rest.
+    /// Sends as many of `bytes` as the link's faults allow now, and queues the rest.
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         let rules = self.wire.rules.borrow();
         if rules.loses() {
@@ -228,7 +227,7 @@ impl<'a> Pump<'a> {
         Ok(())
     }
 
-    /// Sends what is due, as far as the socket takes it.
+    /// Sends the queued chunks that are due, until the socket would block.
     fn send(&mut self) -> io::Result<()> {
         let rules = self.wire.rules.borrow();
         let now = Instant::now();

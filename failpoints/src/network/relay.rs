@@ -10,43 +10,43 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::observe::{Observer, Side};
-use super::pump::{End, Pump};
-use super::table::{Entry, Table};
-use super::wire::Wire;
+use super::pump::{Pump, ResetReason};
+use super::table::{ConnectionEntry, ProxyTable};
+use super::wire::LinkState;
 use super::{Link, dialler};
 
-/// How long a member (paused, say, with its backlog full) may take to accept.
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout for connecting to a member, which may be paused with a full backlog.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a dial in a blackhole is looked at: its dialler may have given up.
-const GIVEN_UP_PERIOD: Duration = Duration::from_millis(50);
+/// How often to check whether the dialler of a blackholed connection has given up.
+const DIALLER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Connections carried at a time, per proxy; more wait in the backlog. A
-/// connection takes two descriptors, and 1024 is a usual limit.
+/// The maximum number of concurrent connections per proxy; more wait in the backlog. Each takes two file descriptors,
+/// and 1024 is a common limit.
 const CONNECTIONS_MAX: usize = 400;
 
-/// Where a proxy's connections go.
+/// The configuration of one proxy listener.
 #[derive(Clone)]
-pub(super) struct Door {
-    pub(super) table: Arc<Table>,
+pub(super) struct ProxyConfig {
+    pub(super) table: Arc<ProxyTable>,
     pub(super) to: String,
-    /// The dialler of all connections; none if each one's is to be found.
+    /// The dialler of all connections; `None` if it must be identified per connection.
     pub(super) from: Option<&'static str>,
     pub(super) port: u16,
-    /// Who sees clients' connections, once there is somebody.
+    /// The observer of client connections, once one is set.
     pub(super) observer: Arc<OnceLock<Arc<dyn Observer>>>,
 }
 
-/// Accepts until aborted; the connections end with it.
-pub(super) async fn serve(door: Door, listener: TcpListener) {
+/// Accepts connections until the task is aborted, which also closes them.
+pub(super) async fn serve(proxy: ProxyConfig, listener: TcpListener) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
-                    connections.spawn(carry(door.clone(), stream));
+                    connections.spawn(forward(proxy.clone(), stream));
                 }
-                // Out of descriptors, or a connection that is gone already.
+                // Out of file descriptors, or the connection has already closed.
                 Err(_) => sleep(Duration::from_millis(10)).await,
             },
             Some(_) = connections.join_next() => {}
@@ -54,19 +54,19 @@ pub(super) async fn serve(door: Door, listener: TcpListener) {
     }
 }
 
-async fn carry(door: Door, dialler: TcpStream) {
-    let Door { table, to, .. } = &door;
+async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
+    let ProxyConfig { table, to, .. } = &proxy;
     let towards = |from: Option<&str>| Link {
         from: from.map(Into::into),
         to: Some(to.clone()),
     };
-    let Some(mut entry) = table.enter(door.from, to) else {
-        table.wire(towards(door.from)).refused.one();
+    let Some(mut entry) = table.enter(proxy.from, to) else {
+        table.wire(towards(proxy.from)).refused.increment();
         reset(dialler);
         return;
     };
     let identified = async {
-        if let Some(from) = door.from {
+        if let Some(from) = proxy.from {
             return Some(from.into());
         }
         let (source, listener) = (dialler.peer_addr().ok()?, dialler.local_addr().ok()?);
@@ -75,26 +75,26 @@ async fn carry(door: Door, dialler: TcpStream) {
     let from = tokio::select! {
         biased;
         () = entry.severed() => {
-            table.wire(towards(door.from)).refused.one();
+            table.wire(towards(proxy.from)).refused.increment();
             reset(dialler);
             return;
         }
         from = identified => from,
     };
-    let there = towards(from.as_deref());
-    let back = there.reversed();
-    let (there_wire, back_wire) = (table.wire(there.clone()), table.wire(back.clone()));
+    let outbound = towards(from.as_deref());
+    let back = outbound.reversed();
+    let (outbound_wire, back_wire) = (table.wire(outbound.clone()), table.wire(back.clone()));
     let route = Route {
-        port: door.port,
-        there: (&there, &there_wire),
+        port: proxy.port,
+        outbound: (&outbound, &outbound_wire),
         back: (&back, &back_wire),
-        observer: door.observer.get().filter(|_| door.from.is_some()),
+        observer: proxy.observer.get().filter(|_| proxy.from.is_some()),
     };
     if entry.identify(from) {
-        there_wire.accepted.one();
+        outbound_wire.accepted.increment();
         route.connect_and_relay(&mut entry, dialler).await;
     } else {
-        there_wire.refused.one();
+        outbound_wire.refused.increment();
         reset(dialler);
     }
     drop(entry);
@@ -102,17 +102,17 @@ async fn carry(door: Door, dialler: TcpStream) {
 
 struct Route<'a> {
     port: u16,
-    there: (&'a Link, &'a Wire),
-    back: (&'a Link, &'a Wire),
+    outbound: (&'a Link, &'a LinkState),
+    back: (&'a Link, &'a LinkState),
     observer: Option<&'a Arc<dyn Observer>>,
 }
 
 impl Route<'_> {
-    async fn connect_and_relay(&self, entry: &mut Entry, mut dialler: TcpStream) {
+    async fn connect_and_relay(&self, entry: &mut ConnectionEntry, mut dialler: TcpStream) {
         let connected = tokio::select! {
             biased;
             () = entry.severed() => {
-                self.there.1.reset.one();
+                self.outbound.1.reset.increment();
                 reset(dialler);
                 return;
             }
@@ -124,45 +124,43 @@ impl Route<'_> {
         };
         let ended = tokio::select! {
             biased;
-            () = entry.severed() => Err(End::Torn),
+            () = entry.severed() => Err(ResetReason::Torn),
             ended = self.relay(&mut dialler, &mut target) => ended,
         };
-        if let Err(End::Torn) = ended {
-            self.there.1.reset.one();
+        if let Err(ResetReason::Torn) = ended {
+            self.outbound.1.reset.increment();
         }
-        // One end's reset becomes the other's.
+        // Propagate a reset from one end to the other.
         if ended.is_err() {
             reset(dialler);
             reset(target);
         }
     }
 
-    /// The connection to the member, once the dialler's first packet would
-    /// reach it; none if there is to be none.
+    /// Connects to the member once the link would deliver the dialler's first packet; `None` if the attempt fails.
     async fn connect(&self, dialler: &TcpStream) -> Option<TcpStream> {
-        self.knock(dialler).await?;
+        self.wait_for_link(dialler).await?;
         let connect = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
-        match timeout(CONNECT_LIMIT, connect).await {
+        match timeout(CONNECT_TIMEOUT, connect).await {
             Ok(Ok(target)) => Some(target),
             _ => {
-                self.there.1.unreachable.one();
+                self.outbound.1.unreachable.increment();
                 self.back.1.passing().await;
                 None
             }
         }
     }
 
-    /// Keeps a dial waiting while the link towards the member is a blackhole.
-    /// None if the dialler gave up: nothing of it may arrive long after; or if
-    /// bytes were lost.
-    async fn knock(&self, dialler: &TcpStream) -> Option<()> {
-        let wire = self.there.1;
+    /// Holds a new connection while the link to the member is a blackhole. Returns `None` if bytes were lost, or if the
+    /// dialler gave up, since its data must not arrive long afterwards.
+    async fn wait_for_link(&self, dialler: &TcpStream) -> Option<()> {
+        let wire = self.outbound.1;
         let mut changes = wire.rules.subscribe();
         let mut torn = false;
         loop {
             let rules = *changes.borrow_and_update();
             if rules.passes() && torn {
-                wire.reset.one();
+                wire.reset.increment();
                 return None;
             } else if rules.passes() {
                 return Some(());
@@ -180,32 +178,40 @@ impl Route<'_> {
             {
                 return None;
             }
-            let _ = timeout(GIVEN_UP_PERIOD, changes.changed()).await;
+            let _ = timeout(DIALLER_POLL_INTERVAL, changes.changed()).await;
         }
     }
 
-    async fn relay(&self, dialler: &mut TcpStream, target: &mut TcpStream) -> Result<(), End> {
-        // Both are hints; a socket that is gone says so when it is read.
+    async fn relay(
+        &self,
+        dialler: &mut TcpStream,
+        target: &mut TcpStream,
+    ) -> Result<(), ResetReason> {
+        // TCP_NODELAY is optional, and the next read detects a closed socket.
         let _ = dialler.set_nodelay(true);
         let _ = target.set_nodelay(true);
         let (from_dialler, to_dialler) = dialler.split();
         let (from_target, to_target) = target.split();
-        let ((there, there_wire), (back, back_wire)) = (self.there, self.back);
-        let member = there.to.as_deref().unwrap_or_default();
+        let ((outbound, outbound_wire), (back, back_wire)) = (self.outbound, self.back);
+        let member = outbound.to.as_deref().unwrap_or_default();
         let conversation = self.observer.map(|observer| observer.connected(member));
         let observed = |side| Some((conversation.clone()?, side));
         tokio::try_join!(
-            Pump::new((from_dialler, to_target), there, there_wire, back_wire)
-                .run(observed(Side::Client)),
-            Pump::new((from_target, to_dialler), back, back_wire, there_wire)
+            Pump::new(
+                (from_dialler, to_target),
+                outbound,
+                outbound_wire,
+                back_wire
+            )
+            .run(observed(Side::Client)),
+            Pump::new((from_target, to_dialler), back, back_wire, outbound_wire)
                 .run(observed(Side::Member)),
         )?;
         Ok(())
     }
 }
 
-/// Closes with a reset: what is queued is thrown away, and the other end
-/// learns at once.
+/// Closes with a TCP reset, which discards queued data and notifies the other end immediately.
 fn reset(stream: TcpStream) {
     let _ = stream.set_zero_linger();
 }

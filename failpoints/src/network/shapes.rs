@@ -1,16 +1,15 @@
-//! Shapes of partitions: which ordered links a fault is put on.
+//! Partition shapes, each computed as the set of directed links to cut.
 //!
-//! All are plain functions of names. Names that occur twice count once; links
-//! from a member to itself are never among them.
+//! These are pure functions of member names. Duplicate names count once, and links from a member to itself are never
+//! included.
 //!
-//! Sources: the shapes are Jepsen's (`jepsen.nemesis`: `bisect`, `bridge`,
-//! `majorities-ring`), by their common names.
+//! Sources: the shapes are Jepsen's (`jepsen.nemesis`: `bisect`, `bridge`, `majorities-ring`), under their usual names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Link;
 
-/// Every link from one of these to one of those.
+/// All links from a member of `from` to a member of `to`.
 pub fn one_way<A: AsRef<str>, B: AsRef<str>>(from: &[A], to: &[B]) -> BTreeSet<Link> {
     from.iter()
         .flat_map(|from| to.iter().map(move |to| (from.as_ref(), to.as_ref())))
@@ -19,39 +18,44 @@ pub fn one_way<A: AsRef<str>, B: AsRef<str>>(from: &[A], to: &[B]) -> BTreeSet<L
         .collect()
 }
 
-/// Every link between one of these and one of those, both ways.
+/// All links between two groups, in both directions.
 pub fn between<A: AsRef<str>, B: AsRef<str>>(these: &[A], those: &[B]) -> BTreeSet<Link> {
     let mut links = one_way(these, those);
     links.extend(one_way(those, these));
     links
 }
 
-/// These on one side, all others on the other.
+/// All links between `side` and the remaining members.
 pub fn halves<A: AsRef<str>, B: AsRef<str>>(members: &[A], side: &[B]) -> BTreeSet<Link> {
     let here: BTreeSet<_> = side.iter().map(AsRef::as_ref).collect();
-    let others: Vec<_> = members.iter().map(AsRef::as_ref).collect();
-    let others: Vec<_> = others.into_iter().filter(|m| !here.contains(m)).collect();
+    let others: Vec<_> = members
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|m| !here.contains(m))
+        .collect();
     between(side, &others)
 }
 
-/// The smaller half of these, the first ones: one of three, two of five.
+/// The largest minority, taken from the front: one of three members, two of five.
 pub fn minority<M: AsRef<str>>(members: &[M]) -> &[M] {
     &members[..members.len().saturating_sub(1) / 2]
 }
 
-/// Two halves that see each other only through `joint`, which sees all. The
-/// others are divided in the order given.
+/// Two halves that are connected only through `joint`, which reaches every member. The other members are split in the
+/// order given.
 pub fn bridge<M: AsRef<str>>(members: &[M], joint: &str) -> BTreeSet<Link> {
-    let others: Vec<_> = members.iter().map(AsRef::as_ref).collect();
-    let others: Vec<_> = others.into_iter().filter(|m| *m != joint).collect();
+    let others: Vec<_> = members
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|m| *m != joint)
+        .collect();
     let (left, right) = others.split_at(others.len() / 2);
     between(left, right)
 }
 
-/// Every member sees a majority, and no two see the same one: in a ring, in
-/// the order given, each sees its nearest neighbours alone. Three members have
-/// no such ring with links that work both ways (each would see all): there
-/// each one receives from itself and the one before it, so that links work one way.
+/// Every member sees a majority, and no two see the same one: the members form a ring in the order given, and each sees
+/// only its nearest neighbours. With three members and two-way links everyone would see everyone, so the links are
+/// one-way instead: each member receives only from itself and its predecessor.
 pub fn ring<M: AsRef<str>>(members: &[M]) -> BTreeSet<Link> {
     let names: Vec<_> = members.iter().map(AsRef::as_ref).collect();
     let count = names.len();
@@ -72,7 +76,7 @@ pub fn ring<M: AsRef<str>>(members: &[M]) -> BTreeSet<Link> {
     links
 }
 
-/// The senders that reach each member through the links that are left, itself included.
+/// For each member, the senders that can still reach it directly despite `cut`, including itself.
 pub fn receivers<M: AsRef<str>>(
     members: &[M],
     cut: &BTreeSet<Link>,

@@ -1,7 +1,7 @@
 //! The state that all proxies share: members, cuts, effects, connections, links.
 //!
-//! One lock covers cuts and connections, so that no connection slips in
-//! between the moment a cut starts and the moment it looks for what to reset.
+//! One lock covers cuts and connections, so that no connection is added between the start of a cut and its search for
+//! connections to reset.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,22 +9,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc;
 
 use super::effect::{Effect, How};
-use super::wire::{Rules, Wire};
+use super::wire::{LinkRules, LinkState};
 use super::{CLIENTS, Link, LinkStats};
 
-/// A way to reset a connection: say so, then wait until the other side, which
-/// outlives the sockets, is dropped.
-type Sever = mpsc::Sender<()>;
+/// A handle for resetting a connection: send to it, then wait until the receiver is dropped, which happens after the
+/// sockets are closed.
+type ResetHandle = mpsc::Sender<()>;
 
 struct Connection {
     from: Option<String>,
     to: String,
-    sever: Sever,
+    sever: ResetHandle,
 }
 
 #[derive(Default)]
 struct State {
-    /// Each member's process, once known.
+    /// Each member's pid, once registered.
     members: HashMap<String, Option<i32>>,
     /// Members with a proxy in front of their client port.
     served: BTreeSet<String>,
@@ -32,12 +32,12 @@ struct State {
     effects: BTreeMap<u64, (Effect, BTreeSet<Link>)>,
     connections: HashMap<u64, Connection>,
     last_id: u64,
-    wires: BTreeMap<Link, Arc<Wire>>,
+    wires: BTreeMap<Link, Arc<LinkState>>,
 }
 
 impl State {
     fn is_cut(&self, from: Option<&str>, to: &str) -> bool {
-        // A member that is cut off is so from its peers.
+        // An isolated member is cut off from its peers, but not from clients.
         if from != Some(CLIENTS) && self.cut_members.contains_key(to) {
             return true;
         }
@@ -57,10 +57,10 @@ impl State {
             .flat_map(|(_, links)| links)
     }
 
-    /// What all effects on this link come to. One whose other end is unknown
-    /// is a blackhole while it could be meant, and never slow.
-    fn rules(&self, link: &Link) -> Rules {
-        let meant = |effect: &Effect, named: &Link| match (&link.from, &link.to) {
+    /// Combines all effects on a link. If one endpoint is unknown, every blackhole that could apply does apply, and no
+    /// slowdown does.
+    fn rules(&self, link: &Link) -> LinkRules {
+        let applies = |effect: &Effect, named: &Link| match (&link.from, &link.to) {
             (Some(_), Some(_)) => named == link,
             (None, to) => {
                 named.to == *to
@@ -74,8 +74,10 @@ impl State {
             }
         };
         let all = self.effects.values();
-        let here = all.filter(|(effect, links)| links.iter().any(|named| meant(effect, named)));
-        here.fold(Rules::default(), |rules, (effect, _)| rules.and(*effect))
+        let here = all.filter(|(effect, links)| links.iter().any(|named| applies(effect, named)));
+        here.fold(LinkRules::default(), |rules, (effect, _)| {
+            rules.and(*effect)
+        })
     }
 
     fn enforce(&self) {
@@ -84,28 +86,28 @@ impl State {
         }
     }
 
-    /// Ends every connection that `ends` selects.
-    fn sever(&self, ends: impl Fn(&Connection) -> bool) -> Vec<Sever> {
+    /// Resets every connection that `selects` selects.
+    fn sever(&self, selects: impl Fn(&Connection) -> bool) -> Vec<ResetHandle> {
         self.connections
             .values()
-            .filter(|connection| ends(connection))
+            .filter(|connection| selects(connection))
             .map(|connection| {
-                // A full queue has been reported before.
+                // If the channel is full, a reset was already requested.
                 let _ = connection.sever.try_send(());
                 connection.sever.clone()
             })
             .collect()
     }
 
-    fn sever_cut(&self) -> Vec<Sever> {
+    fn sever_cut(&self) -> Vec<ResetHandle> {
         self.sever(|connection| self.is_cut(connection.from.as_deref(), &connection.to))
     }
 
-    fn wire(&mut self, link: Link) -> Arc<Wire> {
+    fn wire(&mut self, link: Link) -> Arc<LinkState> {
         if let Some(wire) = self.wires.get(&link) {
             return Arc::clone(wire);
         }
-        let wire = Arc::new(Wire::default());
+        let wire = Arc::new(LinkState::default());
         wire.set(self.rules(&link));
         self.wires.insert(link, Arc::clone(&wire));
         wire
@@ -118,16 +120,16 @@ impl State {
 }
 
 /// Waits until all these connections are closed.
-pub(super) async fn gone(severed: Vec<Sever>) {
+pub(super) async fn wait_closed(severed: Vec<ResetHandle>) {
     for connection in severed {
         connection.closed().await;
     }
 }
 
 #[derive(Default)]
-pub(super) struct Table(Mutex<State>);
+pub(super) struct ProxyTable(Mutex<State>);
 
-impl Table {
+impl ProxyTable {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -141,7 +143,7 @@ impl Table {
         new
     }
 
-    /// Whether the member had no proxy for clients yet.
+    /// Records a member's client proxy. Returns false if it already had one.
     pub(super) fn serve(&self, member: &str) -> bool {
         self.lock().served.insert(member.into())
     }
@@ -165,13 +167,13 @@ impl Table {
             || (name == CLIENTS && !state.served.is_empty())
     }
 
-    /// Whether the member is known.
+    /// Records a member's pid. Returns false if the member is unknown.
     pub(super) fn register(&self, member: &str, pid: i32) -> bool {
         let mut state = self.lock();
         if !state.members.contains_key(member) {
             return false;
         }
-        // A pid that was given out again is no longer its last owner's.
+        // A reused pid no longer belongs to its previous owner.
         for (name, known) in &mut state.members {
             if name == member {
                 *known = Some(pid);
@@ -188,7 +190,7 @@ impl Table {
         state.members.iter().filter_map(known).collect()
     }
 
-    pub(super) fn cut_member(&self, member: &str) -> Vec<Sever> {
+    pub(super) fn cut_member(&self, member: &str) -> Vec<ResetHandle> {
         let mut state = self.lock();
         *state.cut_members.entry(member.into()).or_default() += 1;
         state.sever_cut()
@@ -204,8 +206,8 @@ impl Table {
         }
     }
 
-    /// Puts an effect in force, under a number to take it back by.
-    pub(super) fn impose(&self, effect: Effect, links: BTreeSet<Link>) -> (u64, Vec<Sever>) {
+    /// Activates an effect. Returns an ID for lifting it, and the connections that it resets.
+    pub(super) fn impose(&self, effect: Effect, links: BTreeSet<Link>) -> (u64, Vec<ResetHandle>) {
         let mut state = self.lock();
         let id = state.next_id();
         state.effects.insert(id, (effect, links));
@@ -220,7 +222,7 @@ impl Table {
         }
     }
 
-    pub(super) fn drop_connections(&self, links: &BTreeSet<Link>) -> Vec<Sever> {
+    pub(super) fn drop_connections(&self, links: &BTreeSet<Link>) -> Vec<ResetHandle> {
         let state = self.lock();
         state.sever(|connection| match &connection.from {
             Some(from) => links.iter().any(|link| link.joins(from, &connection.to)),
@@ -237,13 +239,13 @@ impl Table {
 
     pub(super) fn stats(&self) -> BTreeMap<Link, LinkStats> {
         let state = self.lock();
-        let read = |(link, wire): (&Link, &Arc<Wire>)| (link.clone(), wire.read());
+        let read = |(link, wire): (&Link, &Arc<LinkState>)| (link.clone(), wire.read());
         state.wires.iter().map(read).collect()
     }
 
-    /// Enters a connection, dialled by `from` if that is known already, unless
-    /// whoever it is cannot reach this member.
-    pub(super) fn enter(self: &Arc<Self>, from: Option<&str>, to: &str) -> Option<Entry> {
+    /// Registers a new connection to member `to`, from `from` if the dialler is already known. Returns `None` if a cut
+    /// refuses the connection regardless of who dialled.
+    pub(super) fn enter(self: &Arc<Self>, from: Option<&str>, to: &str) -> Option<ConnectionEntry> {
         let mut state = self.lock();
         let refused = match from {
             Some(_) => state.is_cut(from, to),
@@ -260,34 +262,33 @@ impl Table {
             sever,
         };
         state.connections.insert(id, connection);
-        Some(Entry {
+        Some(ConnectionEntry {
             table: Arc::clone(self),
             id,
             severed,
         })
     }
 
-    pub(super) fn wire(&self, link: Link) -> Arc<Wire> {
+    pub(super) fn wire(&self, link: Link) -> Arc<LinkState> {
         self.lock().wire(link)
     }
 }
 
-/// A connection's line in the table. Drop it after the sockets: a cut waits
-/// for that.
-pub(super) struct Entry {
-    table: Arc<Table>,
+/// A connection's registration in the table. Drop it after the sockets, because a cut waits for the drop.
+pub(super) struct ConnectionEntry {
+    table: Arc<ProxyTable>,
     id: u64,
     severed: mpsc::Receiver<()>,
 }
 
-impl Entry {
-    /// Resolves when a cut wants the connection reset.
+impl ConnectionEntry {
+    /// Resolves when a cut requires the connection to be reset.
     pub(super) async fn severed(&mut self) {
         // The table holds the sender for as long as the entry lives.
         let _ = self.severed.recv().await;
     }
 
-    /// Says who dialled, as far as is known; false if that link is cut.
+    /// Records the dialler, if known. Returns false if the resulting link is cut.
     pub(super) fn identify(&self, from: Option<String>) -> bool {
         let mut state = self.table.lock();
         let Some(connection) = state.connections.get_mut(&self.id) else {
@@ -299,7 +300,7 @@ impl Entry {
     }
 }
 
-impl Drop for Entry {
+impl Drop for ConnectionEntry {
     fn drop(&mut self) {
         self.table.lock().connections.remove(&self.id);
     }

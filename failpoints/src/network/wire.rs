@@ -1,5 +1,4 @@
-//! One ordered link as its connections see it: what holds on it now, and what
-//! was counted.
+//! The state of one directed link: its active faults and its counters.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,16 +11,16 @@ use super::LinkStats;
 use super::effect::{Effect, How, Slow};
 use crate::helper::lock;
 
-/// What all effects on one ordered link come to.
+/// The combination of all effects on one directed link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Rules {
+pub(super) struct LinkRules {
     held: bool,
     lost: bool,
     pub(super) slow: Slow,
 }
 
-impl Rules {
-    /// With one effect more. Resets have no rule: they end connections.
+impl LinkRules {
+    /// Adds an effect. Resets are not rules: they close connections instead.
     pub(super) fn and(mut self, effect: Effect) -> Self {
         match effect {
             Effect::Cut(How::Blackhole) => self.held = true,
@@ -37,20 +36,20 @@ impl Rules {
         !self.held && !self.lost
     }
 
-    /// Whether bytes are thrown away.
+    /// Whether bytes are discarded.
     pub(super) fn loses(&self) -> bool {
         self.lost
     }
 }
 
-/// An ordered link, shared by all its connections.
+/// A directed link, shared by all its connections.
 ///
-/// A sender delivers while it borrows the rules, and changing them waits for
-/// borrowers. So once a change is made, no byte passes by the old rules.
+/// A sender borrows the rules while it delivers bytes, and a change waits for all borrowers. So once a change returns,
+/// no more bytes pass under the old rules.
 #[derive(Debug, Default)]
-pub(super) struct Wire {
-    pub(super) rules: watch::Sender<Rules>,
-    /// When the last byte that was let in will have left, under a bandwidth.
+pub(super) struct LinkState {
+    pub(super) rules: watch::Sender<LinkRules>,
+    /// Under a bandwidth limit, the time at which all queued bytes will have been transmitted.
     busy_until: Mutex<Option<Instant>>,
     pub(super) accepted: Counter,
     pub(super) reset: Counter,
@@ -66,7 +65,7 @@ pub(super) struct Wire {
 pub(super) struct Counter(AtomicU64);
 
 impl Counter {
-    pub(super) fn one(&self) {
+    pub(super) fn increment(&self) {
         self.add(1);
     }
 
@@ -79,15 +78,14 @@ impl Counter {
     }
 }
 
-impl Wire {
+impl LinkState {
     /// Waits until the link lets bytes through.
     pub(super) async fn passing(&self) {
-        // The sender is ours, so the wait cannot fail.
-        let _ = self.rules.subscribe().wait_for(Rules::passes).await;
+        // `self` owns the sender, so the wait cannot fail.
+        let _ = self.rules.subscribe().wait_for(LinkRules::passes).await;
     }
 
-    /// Takes this many bytes' time on the link, after all that was let in
-    /// before, and says how long from now until they have left.
+    /// Reserves transmission time for `bytes` after all earlier reservations. Returns the time until they are sent.
     pub(super) fn reserve(&self, bytes: usize, bytes_per_second: u64) -> Duration {
         let now = Instant::now();
         let mut busy = lock(&self.busy_until);
@@ -97,7 +95,7 @@ impl Wire {
         until - now
     }
 
-    pub(super) fn set(&self, rules: Rules) {
+    pub(super) fn set(&self, rules: LinkRules) {
         self.rules.send_if_modified(|now| {
             let changed = *now != rules;
             *now = rules;

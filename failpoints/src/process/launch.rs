@@ -1,9 +1,8 @@
 //! The launcher: sets up a child process between fork and exec.
 //!
-//! `PR_SET_PDEATHSIG` and `setpgid` have to be called in the child. Doing so
-//! between fork and exec needs unsafe code; instead the spawner starts *our
-//! own* executable again, which calls both and then executes the member, so
-//! the pid stays the same.
+//! `PR_SET_PDEATHSIG` and `setpgid` must be called in the child. Doing so between fork and exec needs unsafe code, so
+//! the spawner instead starts this executable again, which makes both calls and then execs the member under the same
+//! pid.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -18,28 +17,23 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, dup2_stdin, getppid, setpgid};
 
-pub(super) const MARK: &str = "__launch";
+pub(super) const SUBCOMMAND: &str = "__launch";
 
-/// Written to the spawner right before exec. A launcher that never called
-/// [`launcher_main`] is distinguished from one that became the member by this byte.
+/// Sent to the spawner just before exec. If it is missing, the launcher never called [`launcher_main`].
 pub(super) const READY: u8 = b'R';
 
-/// Becomes the member if this process was started as a launcher
-/// (`… __launch <parent pid> [<namespace file>…] -- <binary> <argument>…`), else
-/// returns.
+/// Execs the member if this process was started as a launcher
+/// (`… __launch <parent pid> [<namespace file>…] -- <binary> <argument>…`); otherwise returns.
 ///
-/// Call it first in `main`, before any thread, runtime or argument parser. It
-/// asks for SIGKILL at the parent's death, moves to a process group of its
-/// own, makes sure that the parent did not die before that, enters the
-/// namespaces, lets a sibling trace it, and executes the binary with
-/// `/dev/null` as standard input.
+/// Call it first in `main`, before any thread, runtime or argument parser. It requests SIGKILL on the parent's death,
+/// creates its own process group, checks that the parent is still alive, enters the namespaces, allows a sibling
+/// process to trace it, and execs the binary with `/dev/null` as standard input.
 ///
-/// Sources: prctl(2) `PR_SET_PDEATHSIG` (kept across execve, lost for set-uid
-/// binaries), setpgid(2), setns(2).
+/// Sources: prctl(2) `PR_SET_PDEATHSIG` (kept across execve, lost for set-uid binaries), setpgid(2), setns(2).
 pub fn launcher_main() {
     crate::netns::helper_main();
     let mut args = std::env::args_os().skip(1);
-    if args.next().as_deref() != Some(OsStr::new(MARK)) {
+    if args.next().as_deref() != Some(OsStr::new(SUBCOMMAND)) {
         return;
     }
     // Standard input is the spawner's pipe; the duplicate closes at exec.
@@ -75,7 +69,7 @@ fn become_member(
     set_pdeathsig(Signal::SIGKILL).map_err(|e| format!("prctl(PR_SET_PDEATHSIG): {e}"))?;
     setpgid(Pid::from_raw(0), Pid::from_raw(0)).map_err(|e| format!("setpgid: {e}"))?;
     if getppid() != parent {
-        return Err(format!("the parent {parent} is gone"));
+        return Err(format!("the parent process {parent} has exited"));
     }
     enter(&namespaces)?;
     crate::trace::let_anyone_trace();
@@ -83,13 +77,12 @@ fn become_member(
     dup2_stdin(&null).map_err(|e| format!("dup2: {e}"))?;
     report
         .write_all(&[READY])
-        .map_err(|e| format!("cannot report: {e}"))?;
+        .map_err(|e| format!("cannot write to the report pipe: {e}"))?;
     let error = Command::new(&binary).args(args).exec();
     Err(format!("{}: {error}", binary.display()))
 }
 
-/// A mount namespace moves the working directory to its root: it is looked up
-/// again inside.
+/// Enters the namespaces, then restores the working directory, which entering a mount namespace resets to `/`.
 fn enter(namespaces: &[PathBuf]) -> Result<(), String> {
     if namespaces.is_empty() {
         return Ok(());

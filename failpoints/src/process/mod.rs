@@ -1,9 +1,8 @@
-//! Members as child processes: started, paused, killed and reaped.
+//! Starts, pauses, kills and reaps member processes.
 //!
-//! A [`Spawner`] starts them through a launcher (see [`launcher_main`]), so
-//! that each is killed by the kernel when we die, however we die, and leads a
-//! process group of its own. A [`Process`] owns one: dropping it kills it. A
-//! [`Handle`] may outlive it and is safe to use then.
+//! A [`Spawner`] starts each through a launcher (see [`launcher_main`]), so that it leads its own process group and
+//! the kernel kills it however the harness dies. A [`Process`] owns the child and kills it on drop. A [`Handle`] stays
+//! safe to use after that.
 
 mod group;
 mod launch;
@@ -28,10 +27,9 @@ pub(crate) use group::group_holding;
 pub use launch::launcher_main;
 pub use spawn::{SpawnError, SpawnSpec, Spawner};
 
-/// How long dropping a [`Process`] waits for the kernel to end it. Longer only
-/// if it hangs in a system call that cannot be interrupted; it is reaped then
-/// as soon as it does end.
-const DROP_LIMIT: Duration = Duration::from_secs(5);
+/// How long dropping a [`Process`] waits for it to die. Only a process stuck in an uninterruptible system call takes
+/// longer; it is reaped when it eventually exits.
+const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitStatus {
@@ -51,11 +49,11 @@ impl fmt::Display for ExitStatus {
     }
 }
 
-/// Why a signal was not sent.
+/// An error from sending a signal.
 #[derive(Debug, thiserror::Error)]
 pub enum SignalError {
-    /// The process had ended and was reaped.
-    #[error("process {pid} has ended")]
+    /// The process has already exited and been reaped.
+    #[error("process {pid} has exited")]
     Ended { pid: i32 },
     #[error("cannot signal process group {pid}: {source}")]
     Refused { pid: i32, source: io::Error },
@@ -66,20 +64,19 @@ struct State {
     pauses: u32,
 }
 
-struct Shared {
+struct SharedProcess {
     pid: Pid,
     state: Mutex<State>,
     reaped: Condvar,
     exit: watch::Sender<Option<ExitStatus>>,
 }
 
-impl Shared {
+impl SharedProcess {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the lock guard as proof: while the process is not reaped, nobody
-    /// else can have its pid.
+    /// Requires the locked state, which guarantees that the process is not reaped, and its pid reused, during the call.
     fn send(&self, state: &State, signal: Signal) -> Result<(), SignalError> {
         let pid = self.pid.as_raw();
         if state.reaped {
@@ -92,12 +89,12 @@ impl Shared {
     }
 }
 
-/// A process we started, for looking at it and signalling it.
+/// A handle for inspecting and signalling a child process.
 ///
-/// Signals go to its whole process group, and only while the process has not
-/// been reaped, so they never reach a stranger that was given its pid.
+/// Signals go to the whole process group, and only until the process is reaped, so they never reach an unrelated
+/// process that reused the pid.
 #[derive(Clone)]
-pub struct Handle(Arc<Shared>);
+pub struct Handle(Arc<SharedProcess>);
 
 impl fmt::Debug for Handle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -114,8 +111,8 @@ impl Handle {
         self.0.pid.as_raw()
     }
 
-    /// Sends SIGKILL. Also ends a paused process.
-    /// Fails with `Ended` if there was nothing left to kill.
+    /// Sends SIGKILL, which also kills a paused process.
+    /// Fails with `Ended` if the process has already exited.
     pub fn kill(&self) -> Result<(), SignalError> {
         self.0.send(&self.0.lock(), Signal::SIGKILL)
     }
@@ -125,8 +122,8 @@ impl Handle {
         self.0.send(&self.0.lock(), Signal::SIGTERM)
     }
 
-    /// Sends SIGSTOP. Pauses count: it takes as many [`resume`](Self::resume).
-    /// The threads stop within moments, not at once.
+    /// Sends SIGSTOP. Pauses nest: each needs its own [`resume`](Self::resume).
+    /// The threads stop shortly afterwards, not immediately.
     pub fn pause(&self) -> Result<(), SignalError> {
         let mut state = self.0.lock();
         self.0.send(&state, Signal::SIGSTOP)?;
@@ -134,8 +131,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Takes back one [`pause`](Self::pause), and sends SIGCONT if it was the
-    /// last (or if there was none).
+    /// Undoes one [`pause`](Self::pause), and sends SIGCONT if no pause remains.
     pub fn resume(&self) -> Result<(), SignalError> {
         let mut state = self.0.lock();
         if state.pauses <= 1 {
@@ -145,28 +141,28 @@ impl Handle {
         Ok(())
     }
 
-    /// How it ended, if it has.
+    /// The exit status, if the process has exited.
     pub fn exited(&self) -> Option<ExitStatus> {
         *self.0.exit.borrow()
     }
 
-    /// Whether it has not ended. A paused process is running in this sense.
+    /// Whether the process has not exited. A paused process counts as running.
     pub fn is_running(&self) -> bool {
         self.exited().is_none()
     }
 
-    /// How long its threads were ready to run and had no processor, in sum. Threads that have ended do not count,
-    /// and a kernel without scheduler statistics gives zero.
+    /// The total time that the process's threads were runnable but waiting for a CPU. Excludes threads that have
+    /// exited, and is zero on a kernel without scheduler statistics.
     pub fn waited_for_processor(&self) -> Duration {
         let threads = procfs::process::Process::new(self.pid()).and_then(|process| process.tasks());
         let threads = threads.into_iter().flatten().flatten();
         let waits = threads.filter_map(|thread| Some(thread.schedstat().ok()?.run_delay));
         let nanos = waits.sum();
-        // The pid may be another's by now.
+        // If the process has exited, its pid may have been reused.
         Duration::from_nanos(if self.is_running() { nanos } else { 0 })
     }
 
-    /// Waits until it has ended and is reaped.
+    /// Waits until the process has exited and been reaped.
     pub async fn exit(&self) -> ExitStatus {
         let mut exit = self.0.exit.subscribe();
         let status = exit.wait_for(Option::is_some).await.map(|status| *status);
@@ -177,12 +173,12 @@ impl Handle {
     }
 }
 
-/// A process we own. Dropping it kills and reaps it.
+/// An owned child process. Dropping it kills and reaps the process.
 ///
-/// When the leader ends, whatever is left of its process group is killed too.
+/// When the process exits, the rest of its process group is killed too.
 pub struct Process {
     handle: Handle,
-    /// Its thread has to outlive the process.
+    /// Keeps the spawner's thread alive, because its exit would kill the process.
     _spawner: Option<Spawner>,
 }
 
@@ -211,7 +207,7 @@ impl Process {
             spawn::discard(&mut child);
             return Err(io::Error::other("the pid is out of range"));
         };
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedProcess {
             pid,
             state: Mutex::new(State {
                 reaped: false,
@@ -243,24 +239,24 @@ impl Drop for Process {
         let shared = &self.handle.0;
         let _ = shared
             .reaped
-            .wait_timeout_while(shared.lock(), DROP_LIMIT, |state| !state.reaped);
+            .wait_timeout_while(shared.lock(), DROP_TIMEOUT, |state| !state.reaped);
     }
 }
 
 /// Waits without reaping, then reaps under the lock that guards signals.
-fn reap(shared: &Shared, mut child: Child) {
+fn reap(shared: &SharedProcess, mut child: Child) {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-    // Any other error still leaves it to `Child::wait` to know.
+    // After any other error, `Child::wait` below still gets the status.
     while waitid(Id::Pid(shared.pid), flags) == Err(Errno::EINTR) {}
     let mut state = shared.lock();
-    // The leader is a zombie: the group's id is still ours.
+    // The leader is a zombie, so the process group ID cannot have been reused.
     let _ = killpg(shared.pid, Signal::SIGKILL);
     let status = match child.wait() {
         Ok(status) => match status.signal() {
             Some(signal) => ExitStatus::Signal(signal),
             None => ExitStatus::Code(status.code().unwrap_or(-1)),
         },
-        // Somebody else reaped it; no status is left to learn.
+        // The process was reaped elsewhere, so its status is lost.
         Err(_) => ExitStatus::Code(-1),
     };
     state.reaped = true;

@@ -15,32 +15,30 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::sync::oneshot;
 
 use super::Process;
-use super::launch::{MARK, READY};
+use super::launch::{READY, SUBCOMMAND};
 
-/// How long a launcher may take to become the member. It takes milliseconds;
-/// the rest is for a machine under heavy load.
-const LAUNCH_LIMIT: Duration = Duration::from_secs(20);
+/// Timeout for a launcher to exec the member. It takes milliseconds; the margin is for a heavily loaded machine.
+const LAUNCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What to start, and how.
+/// The specification of a process to start.
 #[derive(Clone, Debug)]
 pub struct SpawnSpec {
-    /// An executable that calls [`launcher_main`](super::launcher_main) first,
-    /// by absolute path; normally [`std::env::current_exe`].
+    /// The absolute path of an executable that calls [`launcher_main`](super::launcher_main) first; normally
+    /// [`std::env::current_exe`].
     pub launcher: PathBuf,
     /// The member's binary. A bare name is looked up in `PATH` of `envs`.
     pub binary: PathBuf,
-    /// Its arguments, without the zeroth.
+    /// The arguments, without the program name.
     pub args: Vec<OsString>,
-    /// Its whole environment: nothing is inherited, or an `ETCD_…` variable of
-    /// the caller would configure members behind the plan's back.
+    /// The complete environment. Nothing is inherited, so that the caller's `ETCD_…` variables cannot change a member's
+    /// configuration.
     pub envs: Vec<(OsString, OsString)>,
-    /// Its working directory; the caller's if none.
+    /// The working directory; `None` inherits the caller's.
     pub cwd: Option<PathBuf>,
-    /// Namespaces to enter first, as files (`/proc/<pid>/ns/mnt`), in this
-    /// order. Needs CAP_SYS_ADMIN. The binary is looked up inside, and so is
-    /// the working directory.
+    /// Namespace files (`/proc/<pid>/ns/mnt`) to enter first, in order. Requires CAP_SYS_ADMIN. The binary and the
+    /// working directory are resolved inside the namespaces.
     pub namespaces: Vec<PathBuf>,
-    /// The file its standard output and error are appended to; the caller's own where this is empty.
+    /// The file to which standard output and error are appended. If empty, they are inherited from the caller.
     pub log: PathBuf,
 }
 
@@ -63,7 +61,7 @@ impl SpawnSpec {
     }
 }
 
-/// Why a process could not be started.
+/// An error from starting a process.
 #[derive(Debug, thiserror::Error)]
 pub enum SpawnError {
     /// The log file could not be opened.
@@ -72,13 +70,13 @@ pub enum SpawnError {
     /// The launcher could not be started.
     #[error("cannot start the launcher {path}: {source}")]
     Launcher { path: PathBuf, source: io::Error },
-    /// The launcher started, but did not become the member.
+    /// The launcher started but could not exec the member.
     #[error("cannot start {binary}: {reason}")]
     Member { binary: PathBuf, reason: String },
-    /// The launcher did not report: it ended, or ran into the time limit.
+    /// The launcher exited or timed out without reporting.
     #[error("{path} did not act as a launcher: does its main call launcher_main() first?")]
     NotALauncher { path: PathBuf },
-    /// No thread could be started, or the one there was is gone.
+    /// A thread could not be started, or the spawner's thread has exited.
     #[error("the spawner's thread: {0}")]
     Thread(String),
 }
@@ -90,9 +88,8 @@ struct Request {
 
 /// Starts processes, all from one long-lived thread.
 ///
-/// The kernel sends a parent-death signal when the *thread* that forked dies,
-/// and tokio's threads come and go. The thread lives until the spawner and the
-/// last [`Process`] it started are dropped.
+/// The kernel sends a parent-death signal when the *thread* that forked dies, and tokio's threads come and go. The
+/// thread lives until the spawner and the last [`Process`] it started are dropped.
 #[derive(Clone, Debug)]
 pub struct Spawner {
     queue: mpsc::Sender<Request>,
@@ -105,7 +102,7 @@ impl Spawner {
         thread::Builder::new()
             .name("spawner".into())
             .spawn(move || {
-                // The process holds a sender, so the queue must not.
+                // This thread must not own a sender, or the loop would never end; `Process` keeps one instead.
                 for Request { spec, reply } in requests {
                     let _ = reply.send(launch(&spec));
                 }
@@ -116,12 +113,11 @@ impl Spawner {
 
     /// Starts a process and waits until it executes its binary.
     ///
-    /// If the wait is cancelled, the process is killed.
-    /// Fails with the name of what was missing. A binary that starts and then fails is not an error here: see
-    /// [`Handle::exit`](super::Handle::exit).
+    /// If the wait is cancelled, the process is killed. Errors name the missing file. A binary that starts and then
+    /// fails is not an error here: see [`Handle::exit`](super::Handle::exit).
     pub async fn spawn(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
-        let answer = self.request(spec)?.await;
-        self.keep(answer)
+        let response = self.request(spec)?.await;
+        self.attach_spawner(response)
     }
 
     /// [`spawn`](Self::spawn) for callers outside a runtime.
@@ -130,35 +126,36 @@ impl Spawner {
     ///
     /// Inside a runtime, where blocking is not allowed.
     pub fn spawn_blocking(&self, spec: SpawnSpec) -> Result<Process, SpawnError> {
-        let answer = self.request(spec)?.blocking_recv();
-        self.keep(answer)
+        let response = self.request(spec)?.blocking_recv();
+        self.attach_spawner(response)
     }
 
     fn request(
         &self,
         spec: SpawnSpec,
     ) -> Result<oneshot::Receiver<Result<Process, SpawnError>>, SpawnError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.queue
             .send(Request { spec, reply })
-            .map_err(|_| SpawnError::Thread("it is gone".into()))?;
-        Ok(answer)
+            .map_err(|_| SpawnError::Thread("it has exited".into()))?;
+        Ok(response)
     }
 
-    fn keep(
+    fn attach_spawner(
         &self,
-        answer: Result<Result<Process, SpawnError>, oneshot::error::RecvError>,
+        response: Result<Result<Process, SpawnError>, oneshot::error::RecvError>,
     ) -> Result<Process, SpawnError> {
-        let mut process = answer.map_err(|_| SpawnError::Thread("it is gone".into()))??;
+        let mut process = response.map_err(|_| SpawnError::Thread("it has exited".into()))??;
         process._spawner = Some(self.clone());
         Ok(process)
     }
 }
 
 fn launch(spec: &SpawnSpec) -> Result<Process, SpawnError> {
-    let log = match spec.log.as_os_str().is_empty() {
-        true => None,
-        false => Some(open_log(&spec.log)?),
+    let log = if spec.log.as_os_str().is_empty() {
+        None
+    } else {
+        Some(open_log(&spec.log)?)
     };
     let launcher_failed = |source| SpawnError::Launcher {
         path: spec.launcher.clone(),
@@ -167,7 +164,7 @@ fn launch(spec: &SpawnSpec) -> Result<Process, SpawnError> {
     let (report, reporter) = io::pipe().map_err(launcher_failed)?;
     let mut command = Command::new(&spec.launcher);
     command
-        .arg(MARK)
+        .arg(SUBCOMMAND)
         .arg(std::process::id().to_string())
         .args(&spec.namespaces)
         .arg("--")
@@ -184,7 +181,7 @@ fn launch(spec: &SpawnSpec) -> Result<Process, SpawnError> {
         command.current_dir(cwd);
     }
     let mut child = command.spawn().map_err(launcher_failed)?;
-    // It holds our copy of the pipe's writing end.
+    // Close this process's copy of the pipe's write end, which the command owns.
     drop(command);
 
     let failure = match read_report(report) {
@@ -224,9 +221,9 @@ fn open_log(path: &Path) -> Result<File, SpawnError> {
         })
 }
 
-/// Reads until exec (or the end) closes the launcher's end of the pipe.
+/// Reads until the launcher's end of the pipe is closed by exec or exit.
 fn read_report(mut pipe: PipeReader) -> io::Result<Vec<u8>> {
-    let deadline = Instant::now() + LAUNCH_LIMIT;
+    let deadline = Instant::now() + LAUNCH_TIMEOUT;
     let mut message = Vec::new();
     loop {
         let left = deadline.saturating_duration_since(Instant::now());

@@ -1,8 +1,7 @@
 //! Looks up one connection in the kernel's socket table.
 //!
-//! `/proc/net/tcp` walks that table whole, milliseconds each time, and a cut
-//! member dials many times a second. `NETLINK_SOCK_DIAG` without `NLM_F_DUMP`
-//! answers for exactly one socket, in microseconds.
+//! Reading `/proc/net/tcp` scans the whole table, which takes milliseconds, and a partitioned member redials many
+//! times a second. `NETLINK_SOCK_DIAG` without `NLM_F_DUMP` looks up a single socket in microseconds.
 //!
 //! Sources: sock_diag(7), `linux/inet_diag.h` for the layouts, and
 //! `inet_diag_find_one_icsk` in `net/ipv4/inet_diag.c` for what is looked up.
@@ -26,14 +25,14 @@ const ENOENT: i32 = 2;
 
 /// `nlmsghdr`, then `inet_diag_req_v2`.
 const REQUEST: usize = 16 + 56;
-/// Where `inet_diag_msg` has the socket's ports and addresses, and its inode.
+/// The offsets of the socket's ports, addresses and inode in an `inet_diag_msg` response.
 const PORTS: std::ops::Range<usize> = 20..24;
 const SOURCE: std::ops::Range<usize> = 24..28;
 const DESTINATION: std::ops::Range<usize> = 40..44;
 const INODE: std::ops::Range<usize> = 84..88;
 
-/// The inode of the socket with these ends; none if there is no such socket.
-/// Fails if the kernel does not answer, for want of `tcp_diag` perhaps: ask `/proc/net/tcp` then.
+/// The inode of the socket with these addresses; `None` if there is no such socket.
+/// Fails if the kernel does not respond, for example without the `tcp_diag` module; use `/proc/net/tcp` then.
 pub(super) fn inode(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Option<u64>> {
     let netlink = socket(
         AddressFamily::Netlink,
@@ -47,14 +46,14 @@ pub(super) fn inode(local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Opt
         &request(local, remote),
         MsgFlags::empty(),
     )?;
-    let mut answer = [0; 512];
-    let length = recv(netlink.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-    read(&answer[..length], local, remote)
+    let mut response = [0; 512];
+    let length = recv(netlink.as_raw_fd(), &mut response, MsgFlags::empty())?;
+    read(&response[..length], local, remote)
 }
 
-/// The ends as both directions spell them: ports and addresses in network
-/// order, each address in the first of four words.
-fn ends(local: SocketAddrV4, remote: SocketAddrV4) -> [u8; 36] {
+/// The socket ID as encoded in requests and responses: ports and addresses in network byte order, each address in the
+/// first of four words.
+fn socket_id(local: SocketAddrV4, remote: SocketAddrV4) -> [u8; 36] {
     let mut id = [0; 36];
     id[0..2].copy_from_slice(&local.port().to_be_bytes());
     id[2..4].copy_from_slice(&remote.port().to_be_bytes());
@@ -72,15 +71,15 @@ fn request(local: SocketAddrV4, remote: SocketAddrV4) -> [u8; REQUEST] {
     message[17] = IPPROTO_TCP;
     // Sockets of every state.
     message[20..24].fill(0xFF);
-    message[24..60].copy_from_slice(&ends(local, remote));
-    // INET_DIAG_NOCOOKIE: any socket with these ends.
+    message[24..60].copy_from_slice(&socket_id(local, remote));
+    // INET_DIAG_NOCOOKIE: match by addresses only.
     message[64..72].fill(0xFF);
     message
 }
 
-fn read(answer: &[u8], local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Option<u64>> {
+fn read(response: &[u8], local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<Option<u64>> {
     let word = |at: std::ops::Range<usize>| {
-        let bytes: [u8; 4] = answer.get(at)?.try_into().ok()?;
+        let bytes: [u8; 4] = response.get(at)?.try_into().ok()?;
         Some(u32::from_ne_bytes(bytes))
     };
     let malformed = || io::Error::from(io::ErrorKind::InvalidData);
@@ -93,10 +92,10 @@ fn read(answer: &[u8], local: SocketAddrV4, remote: SocketAddrV4) -> io::Result<
         SOCK_DIAG_BY_FAMILY => {
             let inode = word(INODE).ok_or_else(malformed)?;
             // The lookup falls back to a listener on the local port.
-            let wanted = ends(local, remote);
-            let same = answer[PORTS] == wanted[0..4]
-                && answer[SOURCE] == wanted[4..8]
-                && answer[DESTINATION] == wanted[20..24];
+            let wanted = socket_id(local, remote);
+            let same = response[PORTS] == wanted[0..4]
+                && response[SOURCE] == wanted[4..8]
+                && response[DESTINATION] == wanted[20..24];
             Ok((same && inode != 0).then_some(inode.into()))
         }
         _ => Err(malformed()),
@@ -127,7 +126,7 @@ mod tests {
         assert_eq!(link.to_str().unwrap(), format!("socket:[{found}]"));
         let (accepted, _) = listener.accept().unwrap();
         assert_ne!(inode(remote, local).unwrap(), Some(found));
-        // Nobody is connected to itself; what is left is the listener.
+        // No socket is connected to itself, and the kernel's fallback to the listener must be ignored.
         assert_eq!(inode(remote, remote).unwrap(), None);
         drop(stream);
         assert_eq!(inode(local, remote).unwrap(), None, "closed: no owner");

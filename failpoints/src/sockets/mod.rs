@@ -1,4 +1,4 @@
-//! Finds the process behind a socket, from the two ends of a connection.
+//! Finds the process that owns a socket, given the connection's two addresses.
 
 mod diag;
 
@@ -7,28 +7,28 @@ use std::net::SocketAddr;
 
 use procfs::net::{TcpNetEntry, TcpState, tcp, tcp6};
 
-/// The inode of the connected socket with these two ends.
+/// The inode of the connected socket with these local and remote addresses.
 pub(crate) fn connected_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     let exactly = match (local, remote) {
         (SocketAddr::V4(local), SocketAddr::V4(remote)) => diag::inode(local, remote).ok(),
         _ => None,
     };
-    let ends = |row: &TcpNetEntry| (plain(row.local_address), plain(row.remote_address));
+    let ends = |row: &TcpNetEntry| (canonical(row.local_address), canonical(row.remote_address));
     exactly.unwrap_or_else(|| find(|row| ends(row) == (local, remote)))
 }
 
-/// The inode of the socket that listens on this loopback (or any) port.
+/// The inode of the socket that listens on this port, on a loopback or wildcard address.
 pub(crate) fn listening_inode(port: u16) -> Option<u64> {
     find(|row| {
-        let local = plain(row.local_address);
+        let local = canonical(row.local_address);
         row.state == TcpState::Listen
             && local.port() == port
             && (local.ip().is_unspecified() || local.ip().is_loopback())
     })
 }
 
-/// A mapped address as the IPv4 address it stands for.
-fn plain(address: SocketAddr) -> SocketAddr {
+/// Converts an IPv4-mapped IPv6 address to IPv4.
+fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn holds(pid: i32, inode: u64) -> bool {
     })
 }
 
-/// The process that holds the socket, among all that we may look into.
+/// Finds the process that holds the socket, among the processes that this user may inspect.
 pub(crate) fn holder(inode: u64) -> Option<i32> {
     fs::read_dir("/proc")
         .ok()?
@@ -58,7 +58,7 @@ pub(crate) fn holder(inode: u64) -> Option<i32> {
         .find(|&pid| holds(pid, inode))
 }
 
-/// `pid 12 (etcd)`.
+/// Describes a process for messages: `pid 12 (etcd)`.
 pub(crate) fn describe(pid: i32) -> String {
     match fs::read_to_string(format!("/proc/{pid}/comm")) {
         Ok(name) => format!("pid {pid} ({})", name.trim_end()),
@@ -73,18 +73,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn ipv4_sockets_are_found() {
+        assert_sockets_are_found("127.0.0.1:0");
+    }
+
+    #[test]
+    #[ignore = "needs IPv6 loopback"]
     fn sockets_of_both_families_are_found() {
-        for host in ["127.0.0.1:0", "[::1]:0"] {
-            let Ok(listener) = TcpListener::bind(host) else {
-                continue;
-            };
-            let address = listener.local_addr().unwrap();
-            let listening = listening_inode(address.port()).unwrap();
-            let dialled = TcpStream::connect(address).unwrap();
-            let connected = connected_inode(dialled.local_addr().unwrap(), address).unwrap();
-            assert_ne!(listening, connected);
-            let own = std::process::id() as i32;
-            assert!(holds(own, listening) && holds(own, connected), "{host}");
-        }
+        assert_sockets_are_found("127.0.0.1:0");
+        assert_sockets_are_found("[::1]:0");
+    }
+
+    fn assert_sockets_are_found(host: &str) {
+        let listener = TcpListener::bind(host).unwrap();
+        let address = listener.local_addr().unwrap();
+        let listening = listening_inode(address.port()).unwrap();
+        let dialled = TcpStream::connect(address).unwrap();
+        let connected = connected_inode(dialled.local_addr().unwrap(), address).unwrap();
+        assert_ne!(listening, connected);
+        let own = std::process::id() as i32;
+        assert!(holds(own, listening) && holds(own, connected), "{host}");
     }
 }

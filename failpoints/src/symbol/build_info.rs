@@ -1,18 +1,16 @@
 //! Reads the Go release that built a binary.
 //!
-//! Source: Go's `debug/buildinfo`: a blob of 16 bytes with magic, pointer size
-//! and flags, then either two pointers to Go strings (before Go 1.18), or, at
-//! 32, two strings with their lengths before them.
+//! Source: Go's `debug/buildinfo`. A 16-byte header with magic, pointer size and flags is followed by two pointers to
+//! Go strings (before Go 1.18), or by two length-prefixed strings at offset 32.
 
-use super::elf::{Image, word};
+use super::elf::{ElfImage, word};
 
 const MAGIC: &[u8] = b"\xff Go buildinf:";
-/// The longest version that is believed: `go1.19.8`, or that with the names of
-/// experiments behind it.
+/// The maximum plausible length of a version such as `go1.19.8`, including any experiment names after it.
 const VERSION_LIMIT: usize = 256;
 
-/// The release, as `go1.19.8`; none if the binary does not say.
-pub(super) fn go_version(image: &Image) -> Option<String> {
+/// The Go version, such as `go1.19.8`; `None` if the binary does not record it.
+pub(super) fn go_version(image: &ElfImage) -> Option<String> {
     if let Some((_, bytes)) = image.section(".go.buildinfo") {
         return version_in(image, bytes);
     }
@@ -24,17 +22,18 @@ pub(super) fn go_version(image: &Image) -> Option<String> {
     })
 }
 
-fn version_in(image: &Image, blob: &[u8]) -> Option<String> {
+fn version_in(image: &ElfImage, blob: &[u8]) -> Option<String> {
     if !blob.starts_with(MAGIC) {
         return None;
     }
     let inline = blob.get(15)? & 2 != 0;
     let text = if inline {
-        // A length below 128 is one byte; longer ones go on in the next.
+        // The length is a varint: one byte below 128, otherwise two.
         let (low, high) = (*blob.get(32)?, *blob.get(33)?);
-        let (at, len) = match low < 0x80 {
-            true => (33, usize::from(low)),
-            false => (34, usize::from(low & 0x7f) | usize::from(high) << 7),
+        let (at, len) = if low < 0x80 {
+            (33, usize::from(low))
+        } else {
+            (34, usize::from(low & 0x7f) | usize::from(high) << 7)
         };
         (len <= VERSION_LIMIT).then(|| blob.get(at..at + len))??
     } else {
@@ -43,6 +42,6 @@ fn version_in(image: &Image, blob: &[u8]) -> Option<String> {
         (len <= VERSION_LIMIT).then(|| image.at(image.word(string)?, len))??
     };
     let text = std::str::from_utf8(text).ok()?;
-    let plain = text.chars().all(|one| one.is_ascii_graphic() || one == ' ');
+    let plain = text.chars().all(|c| c.is_ascii_graphic() || c == ' ');
     (plain && !text.is_empty()).then(|| text.to_owned())
 }

@@ -1,60 +1,61 @@
-//! The instructions of a function.
+//! Decodes a function's instructions and finds its exits.
 
 use iced_x86::{Code, Decoder, DecoderOptions, FlowControl, Instruction, Mnemonic};
 
-/// Where a function hands back control.
+/// The instructions at which a function exits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Returns {
-    /// Each RET instruction, ascending.
+    /// The addresses of the RET instructions, ascending.
     pub at: Vec<u64>,
-    /// Jumps to code outside the function. It ends there too, and a breakpoint
-    /// on the returns does not see it. Go has them in method wrappers and in
-    /// assembly.
+    /// The addresses of jumps out of the function. Breakpoints on the RET instructions miss these exits. Go uses them
+    /// in method wrappers and in assembly.
     pub tail_jumps: Vec<u64>,
 }
 
-/// All instructions, in order.
-/// The error: the address of the first bytes that are none: what follows them could be decoded out of step, and a
-/// breakpoint there would break the program.
+/// Decodes all instructions, in order. Fails with the address of the first invalid instruction, because later bytes
+/// could be decoded at the wrong boundaries, and a breakpoint there would corrupt the program.
 pub(super) fn decode(code: &[u8], entry: u64) -> Result<Vec<Instruction>, u64> {
     let mut decoder = Decoder::with_ip(64, code, entry, DecoderOptions::NONE);
-    // Go's mean is above 4 bytes.
+    // Instructions in Go binaries average more than 4 bytes.
     let mut all = Vec::with_capacity(code.len() / 4 + 1);
     while decoder.can_decode() {
-        let one = decoder.decode();
-        if one.code() == Code::INVALID {
-            return Err(one.ip());
+        let instruction = decoder.decode();
+        if instruction.code() == Code::INVALID {
+            return Err(instruction.ip());
         }
-        all.push(one);
+        all.push(instruction);
     }
     Ok(all)
 }
 
-/// The target of a call or jump that has it in the instruction.
-pub(super) fn target(one: &Instruction) -> Option<u64> {
+/// The target address of a direct call or jump.
+pub(super) fn target(instruction: &Instruction) -> Option<u64> {
     let direct = matches!(
-        one.flow_control(),
+        instruction.flow_control(),
         FlowControl::Call | FlowControl::UnconditionalBranch | FlowControl::ConditionalBranch
     );
-    (direct && one.op0_kind() == iced_x86::OpKind::NearBranch64).then(|| one.near_branch_target())
+    (direct && instruction.op0_kind() == iced_x86::OpKind::NearBranch64)
+        .then(|| instruction.near_branch_target())
 }
 
 pub(super) fn returns(all: &[Instruction], entry: u64, end: u64) -> Returns {
     let mut found = Returns::default();
     let mut computed = Vec::new();
-    for one in all {
-        match one.flow_control() {
-            FlowControl::Return if one.mnemonic() == Mnemonic::Ret => found.at.push(one.ip()),
-            FlowControl::UnconditionalBranch | FlowControl::ConditionalBranch
-                if target(one).is_some_and(|to| !(entry..end).contains(&to)) =>
-            {
-                found.tail_jumps.push(one.ip());
+    for instruction in all {
+        match instruction.flow_control() {
+            FlowControl::Return if instruction.mnemonic() == Mnemonic::Ret => {
+                found.at.push(instruction.ip())
             }
-            FlowControl::IndirectBranch => computed.push(one.ip()),
+            FlowControl::UnconditionalBranch | FlowControl::ConditionalBranch
+                if target(instruction).is_some_and(|to| !(entry..end).contains(&to)) =>
+            {
+                found.tail_jumps.push(instruction.ip());
+            }
+            FlowControl::IndirectBranch => computed.push(instruction.ip()),
             _ => {}
         }
     }
-    // Elsewhere they are those of a switch. A wrapper around a method of an interface has no other end.
+    // Indirect jumps usually belong to a switch, but they are the only exit of an interface method wrapper.
     if found == Returns::default() {
         found.tail_jumps = computed;
     }
@@ -81,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_wrapper_ends_in_a_jump_to_where_a_register_says() {
-        // mov rbx, rax; jmp rcx; and the same before a RET, as a switch has it.
+        // mov rbx, rax; jmp rcx. Then the same followed by a RET, as in a switch.
         let jumps = [0x48, 0x89, 0xc3, 0xff, 0xe1];
         let found = |code: &[u8]| returns(&decode(code, 0x1000).unwrap(), 0x1000, 0x1010);
         assert_eq!(found(&jumps).tail_jumps, [0x1003]);

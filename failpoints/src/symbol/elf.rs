@@ -1,4 +1,4 @@
-//! An ELF executable as it would lie in memory, were it loaded at bias 0.
+//! The memory image of an ELF executable, as if it were loaded with a load bias of 0.
 
 use object::LittleEndian;
 use object::elf::{
@@ -13,7 +13,7 @@ const LE: LittleEndian = LittleEndian;
 /// The size of one `Elf64_Rela`.
 const RELA_SIZE: usize = 24;
 
-/// Why a file is no image; the text completes "cannot be used: ".
+/// The reason that a file cannot be loaded. The text follows "cannot be used: " in the error message.
 #[derive(Debug)]
 pub(super) struct NotAnImage(pub(super) String);
 
@@ -25,22 +25,21 @@ struct Segment {
     executable: bool,
 }
 
-/// The segments of an executable, with relative relocations applied: what a
-/// pointer in a position-independent file holds is then its address at bias 0.
+/// The segments of an executable with relative relocations applied, so that pointers in a position-independent file
+/// hold their addresses at load bias 0.
 #[derive(Debug)]
-pub(super) struct Image {
+pub(super) struct ElfImage {
     bytes: Vec<u8>,
     segments: Vec<Segment>,
-    /// Names and address ranges of the sections that lie in memory; none if
-    /// the section headers are stripped or damaged.
+    /// The names and address ranges of the loaded sections; empty if the section headers are stripped or damaged.
     sections: Vec<(String, u64, u64)>,
-    /// The address execution starts at.
+    /// The entry point address.
     pub(super) entry: u64,
-    /// Whether it is loaded at a bias (`ET_DYN`).
+    /// Whether the executable is position-independent (`ET_DYN`).
     pub(super) relocatable: bool,
 }
 
-impl Image {
+impl ElfImage {
     /// Reads the headers and applies the relocations.
     pub(super) fn new(bytes: Vec<u8>) -> Result<Self, NotAnImage> {
         let (mut image, relocations) = Self::headers(&bytes)?;
@@ -54,30 +53,30 @@ impl Image {
     }
 
     fn headers(bytes: &[u8]) -> Result<(Self, Vec<(u64, u64)>), NotAnImage> {
-        let not = |what: &str| NotAnImage(what.to_owned());
+        let invalid = |what: &str| NotAnImage(what.to_owned());
         if bytes.starts_with(b"#!") {
-            return Err(not("it is a script"));
+            return Err(invalid("it is a script"));
         }
         if !bytes.starts_with(b"\x7fELF") {
-            return Err(not("it is no ELF file"));
+            return Err(invalid("it is not an ELF file"));
         }
         if bytes.get(4..6) != Some(&[2, 1]) {
-            return Err(not("it is not for a 64-bit little-endian machine"));
+            return Err(invalid("it is not for a 64-bit little-endian machine"));
         }
-        let header = Header::parse(bytes).map_err(|error| not(&format!("{error}")))?;
+        let header = Header::parse(bytes).map_err(|error| invalid(&format!("{error}")))?;
         let machine = header.e_machine.get(LE);
         if machine != EM_X86_64 {
             return Err(NotAnImage(format!(
-                "it is for another machine (ELF machine {machine:?}), and only x86-64 is understood"
+                "it is for another machine (ELF machine {machine:?}), and only x86-64 is supported"
             )));
         }
         let kind = header.e_type.get(LE);
         if kind != ET_EXEC && kind != ET_DYN {
-            return Err(not("it is an ELF file, but no executable"));
+            return Err(invalid("it is an ELF file, but not an executable"));
         }
         let program = header
             .program_headers(LE, bytes)
-            .map_err(|error| not(&format!("its program headers: {error}")))?;
+            .map_err(|error| invalid(&format!("its program headers: {error}")))?;
         let mut image = Self {
             bytes: Vec::new(),
             segments: Vec::new(),
@@ -85,30 +84,34 @@ impl Image {
             entry: header.e_entry.get(LE),
             relocatable: kind == ET_DYN,
         };
-        for one in program.iter().filter(|one| one.p_type(LE) == PT_LOAD) {
-            let (offset, len) = one.file_range(LE);
+        for segment in program
+            .iter()
+            .filter(|segment| segment.p_type(LE) == PT_LOAD)
+        {
+            let (offset, len) = segment.file_range(LE);
             let range = usize::try_from(offset).ok().zip(usize::try_from(len).ok());
             let whole = range.filter(|&(offset, len)| {
                 offset
                     .checked_add(len)
                     .is_some_and(|end| end <= bytes.len())
-                    && one.p_vaddr(LE).checked_add(len as u64).is_some()
+                    && segment.p_vaddr(LE).checked_add(len as u64).is_some()
             });
             let Some((offset, len)) = whole else {
-                return Err(not("it is cut off: a segment reaches past its end"));
+                return Err(invalid(
+                    "it is truncated: a segment extends past the end of the file",
+                ));
             };
             image.segments.push(Segment {
-                vaddr: one.p_vaddr(LE),
+                vaddr: segment.p_vaddr(LE),
                 offset,
                 len,
-                executable: one.p_flags(LE).contains(PF_X),
+                executable: segment.p_flags(LE).contains(PF_X),
             });
         }
         if image.segments.is_empty() {
-            return Err(not("it has nothing to load"));
+            return Err(invalid("it has no loadable segments"));
         }
-        // Stripped or damaged section headers are no error: all that is needed
-        // is found without them.
+        // Stripped or damaged section headers are not an error: everything can be found without them.
         if let Ok(sections) = header.sections(LE, bytes) {
             image.sections = sections
                 .iter()
@@ -120,23 +123,25 @@ impl Image {
                 })
                 .collect();
         }
-        let dynamic = program.iter().find(|one| one.p_type(LE) == PT_DYNAMIC);
-        let relocations = match dynamic.and_then(|one| one.dynamic(LE, bytes).ok().flatten()) {
-            None => Vec::new(),
-            Some(entries) => {
-                let value = |tag| {
-                    let mut found = entries.iter().filter(|entry| entry.tag(LE) == tag);
-                    found.next().map(|entry| entry.d_val.get(LE))
-                };
-                image.relative(bytes, value(DT_RELA), value(DT_RELASZ))
-            }
-        };
+        let dynamic = program
+            .iter()
+            .find(|segment| segment.p_type(LE) == PT_DYNAMIC);
+        let relocations =
+            match dynamic.and_then(|segment| segment.dynamic(LE, bytes).ok().flatten()) {
+                None => Vec::new(),
+                Some(entries) => {
+                    let value = |tag| {
+                        let mut found = entries.iter().filter(|entry| entry.tag(LE) == tag);
+                        found.next().map(|entry| entry.d_val.get(LE))
+                    };
+                    image.relative(bytes, value(DT_RELA), value(DT_RELASZ))
+                }
+            };
         Ok((image, relocations))
     }
 
-    /// Places and values of the relative relocations (System V ABI, x86-64
-    /// supplement, 4.4): each value is its addend, the bias being 0. Packed
-    /// ones (`DT_RELR`) need nothing done: their addends are in place.
+    /// The addresses and values of the relative relocations (System V ABI, x86-64 supplement, 4.4). With a load bias of
+    /// 0, each value is the addend. Packed relocations (`DT_RELR`) need no work: their addends are already in place.
     fn relative(&self, bytes: &[u8], at: Option<u64>, size: Option<u64>) -> Vec<(u64, u64)> {
         let table = at.zip(size).and_then(|(at, size)| {
             let range = self.range(at, usize::try_from(size).ok()?)?;
@@ -156,7 +161,8 @@ impl Image {
 
     fn segment(&self, vaddr: u64) -> Option<&Segment> {
         let mut segments = self.segments.iter();
-        segments.find(|one| vaddr >= one.vaddr && vaddr - one.vaddr < one.len as u64)
+        segments
+            .find(|segment| vaddr >= segment.vaddr && vaddr - segment.vaddr < segment.len as u64)
     }
 
     fn range(&self, vaddr: u64, len: usize) -> Option<std::ops::Range<usize>> {
@@ -165,8 +171,7 @@ impl Image {
         (segment.len - skip >= len).then(|| segment.offset + skip..segment.offset + skip + len)
     }
 
-    /// The bytes at an address; none if they are not all in one segment's part
-    /// of the file.
+    /// The bytes at an address; `None` unless they all lie in the file-backed part of one segment.
     pub(super) fn at(&self, vaddr: u64, len: usize) -> Option<&[u8]> {
         self.bytes.get(self.range(vaddr, len)?)
     }
@@ -187,10 +192,15 @@ impl Image {
     /// Each segment's address and bytes.
     pub(super) fn segments(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let segments = self.segments.iter();
-        segments.map(|one| (one.vaddr, &self.bytes[one.offset..one.offset + one.len]))
+        segments.map(|segment| {
+            (
+                segment.vaddr,
+                &self.bytes[segment.offset..segment.offset + segment.len],
+            )
+        })
     }
 
-    /// The address and the bytes of a section, if it is there by that name.
+    /// The address and bytes of the section with this name, if any.
     pub(super) fn section(&self, name: &str) -> Option<(u64, &[u8])> {
         let (_, vaddr, size) = self.sections.iter().find(|(n, ..)| n == name)?;
         Some((*vaddr, self.at(*vaddr, usize::try_from(*size).ok()?)?))

@@ -1,76 +1,77 @@
-//! Errors of reading symbols, each with what to do.
+//! Errors from reading symbols. Each message says what to do next.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why a binary, a function in it or a process that runs it cannot be used.
+/// An error about a binary, one of its functions, or a process that runs it.
 #[derive(Debug, thiserror::Error)]
 pub enum SymbolError {
     /// The file cannot be read.
     #[error("cannot read {path}: {reason}")]
     Read { path: PathBuf, reason: io::Error },
-    /// The file is no ELF executable, or one for another machine.
-    #[error("{path} cannot be used: {what}; give the etcd binary for Linux on x86-64 itself")]
+    /// The file is not an ELF executable, or is for another architecture.
+    #[error(
+        "{path} cannot be used: {what}; pass the etcd executable itself, built for Linux on x86-64"
+    )]
     NotAnExecutable { path: PathBuf, what: String },
     /// An executable without Go's function table.
     #[error(
-        "{path} has no Go function table (.gopclntab of Go 1.2 or later): it was not built by Go's own compiler, or it is packed; give an unpacked binary that Go built"
+        "{path} has no Go function table (.gopclntab of Go 1.2 or later): it was not built by the standard Go compiler, or it is packed; pass an unpacked binary built with Go"
     )]
     NotGo { path: PathBuf },
-    /// Go's function table is there, but cannot be right.
+    /// The Go function table exists but is corrupt.
     #[error(
         "the Go function table of {path} is damaged: {what}; fetch the binary again, and report it if that does not help"
     )]
     Damaged {
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
     #[error("{}", not_found(.path, .patterns, .nearest))]
     NotFound {
         path: PathBuf,
-        /// What was looked for, in order.
+        /// The patterns that were tried, in order.
         patterns: Vec<String>,
-        /// The names nearest to it, nearest first.
+        /// The most similar function names, best first.
         nearest: Vec<String>,
     },
     /// More than one function matches.
     #[error(
-        "{} functions of {path} match `{pattern}`, and it takes one: {}; write more of the name",
+        "{} functions of {path} match `{pattern}`, but exactly one must: {}; use a longer name",
         .names.len(),
         listed(.names)
     )]
     Ambiguous {
         path: PathBuf,
         pattern: String,
-        /// Full names of all that match, with their addresses where two bear
-        /// the same name.
+        /// The full names of all matches, with addresses if two have the same name.
         names: Vec<String>,
     },
-    /// The function has no such place, or its code cannot be read.
+    /// The function has no such entry or return, or its code cannot be decoded.
     #[error("{function} in {path}: {what}")]
     Code {
         path: PathBuf,
         function: String,
         what: String,
     },
-    /// The process cannot be looked at.
-    #[error("cannot look at process {pid}: {reason}; it must run, and belong to this user")]
+    /// The process cannot be inspected.
+    #[error("cannot inspect process {pid}: {reason}; it must be running and belong to this user")]
     Process { pid: i32, reason: io::Error },
-    /// The process runs something else.
+    /// The process runs a different binary.
     #[error(
         "process {pid} does not run {path}, but {runs}: read the symbols of the file it was started from, and do not replace that file while it runs"
     )]
     OtherBinary {
         pid: i32,
-        /// The file the symbols are of.
+        /// The file from which the symbols were read.
         path: PathBuf,
-        /// The file it runs, as the kernel names it.
+        /// The file that the process runs, as reported by the kernel.
         runs: PathBuf,
     },
 }
 
-/// The most names that one message lists.
+/// The maximum number of names in one message.
 const LISTED: usize = 8;
 
 fn listed(names: &[String]) -> String {
@@ -83,7 +84,7 @@ fn listed(names: &[String]) -> String {
 
 fn not_found(path: &std::path::Path, patterns: &[String], nearest: &[String]) -> String {
     let mut text = format!(
-        "no function of {} matches `{}`: this build may have inlined it into its callers, or names it otherwise",
+        "no function of {} matches `{}`: this build may have inlined it into its callers, or may name it differently",
         path.display(),
         patterns.join("` or `")
     );

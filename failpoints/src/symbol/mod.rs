@@ -1,12 +1,9 @@
-//! Functions of Go binaries, by name: where they begin, where they return, and
-//! whether one may be skipped.
+//! Finds functions in Go binaries by name: their entry and return addresses, and whether they can safely be skipped.
 //!
-//! Release binaries are stripped, but Go's runtime needs the names of all
-//! functions (for panics and profiles), so they are still there, in
-//! `.gopclntab`; see [`Layout`] for its layouts. [`Symbols::open`] reads
-//! executables for Linux on x86-64, of Go 1.2 and later, stripped or not,
-//! position-independent or not. Addresses are those in the file; a process has
-//! them [`Symbols::bias_in`] further on.
+//! Release binaries are stripped, but the Go runtime needs all function names for panics and profiles, so they remain
+//! in `.gopclntab`; see [`Layout`] for its formats. [`Symbols::open`] reads executables for Linux on x86-64 built with
+//! Go 1.2 or later, whether or not they are stripped or position-independent. Addresses are those in the file; add
+//! [`Symbols::bias_in`] to get the addresses in a running process.
 //!
 //! Every length and offset in the file is checked: a damaged table is an error.
 
@@ -14,8 +11,8 @@ mod build_info;
 mod code;
 mod elf;
 mod error;
+mod locations;
 mod pattern;
-mod places;
 mod process;
 mod results;
 mod table;
@@ -29,22 +26,21 @@ pub use error::SymbolError;
 pub use results::ResultUse;
 pub use table::Layout;
 
-use elf::Image;
+use elf::ElfImage;
 use pattern::Pattern;
-use table::{Entry, Table};
+use table::{FunctionEntry, FunctionTable};
 
 use crate::trace::Edge;
 
-/// The largest file that is read. etcd's are 25 MB.
+/// The maximum file size. etcd binaries are about 25 MB.
 const FILE_LIMIT: u64 = 1 << 30;
 
 /// A function of a binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Function<'a> {
-    /// Its full name, as Go gives it:
-    /// `go.etcd.io/etcd/server/v3/mvcc/backend.(*backend).defrag`.
+    /// The full Go name, such as `go.etcd.io/etcd/server/v3/mvcc/backend.(*backend).defrag`.
     pub name: &'a str,
-    /// The address of its first instruction, in the file.
+    /// The address of the first instruction, in the file.
     pub entry: u64,
     /// The next function's address, in the file. Padding may come before it.
     pub end: u64,
@@ -54,15 +50,14 @@ pub struct Function<'a> {
 #[derive(Debug)]
 pub struct Symbols {
     path: PathBuf,
-    identity: process::Identity,
-    image: Image,
-    table: Table,
+    identity: process::FileId,
+    image: ElfImage,
+    table: FunctionTable,
     go_version: Option<String>,
 }
 
 impl Symbols {
-    /// Reads a binary. Takes milliseconds, and holds as much memory as the file
-    /// is large.
+    /// Reads a binary. Takes milliseconds, and keeps the whole file in memory.
     /// Fails with [`SymbolError::Read`], [`SymbolError::NotAnExecutable`], [`SymbolError::NotGo`] or
     /// [`SymbolError::Damaged`].
     pub fn open(path: &Path) -> Result<Self, SymbolError> {
@@ -73,7 +68,7 @@ impl Symbols {
         let file = File::open(path).map_err(failed)?;
         let metadata = file.metadata().map_err(failed)?;
         if !metadata.is_file() {
-            return Err(failed(io::Error::other("it is no regular file")));
+            return Err(failed(io::Error::other("it is not a regular file")));
         }
         if metadata.len() > FILE_LIMIT {
             return Err(failed(io::Error::other("it is larger than 1 GiB")));
@@ -83,11 +78,11 @@ impl Symbols {
             .read_to_end(&mut bytes)
             .map_err(failed)?;
 
-        let image = Image::new(bytes).map_err(|reason| SymbolError::NotAnExecutable {
+        let image = ElfImage::new(bytes).map_err(|reason| SymbolError::NotAnExecutable {
             path: path.to_owned(),
             what: reason.0,
         })?;
-        let table = match Table::find(&image) {
+        let table = match FunctionTable::find(&image) {
             None => {
                 return Err(SymbolError::NotGo {
                     path: path.to_owned(),
@@ -100,7 +95,7 @@ impl Symbols {
         };
         Ok(Self {
             path: path.to_owned(),
-            identity: process::Identity::of(&metadata),
+            identity: process::FileId::of(&metadata),
             go_version: build_info::go_version(&image),
             image,
             table,
@@ -111,17 +106,17 @@ impl Symbols {
         &self.path
     }
 
-    /// The layout of its function table.
+    /// The layout of the binary's function table.
     pub fn layout(&self) -> Layout {
         self.table.layout
     }
 
-    /// The Go release that built it, as `go1.19.8`, if the binary says so.
+    /// The Go version that built the binary, such as `go1.19.8`, if it is recorded.
     pub fn go_version(&self) -> Option<&str> {
         self.go_version.as_deref()
     }
 
-    /// How many functions it has.
+    /// The number of functions.
     #[expect(
         clippy::len_without_is_empty,
         reason = "a table without functions is damaged"
@@ -130,18 +125,18 @@ impl Symbols {
         self.table.entries.len()
     }
 
-    /// Every function, by address.
+    /// All functions, in address order.
     pub fn functions(&self) -> impl Iterator<Item = Function<'_>> {
         self.table.entries.iter().map(|entry| self.function(entry))
     }
 
-    /// The full names of all functions whose code it has, also of those that are only inlined in others.
-    /// What nothing calls is left out by Go's linker.
+    /// The full names of all functions in the binary, including those that exist only inlined in other functions.
+    /// The Go linker omits functions that are never called.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.table.names(&self.image)
     }
 
-    fn function(&self, entry: &Entry) -> Function<'_> {
+    fn function(&self, entry: &FunctionEntry) -> Function<'_> {
         Function {
             name: self.table.name(&self.image, entry),
             entry: entry.entry,
@@ -149,57 +144,57 @@ impl Symbols {
         }
     }
 
-    /// The one function that a pattern means.
+    /// Finds the single function that matches a pattern.
     ///
-    /// A pattern is the end of the full name, from the front or behind a `/` of
-    /// the package's path or behind the package's dot: so that one fits every
-    /// release, whose package paths differ. `backend.(*backend).defrag`,
-    /// `(*backend).defrag` and `defragdb` are patterns. `*` stands for
-    /// anything but `/`; the star of a receiver, `(*T)`, stands for itself,
-    /// and `(*)` is any receiver.
+    /// A pattern is a suffix of the full name that starts at its beginning, after a `/` in the package path, or after
+    /// the package's dot. One pattern can thus match releases with different package paths. Examples:
+    /// `backend.(*backend).defrag`, `(*backend).defrag`, `defragdb`. `*` matches any text without `/`, except that the
+    /// star in a receiver, `(*T)`, is literal; `(*)` matches any receiver.
     ///
-    /// What the compiler derives from a function (closures `.func1`, wrappers
-    /// `-fm`, `.gowrap1`, `·dwrap·1`) is only found by a pattern that ends with
-    /// it: `(*backend).defrag.func1` or `(*backend).defrag.func*`.
+    /// Compiler-generated functions (closures `.func1`, wrappers `-fm`, `.gowrap1`, `·dwrap·1`) match only a pattern
+    /// that ends with their suffix: `(*backend).defrag.func1` or `(*backend).defrag.func*`.
     pub fn find(&self, pattern: &str) -> Result<Function<'_>, SymbolError> {
         self.find_first(&[pattern])
     }
 
-    /// The one function that the first pattern with a match means: for a
-    /// function that releases name differently.
-    /// Fails with [`SymbolError::NotFound`] if none of them matches; [`SymbolError::Ambiguous`] of the first that
-    /// matches more than once.
+    /// Like [`find`](Self::find), using the first pattern that has a match. For functions that were renamed between
+    /// releases.
+    /// Fails with [`SymbolError::NotFound`] if no pattern matches, or with [`SymbolError::Ambiguous`] if the first
+    /// matching pattern matches several functions.
     pub fn find_first(&self, patterns: &[&str]) -> Result<Function<'_>, SymbolError> {
         for pattern in patterns {
             let found = self.find_all(pattern);
             match found[..] {
                 [] => {}
-                [one] => return Ok(one),
+                [function] => return Ok(function),
                 _ => return Err(self.ambiguous(pattern, &found)),
             }
         }
         let mut nearest = Vec::new();
         for pattern in patterns {
-            let names = self.functions().map(|one| one.name);
+            let names = self.functions().map(|function| function.name);
             nearest.extend(pattern::nearest(&Pattern::new(pattern), names));
         }
         let mut seen = std::collections::HashSet::new();
         nearest.retain(|name| seen.insert(name.clone()));
         Err(SymbolError::NotFound {
             path: self.path.clone(),
-            patterns: patterns.iter().map(|one| (*one).to_owned()).collect(),
+            patterns: patterns
+                .iter()
+                .map(|pattern| (*pattern).to_owned())
+                .collect(),
             nearest,
         })
     }
 
     fn ambiguous(&self, pattern: &str, found: &[Function<'_>]) -> SymbolError {
-        let describe = |one: &Function<'_>| match found
+        let describe = |function: &Function<'_>| match found
             .iter()
-            .filter(|other| other.name == one.name)
+            .filter(|other| other.name == function.name)
             .count()
         {
-            1 => one.name.to_owned(),
-            _ => format!("{} (at {:#x})", one.name, one.entry),
+            1 => function.name.to_owned(),
+            _ => format!("{} (at {:#x})", function.name, function.entry),
         };
         SymbolError::Ambiguous {
             path: self.path.clone(),
@@ -208,18 +203,17 @@ impl Symbols {
         }
     }
 
-    /// Every function that a pattern matches, by address; see
-    /// [`find`](Self::find).
+    /// All functions that match a pattern, in address order; see [`find`](Self::find).
     pub fn find_all(&self, pattern: &str) -> Vec<Function<'_>> {
         let pattern = Pattern::new(pattern);
         self.functions()
-            .filter(|one| pattern.matches(one.name))
+            .filter(|function| pattern.matches(function.name))
             .collect()
     }
 
-    /// The addresses of an end of a function, in the file, ascending.
-    /// Fails with [`SymbolError::Code`] if the function's code cannot be decoded, or if it has no RET. One that
-    /// leaves by jumps as well as by RET is no error: [`returns`](Self::returns) finds out.
+    /// The addresses of a function's entry or of its RET instructions, in the file, ascending.
+    /// Fails with [`SymbolError::Code`] if the code cannot be decoded or has no RET. A function that also exits by tail
+    /// jumps is not an error; use [`returns`](Self::returns) to detect them.
     pub fn addresses(&self, function: Function<'_>, edge: Edge) -> Result<Vec<u64>, SymbolError> {
         if edge == Edge::Entry {
             return Ok(vec![function.entry]);
@@ -227,7 +221,7 @@ impl Symbols {
         let returns = self.returns(function)?;
         if returns.at.is_empty() {
             let what = match returns.tail_jumps.first() {
-                Some(at) => format!("it has no RET, but leaves by a jump at {at:#x}"),
+                Some(at) => format!("it has no RET, but exits by a jump at {at:#x}"),
                 None => "it has no RET: it never returns".to_owned(),
             };
             return Err(self.code_error(function, what));
@@ -235,7 +229,7 @@ impl Symbols {
         Ok(returns.at)
     }
 
-    /// Where a function returns.
+    /// Finds the instructions at which a function exits.
     pub fn returns(&self, function: Function<'_>) -> Result<Returns, SymbolError> {
         let all = self.decode(function)?;
         Ok(code::returns(&all, function.entry, function.end))
@@ -248,7 +242,10 @@ impl Symbols {
         let code =
             code.ok_or_else(|| self.code_error(function, "its code is not in the file".into()))?;
         code::decode(code, function.entry).map_err(|at| {
-            self.code_error(function, format!("the bytes at {at:#x} are no instruction"))
+            self.code_error(
+                function,
+                format!("the bytes at {at:#x} are not a valid instruction"),
+            )
         })
     }
 
@@ -260,29 +257,31 @@ impl Symbols {
         }
     }
 
-    /// What to add to an address of this binary to get that in a process which
-    /// runs it: 0 unless it is position-independent. Waits for a process that
-    /// is in the middle of exec, 2 s at most: its code is mapped then.
-    /// Fails with [`SymbolError::OtherBinary`] if the process runs another file (by device and inode), or one that
-    /// has been replaced since; [`SymbolError::Process`] if there is no such process, or it may not be looked at.
+    /// The load bias of this binary in a process: the offset to add to file addresses, which is 0 unless the binary is
+    /// position-independent. If the process is in the middle of exec, waits up to 2 s for its code to be mapped.
+    /// Fails with [`SymbolError::OtherBinary`] if the process runs a different file (by device and inode) or the file
+    /// was replaced, or with [`SymbolError::Process`] if the process does not exist or cannot be inspected.
     pub fn bias_in(&self, pid: i32) -> Result<u64, SymbolError> {
         process::bias(&self.image, &self.path, self.identity, pid)
     }
 
-    /// Whether callers use what a function returns: if not, it can be skipped.
-    /// See [`ResultUse`].
+    /// Whether callers use a function's results. If they do not, it can be skipped safely. See [`ResultUse`].
     pub fn results_read(&self, function: Function<'_>) -> Result<ResultUse, SymbolError> {
-        let mut one = self.results_read_of(&[function])?;
-        Ok(one.pop().unwrap_or(ResultUse::Unknown))
+        Ok(self
+            .results_read_of(&[function])?
+            .pop()
+            .unwrap_or(ResultUse::Unknown))
     }
 
-    /// [`results_read`](Self::results_read) of several functions, for the price
-    /// of one scan of the code.
+    /// [`results_read`](Self::results_read) for several functions, with a single scan of the code.
     pub fn results_read_of(
         &self,
         functions: &[Function<'_>],
     ) -> Result<Vec<ResultUse>, SymbolError> {
         let calls = results::Calls::scan(self);
-        functions.iter().map(|one| calls.judge(*one)).collect()
+        functions
+            .iter()
+            .map(|function| calls.judge(*function))
+            .collect()
     }
 }

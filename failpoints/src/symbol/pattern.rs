@@ -1,14 +1,13 @@
-//! Names of Go functions, and patterns for them.
+//! Parses Go function names and matches patterns against them.
 
-/// A function's full name, in parts: `a/b.(*T).m.func1` is package `a/b`,
-/// symbol `(*T).m`, and derived `.func1`.
+/// A function's full name, in parts: `a/b.(*T).m.func1` is package `a/b`, symbol `(*T).m`, and derived `.func1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Name<'a> {
     full: &'a str,
     base: &'a str,
-    /// Where the symbol begins, behind the package and its dot.
+    /// The offset of the symbol, after the package and its dot.
     symbol: usize,
-    /// What the compiler derived from the function: a closure, a wrapper.
+    /// The suffix of a compiler-generated closure or wrapper; empty otherwise.
     derived: &'a str,
 }
 
@@ -30,13 +29,12 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// The symbol, without package and what is derived from it.
+    /// The symbol, without the package and the compiler-generated suffix.
     fn symbol(&self) -> &'a str {
         &self.base[self.symbol.min(self.base.len())..]
     }
 
-    /// Package and symbol, from the n-th last `/`: the same part of the name as
-    /// a pattern with as many.
+    /// The suffix of the package and symbol that has `slashes` slashes, for comparison with a pattern that has as many.
     fn tail(&self, slashes: usize) -> &'a str {
         let mut cuts = self.base[..self.symbol.min(self.base.len())].rmatch_indices('/');
         match cuts.nth(slashes) {
@@ -45,8 +43,7 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// Where a suffix may begin: at the front, behind each `/` of the package,
-    /// and behind the package's dot.
+    /// The suffixes that a pattern may match: the whole name, and the text after each `/` and after the package's dot.
     fn suffixes(&self) -> impl Iterator<Item = &'a str> {
         let base = self.base;
         let slashes = base[..self.symbol.min(base.len())].match_indices('/');
@@ -57,17 +54,16 @@ impl<'a> Name<'a> {
     }
 }
 
-/// Where the part that the compiler derived begins; the end if there is none.
+/// The offset of the compiler-generated suffix; the name's length if there is none.
 ///
-/// Closures are `.func1`, those of `go` and `defer` statements `.gowrap1` and
-/// `.deferwrap1` (`·dwrap·1` in Go 1.17), bodies of range-over-func loops
-/// `-range1`, method values `-fm` (Go's `cmd/compile/internal/ir/func.go`).
+/// Closures are `.func1`, those of `go` and `defer` statements `.gowrap1` and `.deferwrap1` (`·dwrap·1` in Go 1.17),
+/// bodies of range-over-func loops `-range1`, method values `-fm` (Go's `cmd/compile/internal/ir/func.go`).
 fn derived(full: &str, symbol: usize) -> usize {
-    let starts_with_number = |text: &str| text.starts_with(|one: char| one.is_ascii_digit());
+    let starts_with_number = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
     let marked = |at: usize| {
         let rest = &full[at..];
         let numbered = [".func", ".gowrap", ".deferwrap", "-range"];
-        // As a pattern, `.func*` asks for closures too.
+        // In a pattern, `.func*` also selects closures.
         numbered.iter().any(|mark| {
             let number = rest.strip_prefix(mark);
             number.is_some_and(|rest| starts_with_number(rest) || rest.starts_with('*'))
@@ -78,13 +74,12 @@ fn derived(full: &str, symbol: usize) -> usize {
     let from = (symbol + 1).min(full.len());
     let candidates = full
         .char_indices()
-        .filter(|(at, one)| *at >= from && matches!(one, '.' | '-' | '·'));
+        .filter(|(at, c)| *at >= from && matches!(c, '.' | '-' | '·'));
     let mut found = candidates.map(|(at, _)| at).filter(|at| marked(*at));
     found.next().unwrap_or(full.len())
 }
 
-/// What a function's name has to end with; see
-/// [`Symbols::find`](super::Symbols::find).
+/// A pattern for the end of a function's name; see [`Symbols::find`](super::Symbols::find).
 #[derive(Clone, Debug)]
 pub(super) struct Pattern<'a> {
     name: Name<'a>,
@@ -107,25 +102,25 @@ impl<'a> Pattern<'a> {
             "" => self.base.last(),
             _ => self.derived.last(),
         };
-        // A binary has a hundred thousand names, and few end as the pattern does: only these are taken apart.
+        // A binary has about 100,000 names, so parse only the few that end like the pattern.
         if !last.is_some_and(|last| full.ends_with(last)) {
             return false;
         }
         let name = Name::new(full);
-        // An empty pattern would match nothing that is named, or everything.
+        // An empty pattern never matches.
         !self.name.full.is_empty()
             && glob(&self.derived, name.derived)
             && name.suffixes().any(|suffix| glob(&self.base, suffix))
     }
 
-    /// Whether something was derived from a function that would match.
+    /// Whether `name` is a closure or wrapper of a function that would match.
     fn matches_origin_of(&self, name: &Name<'_>) -> bool {
         !name.derived.is_empty()
             && self.name.derived.is_empty()
             && name.suffixes().any(|suffix| glob(&self.base, suffix))
     }
 
-    /// How many `/` the pattern has; none for a bare symbol.
+    /// The number of slashes in the pattern; `None` for a bare symbol.
     fn slashes(&self) -> Option<usize> {
         let slashes = self.name.base.matches('/').count();
         (slashes > 0 || self.name.symbol > 0).then_some(slashes)
@@ -140,8 +135,7 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// The literal pieces between the wildcards. The star of a receiver, `(*T)`,
-/// is none; that of `(*)` is one.
+/// Splits a pattern at its wildcards. The star in a receiver, `(*T)`, is literal; the one in `(*)` is a wildcard.
 fn pieces(pattern: &str) -> Vec<&str> {
     let bytes = pattern.as_bytes();
     let mut pieces = Vec::new();
@@ -157,7 +151,7 @@ fn pieces(pattern: &str) -> Vec<&str> {
     pieces
 }
 
-/// Whether the text is the pieces, with anything but `/` between them.
+/// Whether `text` consists of `pieces` in order, separated by any text without `/`.
 fn glob(pieces: &[&str], text: &str) -> bool {
     let (Some(first), Some(last)) = (pieces.first(), pieces.last()) else {
         return text.is_empty();
@@ -183,15 +177,14 @@ fn glob(pieces: &[&str], text: &str) -> bool {
     !rest.contains('/')
 }
 
-/// How many names are given.
-const NEAREST: usize = 5;
-/// Below this likeness, of 1, a name helps nobody.
-const LIKENESS: f64 = 0.4;
+/// The maximum number of suggested names.
+const MAX_SUGGESTIONS: usize = 5;
+/// The minimum similarity, from 0 to 1, for a name to be suggested.
+const MIN_SIMILARITY: f64 = 0.4;
 
-/// The full names nearest to a pattern, nearest first.
+/// The full names most similar to a pattern, best first.
 ///
-/// What the compiler derived from the function comes first: it shows that the
-/// function exists and was inlined.
+/// Closures and wrappers of a matching function come first: they show that the function exists but was inlined.
 pub(super) fn nearest<'a>(
     pattern: &Pattern<'_>,
     names: impl Iterator<Item = &'a str>,
@@ -212,7 +205,7 @@ pub(super) fn nearest<'a>(
             .slashes()
             .map_or(name.symbol(), |slashes| name.tail(slashes));
         let mut score = 0.0;
-        // A name of twice the length is never near, and comparing is dear.
+        // A name twice as long is never similar, and the comparison is expensive.
         if same.len() <= 2 * pattern.base().len() + 8 {
             score = strsim::normalized_levenshtein(pattern.base(), same);
         }
@@ -220,17 +213,17 @@ pub(super) fn nearest<'a>(
         if !wanted.is_empty() && method.eq_ignore_ascii_case(&wanted) {
             score = (score + 1.0) / 2.0;
         }
-        if score >= LIKENESS {
+        if score >= MIN_SIMILARITY {
             scored.push((score, full));
         }
     }
-    scored.sort_by(|(a, one), (b, other)| {
+    scored.sort_by(|(a, a_name), (b, b_name)| {
         b.total_cmp(a)
-            .then(one.len().cmp(&other.len()))
-            .then(one.cmp(other))
+            .then(a_name.len().cmp(&b_name.len()))
+            .then(a_name.cmp(b_name))
     });
     scored.dedup_by_key(|(_, name)| *name);
-    scored.truncate(NEAREST);
+    scored.truncate(MAX_SUGGESTIONS);
     scored
         .into_iter()
         .map(|(_, name)| name.to_owned())

@@ -7,16 +7,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::SymbolError;
-use super::elf::{Image, word};
+use super::elf::{ElfImage, word};
 
-/// The file that was read, so that it is known again.
+/// Identifies the file that the symbols were read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct FileId {
     device: u64,
     inode: u64,
 }
 
-impl Identity {
+impl FileId {
     pub(super) fn of(file: &Metadata) -> Self {
         Self {
             device: file.dev(),
@@ -27,22 +27,22 @@ impl Identity {
 
 /// `AT_ENTRY` of getauxval(3).
 const AT_ENTRY: u64 = 9;
-/// How long exec may take to fill in the vector.
+/// How long exec may take to fill in the auxiliary vector.
 const EXEC_LIMIT: Duration = Duration::from_secs(2);
 
-/// What to add to an address in the file to get the one in the process.
+/// The load bias: the offset to add to an address in the file to get the address in the process.
 ///
-/// From the entry point that the kernel noted in `/proc/<pid>/auxv`. (The same
-/// follows from the process's maps, but those name files by path only.)
+/// Computed from the entry point in `/proc/<pid>/auxv`. (The process's maps would give the same offset, but they
+/// identify files only by path.)
 pub(super) fn bias(
-    image: &Image,
+    image: &ElfImage,
     path: &Path,
-    identity: Identity,
+    identity: FileId,
     pid: i32,
 ) -> Result<u64, SymbolError> {
     let process = |reason| SymbolError::Process { pid, reason };
     let exe = format!("/proc/{pid}/exe");
-    if Identity::of(&fs::metadata(&exe).map_err(process)?) != identity {
+    if FileId::of(&fs::metadata(&exe).map_err(process)?) != identity {
         return Err(SymbolError::OtherBinary {
             pid,
             path: path.to_owned(),
@@ -56,8 +56,7 @@ pub(super) fn bias(
         let entry = pairs
             .find(|pair| word(pair, 0) == Some(AT_ENTRY))
             .and_then(|pair| word(pair, 8));
-        // In the middle of exec the file is known, but not mapped; the vector
-        // is filled in once it is.
+        // During exec, `/proc/<pid>/exe` changes before the file is mapped, and the vector is filled in afterwards.
         if entry.is_some() || Instant::now() >= deadline {
             break entry;
         }
@@ -68,7 +67,7 @@ pub(super) fn bias(
         .filter(|bias| bias % 4096 == 0 && (*bias == 0 || image.relocatable))
         .ok_or_else(|| {
             process(std::io::Error::other(
-                "its auxiliary vector has no entry point of this binary",
+                "its auxiliary vector does not contain this binary's entry point",
             ))
         })
 }

@@ -1,9 +1,8 @@
 //! Decides from callers' code whether a function's results are used.
 //!
-//! Go's binaries do not say whether a function has results. But where it is
-//! called, a result is read before its place is written anew. The places are
-//! registers since Go 1.17 (Go's `src/cmd/compile/abi-internal.md`), and
-//! before that the caller's stack, above the arguments.
+//! A Go binary does not record whether a function has results. But a caller that uses a result reads its location
+//! before overwriting it. The locations are registers since Go 1.17 (Go's `src/cmd/compile/abi-internal.md`), and in
+//! earlier releases the caller's stack, above the arguments.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -12,39 +11,37 @@ use std::rc::Rc;
 use iced_x86::{FlowControl, Instruction, InstructionInfoFactory, Register};
 
 use super::code::target;
-use super::places::{Convention, FIRST, Places, REGISTERS, bit, write_barrier};
-use super::table::Entry;
+use super::locations::{Convention, FIRST, Locations, REGISTERS, bit, write_barrier};
+use super::table::FunctionEntry;
 use super::{Function, SymbolError, Symbols};
 
-/// What a function's callers do with its results.
+/// Whether a function's callers use its results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResultUse {
-    /// No caller reads any, and all callers are known: the function can be
-    /// skipped with nothing returned.
+    /// All callers are known and none reads a result, so the function can be skipped without returning a value.
     Unused {
-        /// How many calls there are in the binary.
+        /// The number of calls in the binary.
         call_sites: usize,
     },
-    /// A caller reads a result: to skip the function, one has to be given.
+    /// A caller reads a result, so skipping the function requires a return value.
     Used {
-        /// The instructions that read one first, ascending.
+        /// The addresses of the instructions that first read a result, ascending.
         at: Vec<u64>,
     },
-    /// Unknown: it is called through pointers (methods through
-    /// interfaces), or not at all, or the result may be handed on to such a
-    /// place.
+    /// The function is called through pointers (such as interface methods) or never, or its result may be passed on to
+    /// code that cannot be analyzed.
     Unknown,
 }
 
-/// What happens to results after one call.
+/// The use of the results after one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum After {
+enum Usage {
     Unread,
     Unclear,
     Read(u64),
 }
 
-impl After {
+impl Usage {
     fn or(self, other: Self) -> Self {
         match (self, other) {
             (Self::Read(at), _) | (_, Self::Read(at)) => Self::Read(at),
@@ -54,22 +51,22 @@ impl After {
     }
 }
 
-/// The instructions looked at for one function, at most.
-const STEPS: usize = 1_000_000;
-/// How many callers up a result is followed that is handed on.
-const DEPTH: usize = 4;
-/// Decoded functions that are cached.
+/// The maximum number of instructions analyzed for one function.
+const MAX_STEPS: usize = 1_000_000;
+/// The maximum number of caller levels through which a returned result is followed.
+const MAX_DEPTH: usize = 4;
+/// The maximum number of cached decoded functions.
 const CACHED_MAX: usize = 2048;
 
-/// A function that gets places handed: as arguments (no depth), or back from it
-/// to its callers (at a depth).
-type Handed = (u64, Places, Option<usize>);
+/// A cache key: a function, the locations passed through it, and either `None` if they are its arguments or the caller
+/// depth if it returns them.
+type CacheKey = (u64, Locations, Option<usize>);
 
-/// Where a walk is, and what its end means.
+/// The context of a control-flow traversal.
 #[derive(Clone, Copy)]
 struct Walk {
     results: Convention,
-    /// Whether a RET hands the places to callers; else it is the end.
+    /// Whether to follow the locations through a RET into the callers. Otherwise a RET ends the path.
     callers: bool,
     depth: usize,
 }
@@ -77,16 +74,16 @@ struct Walk {
 /// All direct calls of a binary.
 pub(super) struct Calls<'a> {
     symbols: &'a Symbols,
-    /// Where each address is called from; unverified, by the bytes alone.
+    /// The call sites of each address, found by byte pattern and not yet verified by decoding.
     from: HashMap<u64, Vec<u64>>,
-    /// Where each address is jumped to from other functions.
+    /// Functions that other functions jump to.
     jumps: HashSet<u64>,
-    /// Functions that something points to.
+    /// Functions whose address is stored in the binary.
     pointed_to: HashSet<u64>,
     in_registers: bool,
     decoded: RefCell<HashMap<u64, Rc<Vec<Instruction>>>>,
-    found: RefCell<HashMap<Handed, After>>,
-    /// The steps left of [`STEPS`].
+    found: RefCell<HashMap<CacheKey, Usage>>,
+    /// The remaining budget of [`MAX_STEPS`].
     left: Cell<usize>,
 }
 
@@ -94,7 +91,7 @@ impl<'a> Calls<'a> {
     pub(super) fn scan(symbols: &'a Symbols) -> Self {
         let (mut from, mut jumps) = (HashMap::<u64, Vec<u64>>::new(), HashSet::new());
         let entries = &symbols.table.entries;
-        let known: HashSet<u64> = entries.iter().map(|one| one.entry).collect();
+        let known: HashSet<u64> = entries.iter().map(|entry| entry.entry).collect();
         let mut by_register = 0;
         for entry in entries {
             let len = (entry.end - entry.entry) as usize;
@@ -138,7 +135,7 @@ impl<'a> Calls<'a> {
         let sites = self.sites(entry);
         let stack = match (self.in_registers, u64::try_from(entry.args)) {
             (false, Err(_)) => return Ok(ResultUse::Unknown),
-            // It takes nothing and returns nothing.
+            // The function has no arguments and no results.
             (false, Ok(0)) => {
                 return Ok(ResultUse::Unused {
                     call_sites: sites.len(),
@@ -154,14 +151,14 @@ impl<'a> Calls<'a> {
             callers: true,
             depth: 0,
         };
-        self.left.set(STEPS);
+        self.left.set(MAX_STEPS);
         let mut at = Vec::new();
-        let mut all = !sites.is_empty() && self.all_known(entry);
+        let mut all = !sites.is_empty() && self.is_only_called_directly(entry);
         for (caller, index) in &sites {
-            match self.walk(caller, index + 1, walk.results.places(), walk) {
-                After::Read(ip) => at.push(ip),
-                After::Unclear => all = false,
-                After::Unread => {}
+            match self.walk(caller, index + 1, walk.results.locations(), walk) {
+                Usage::Read(ip) => at.push(ip),
+                Usage::Unclear => all = false,
+                Usage::Unread => {}
             }
         }
         at.sort_unstable();
@@ -175,16 +172,16 @@ impl<'a> Calls<'a> {
         })
     }
 
-    fn entry(&self, address: u64) -> Option<&'a Entry> {
+    fn entry(&self, address: u64) -> Option<&'a FunctionEntry> {
         let entry = self.symbols.table.containing(address)?;
         (entry.entry == address).then_some(entry)
     }
 
-    fn name(&self, entry: &Entry) -> &'a str {
+    fn name(&self, entry: &FunctionEntry) -> &'a str {
         self.symbols.table.name(&self.symbols.image, entry)
     }
 
-    fn decode(&self, entry: &Entry) -> Option<Rc<Vec<Instruction>>> {
+    fn decode(&self, entry: &FunctionEntry) -> Option<Rc<Vec<Instruction>>> {
         let mut decoded = self.decoded.borrow_mut();
         if let Some(all) = decoded.get(&entry.entry) {
             return Some(Rc::clone(all));
@@ -197,165 +194,181 @@ impl<'a> Calls<'a> {
         Some(all)
     }
 
-    /// The calls of a function: caller, and index of the instruction in it.
-    fn sites(&self, callee: &Entry) -> Vec<(&'a Entry, usize)> {
+    /// The call sites of a function, as (caller, instruction index).
+    fn sites(&self, callee: &FunctionEntry) -> Vec<(&'a FunctionEntry, usize)> {
         let found = self.from.get(&callee.entry).into_iter().flatten();
         found
             .filter_map(|ip| {
                 let caller = self.symbols.table.containing(*ip)?;
                 let all = self.decode(caller)?;
-                // Else the bytes are the middle of something else.
+                // Skip byte matches in the middle of another instruction.
                 let index = all.binary_search_by_key(ip, Instruction::ip).ok()?;
                 (target(&all[index]) == Some(callee.entry)).then_some((caller, index))
             })
             .collect()
     }
 
-    /// Whether a function is called directly only.
-    fn all_known(&self, entry: &Entry) -> bool {
+    /// Whether a function is only called directly.
+    fn is_only_called_directly(&self, entry: &FunctionEntry) -> bool {
         !self.jumps.contains(&entry.entry) && !self.pointed_to.contains(&entry.entry)
     }
 
-    /// Follows every way from an instruction until the places are read or
-    /// written.
-    fn walk(&self, function: &Entry, from: usize, places: Places, walk: Walk) -> After {
+    /// Follows every control-flow path from an instruction until the locations are read or overwritten.
+    fn walk(
+        &self,
+        function: &FunctionEntry,
+        from: usize,
+        locations: Locations,
+        walk: Walk,
+    ) -> Usage {
         let Some(all) = self.decode(function) else {
-            return After::Unclear;
+            return Usage::Unclear;
         };
         let mut infos = InstructionInfoFactory::new();
-        let mut seen: HashMap<usize, Places> = HashMap::new();
-        let mut open = vec![(from, places)];
-        let mut result = After::Unread;
-        while let Some((index, mut places)) = open.pop() {
+        let mut seen: HashMap<usize, Locations> = HashMap::new();
+        let mut open = vec![(from, locations)];
+        let mut result = Usage::Unread;
+        while let Some((index, mut locations)) = open.pop() {
             let before = seen.entry(index).or_default();
-            if places & !*before == 0 {
+            if locations & !*before == 0 {
                 continue;
             }
-            *before |= places;
+            *before |= locations;
             let Some(left) = self.left.get().checked_sub(1) else {
-                return After::Unclear;
+                return Usage::Unclear;
             };
             self.left.set(left);
-            let Some(one) = all.get(index) else {
-                result = result.or(After::Unclear);
+            let Some(instruction) = all.get(index) else {
+                result = result.or(Usage::Unclear);
                 continue;
             };
-            let touched = walk.results.touched(one, infos.info(one));
-            if touched.read & places != 0 {
-                return After::Read(one.ip());
+            let touched = walk.results.touched(instruction, infos.info(instruction));
+            if touched.read & locations != 0 {
+                return Usage::Read(instruction.ip());
             }
-            if touched.unclear && places & !REGISTERS != 0 {
-                result = result.or(After::Unclear);
+            if touched.unclear && locations & !REGISTERS != 0 {
+                result = result.or(Usage::Unclear);
             }
-            places &= !touched.written;
-            if places == 0 {
+            locations &= !touched.written;
+            if locations == 0 {
                 continue;
             }
-            let flow = one.flow_control();
+            let flow = instruction.flow_control();
             let local = |to: u64| all.binary_search_by_key(&to, Instruction::ip).ok();
             match flow {
-                FlowControl::Call => match self.call(one, &mut places, walk) {
-                    Some(After::Read(_)) => return After::Read(one.ip()),
-                    Some(after) => result = result.or(after),
-                    None => open.push((index + 1, places)),
+                FlowControl::Call => match self.call(instruction, &mut locations, walk) {
+                    Some(Usage::Read(_)) => return Usage::Read(instruction.ip()),
+                    Some(usage) => result = result.or(usage),
+                    None => open.push((index + 1, locations)),
                 },
                 FlowControl::IndirectCall => {
-                    // A method's receiver, or a closure's first argument, has
-                    // been written by now; unless it is the result.
-                    if walk.callers && places & FIRST == FIRST {
-                        result = result.or(After::Unclear);
+                    // The receiver or first argument of an indirect call has been written by now, unless it is the
+                    // result.
+                    if walk.callers && locations & FIRST == FIRST {
+                        result = result.or(Usage::Unclear);
                     }
                 }
                 FlowControl::UnconditionalBranch | FlowControl::ConditionalBranch => {
-                    match target(one).and_then(local) {
-                        Some(to) => open.push((to, places)),
-                        None => result = result.or(After::Unclear),
+                    match target(instruction).and_then(local) {
+                        Some(to) => open.push((to, locations)),
+                        None => result = result.or(Usage::Unclear),
                     }
                     if flow == FlowControl::ConditionalBranch {
-                        open.push((index + 1, places));
+                        open.push((index + 1, locations));
                     }
                 }
-                FlowControl::Return if walk.callers && places & REGISTERS != 0 => {
-                    let after = self.handed_on(function, places & REGISTERS, walk);
-                    if matches!(after, After::Read(_)) {
-                        return after;
+                FlowControl::Return if walk.callers && locations & REGISTERS != 0 => {
+                    let usage = self.usage_by_callers(function, locations & REGISTERS, walk);
+                    if matches!(usage, Usage::Read(_)) {
+                        return usage;
                     }
-                    result = result.or(after);
+                    result = result.or(usage);
                 }
                 FlowControl::Return | FlowControl::Interrupt | FlowControl::Exception => {}
-                FlowControl::Next => open.push((index + 1, places)),
-                _ => result = result.or(After::Unclear),
+                FlowControl::Next => open.push((index + 1, locations)),
+                _ => result = result.or(Usage::Unclear),
             }
         }
         result
     }
 
-    /// What a direct call does with the places; none if the walk goes on behind
-    /// it, with the places it leaves.
-    fn call(&self, one: &Instruction, places: &mut Places, walk: Walk) -> Option<After> {
-        let callee = target(one).and_then(|to| self.symbols.table.containing(to));
+    /// The effect of a direct call on the locations. Returns `None`, and updates `locations`, if the traversal
+    /// continues after the call.
+    fn call(
+        &self,
+        instruction: &Instruction,
+        locations: &mut Locations,
+        walk: Walk,
+    ) -> Option<Usage> {
+        let callee = target(instruction).and_then(|to| self.symbols.table.containing(to));
         let name = callee.map(|entry| self.name(entry)).unwrap_or_default();
-        // These keep to no calling convention.
+        // These runtime functions do not follow the calling convention.
         if let Some(kind) = name.strip_prefix("runtime.gcWriteBarrier") {
-            if write_barrier(kind) & *places != 0 {
-                return Some(After::Read(one.ip()));
+            if write_barrier(kind) & *locations != 0 {
+                return Some(Usage::Read(instruction.ip()));
             }
-            *places &= !bit(Register::R11);
+            *locations &= !bit(Register::R11);
             return None;
         }
         if name.starts_with("runtime.morestack") || name.starts_with("runtime.duff") {
             return None;
         }
-        let registers = *places & REGISTERS;
+        let registers = *locations & REGISTERS;
         if name.starts_with("runtime.panic") || registers == 0 || !walk.callers {
-            return Some(After::Unread);
+            return Some(Usage::Unread);
         }
         let into = Walk {
             callers: false,
             ..walk
         };
-        // As an argument: the callee reads it before it writes it.
-        Some(callee.map_or(After::Unclear, |entry| {
-            self.remembered((entry.entry, registers, None), || {
+        // A result counts as an argument if the callee reads it before overwriting it.
+        Some(callee.map_or(Usage::Unclear, |entry| {
+            self.memoize((entry.entry, registers, None), || {
                 self.walk(entry, 0, registers, into)
             })
         }))
     }
 
-    fn remembered(&self, key: Handed, find: impl FnOnce() -> After) -> After {
+    fn memoize(&self, key: CacheKey, find: impl FnOnce() -> Usage) -> Usage {
         if let Some(found) = self.found.borrow().get(&key) {
             return *found;
         }
         let found = find();
-        // What ended for want of steps may be decided another time.
+        // Do not cache an outcome that exhausted the step budget; a later query may succeed.
         if self.left.get() > 0 {
             self.found.borrow_mut().insert(key, found);
         }
         found
     }
 
-    /// What the callers of a function do with places it returned untouched.
-    fn handed_on(&self, function: &Entry, places: Places, walk: Walk) -> After {
+    /// Whether a function's callers use the locations that it returned unchanged.
+    fn usage_by_callers(
+        &self,
+        function: &FunctionEntry,
+        locations: Locations,
+        walk: Walk,
+    ) -> Usage {
         let name = self.name(function);
         if name.contains(".gowrap") || name.contains(".deferwrap") || name == "main.main" {
-            return After::Unread;
+            return Usage::Unread;
         }
-        if walk.depth >= DEPTH {
-            return After::Unclear;
+        if walk.depth >= MAX_DEPTH {
+            return Usage::Unclear;
         }
         let deeper = Walk {
             depth: walk.depth + 1,
             ..walk
         };
-        self.remembered((function.entry, places, Some(walk.depth)), || {
+        self.memoize((function.entry, locations, Some(walk.depth)), || {
             let sites = self.sites(function);
-            let mut result = match self.all_known(function) && !sites.is_empty() {
-                true => After::Unread,
-                false => After::Unclear,
+            let mut result = if self.is_only_called_directly(function) && !sites.is_empty() {
+                Usage::Unread
+            } else {
+                Usage::Unclear
             };
             for (caller, index) in sites {
-                result = result.or(self.walk(caller, index + 1, places, deeper));
-                if matches!(result, After::Read(_)) {
+                result = result.or(self.walk(caller, index + 1, locations, deeper));
+                if matches!(result, Usage::Read(_)) {
                     break;
                 }
             }

@@ -1,8 +1,7 @@
 //! Go's function table, `runtime.pclntab`.
 //!
-//! Sources: "Go 1.2 Runtime Symbol Table"; Go's `runtime/symtab.go` (pcHeader,
-//! functab, moduledata), `runtime/runtime2.go` (_func), `debug/gosym` and
-//! `cmd/link/internal/ld/pcln.go` at Go 1.15, 1.17, 1.19 and 1.27.
+//! Sources: "Go 1.2 Runtime Symbol Table"; Go's `runtime/symtab.go` (pcHeader, functab, moduledata),
+//! `runtime/runtime2.go` (_func), `debug/gosym` and `cmd/link/internal/ld/pcln.go` at Go 1.15, 1.17, 1.19 and 1.27.
 //!
 //! | | since | header after magic, 0, 0, quantum, pointer size | functab entry |
 //! |---|---|---|---|
@@ -10,16 +9,15 @@
 //! | [`Layout::Go116`] | 1.16 | count, files, offsets of names, units, files, pcs, functab | address, offset: 8 bytes each |
 //! | [`Layout::Go118`], [`Layout::Go120`] | 1.18, 1.20 | count, files, text start, offsets as before | offset from the text start, offset: 4 bytes each |
 //!
-//! The text start is taken from the module data, as Go's runtime does it: the
-//! header's field is 0 since Go 1.26. See [`text_start`].
+//! Like the Go runtime, this module takes the text start from the module data, because the header's field is 0 since
+//! Go 1.26. See [`text_start`].
 
 use std::collections::HashSet;
 use std::fmt;
 
-use super::elf::{Image, half, word};
+use super::elf::{ElfImage, half, word};
 
-/// How a binary's function table is laid out, by the Go release that brought
-/// the layout.
+/// The layout of a binary's function table, named after the Go release that introduced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
     /// Go 1.2 to 1.15.
@@ -63,36 +61,36 @@ impl Layout {
     }
 }
 
-/// One function, as the table has it.
+/// One function in the table.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
+pub(super) struct FunctionEntry {
     pub(super) entry: u64,
     pub(super) end: u64,
-    /// Where its name is, from the table's start.
+    /// The offset of the name from the table's start, and its length.
     name: (u32, u32),
-    /// Where its description is, from the table's start.
-    described: u32,
+    /// The offset of the function's `_func` record from the table's start.
+    record: u32,
     /// Bytes of arguments and results on the stack; negative if unknown.
     pub(super) args: i32,
 }
 
-/// A table that was found and read.
+/// A parsed function table.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct FunctionTable {
     pub(super) layout: Layout,
     vaddr: u64,
-    /// The functab's first and last byte, from the table's start.
+    /// The start and end offsets of the functab within the table.
     functab: (u64, u64),
-    /// In order of their addresses.
-    pub(super) entries: Vec<Entry>,
+    /// Sorted by address.
+    pub(super) entries: Vec<FunctionEntry>,
 }
 
-/// The longest name that is believed. Go's own are below 1,000 bytes.
+/// The maximum plausible name length. Go's own names are shorter than 1,000 bytes.
 const NAME_LIMIT: usize = 16 << 10;
 
-impl Table {
-    /// Finds the table and reads it; none if there is none.
-    pub(super) fn find(image: &Image) -> Option<Result<Self, String>> {
+impl FunctionTable {
+    /// Finds and parses the table; `None` if the binary has none.
+    pub(super) fn find(image: &ElfImage) -> Option<Result<Self, String>> {
         for name in [".gopclntab", ".data.rel.ro.gopclntab"] {
             if let Some((vaddr, bytes)) = image.section(name)
                 && Layout::of(bytes).is_some()
@@ -106,7 +104,7 @@ impl Table {
         for (vaddr, bytes) in image.segments() {
             let skip = vaddr.wrapping_neg() as usize % 8;
             for at in (skip..bytes.len()).step_by(8) {
-                // Cheaper than asking for the layout: all magics end so.
+                // A quick filter before parsing the header: all magic numbers end with these bytes.
                 if bytes[at + 1..].starts_with(&[0xff, 0xff, 0xff, 0, 0, 1, 8])
                     && Layout::of(&bytes[at..]).is_some()
                 {
@@ -120,15 +118,18 @@ impl Table {
         damaged
     }
 
-    fn read(image: &Image, vaddr: u64, table: &[u8]) -> Result<Self, String> {
-        let cut = || "it is cut off".to_owned();
-        let layout = Layout::of(table).ok_or_else(cut)?;
-        let field = |index: usize| word(table, 8 + 8 * index).ok_or_else(cut);
+    fn read(image: &ElfImage, vaddr: u64, table: &[u8]) -> Result<Self, String> {
+        let truncated = || "it is truncated".to_owned();
+        let layout = Layout::of(table).ok_or_else(truncated)?;
+        let field = |index: usize| word(table, 8 + 8 * index).ok_or_else(truncated);
         let offset = |index: usize| {
             let at = usize::try_from(field(index)?).unwrap_or(usize::MAX);
-            match at < table.len() {
-                true => Ok(at),
-                false => Err(format!("part {index} would be {at} bytes into it")),
+            if at < table.len() {
+                Ok(at)
+            } else {
+                Err(format!(
+                    "header field {index} has the out-of-range offset {at}"
+                ))
             }
         };
         // Names start at `names`; the functab at `funcs`, its offsets from `base`.
@@ -149,32 +150,33 @@ impl Table {
                 "it has room for {room} functions and claims {count}"
             ));
         }
-        let address = |index: usize| number(funcs + index * 2 * width).ok_or_else(cut);
-        let text = match layout.is_relative() {
-            false => 0,
-            true => {
-                let ends = (address(0)?, address(count)?);
-                let starts = (0..count).filter_map(|index| address(index).ok());
-                text_start(image, vaddr, ends, field(2)?, starts)
-                    .ok_or("the address its offsets count from is not to be found")?
-            }
+        let address = |index: usize| number(funcs + index * 2 * width).ok_or_else(truncated);
+        let text = if layout.is_relative() {
+            let ends = (address(0)?, address(count)?);
+            let starts = (0..count).filter_map(|index| address(index).ok());
+            text_start(image, vaddr, ends, field(2)?, starts)
+                .ok_or("the base address of its offsets cannot be found")?
+        } else {
+            0
         };
 
         let mut entries = Vec::with_capacity(count);
-        let mut start = text.checked_add(address(0)?).ok_or_else(cut)?;
+        let mut start = text.checked_add(address(0)?).ok_or_else(truncated)?;
         for index in 0..count {
-            let end = text.checked_add(address(index + 1)?).ok_or_else(cut)?;
+            let end = text
+                .checked_add(address(index + 1)?)
+                .ok_or_else(truncated)?;
             let bad = |what: &str| format!("function {index} of {count} {what}");
             if end < start {
                 return Err(bad("comes after the next one"));
             }
             let at = number(funcs + index * 2 * width + width)
                 .and_then(|at| usize::try_from(at).ok()?.checked_add(base))
-                .ok_or_else(cut)?;
+                .ok_or_else(truncated)?;
             let name = half(table, at.saturating_add(width)).map(|name| name as usize);
             let args = half(table, at.saturating_add(width + 4));
             let (Some(name), Some(args)) = (name, args) else {
-                return Err(bad("is described outside of it"));
+                return Err(bad("has its record outside the table"));
             };
             let name = names + name;
             let text = table.get(name..).unwrap_or_default();
@@ -182,26 +184,25 @@ impl Table {
             let len = text.iter().position(|byte| *byte == 0);
             let len = len.filter(|len| std::str::from_utf8(&text[..*len]).is_ok());
             let Some(len) = len else {
-                return Err(bad("has no proper name"));
+                return Err(bad("has an invalid name"));
             };
-            // Holes between text sections are marked by functions without a
-            // name, and two marks may share an address.
+            // Unnamed functions mark the gaps between text sections, and two such markers may share an address.
             if len > 0 && start < end {
                 if !image.is_code(start, end) {
                     return Err(bad("is not in the program's code"));
                 }
-                entries.push(Entry {
+                entries.push(FunctionEntry {
                     entry: start,
                     end,
-                    name: (u32::try_from(name).map_err(|_| cut())?, len as u32),
-                    described: u32::try_from(at).map_err(|_| cut())?,
+                    name: (u32::try_from(name).map_err(|_| truncated())?, len as u32),
+                    record: u32::try_from(at).map_err(|_| truncated())?,
                     args: args as i32,
                 });
             }
             start = end;
         }
         if entries.is_empty() {
-            return Err("it names no function".to_owned());
+            return Err("it contains no named function".to_owned());
         }
         Ok(Self {
             layout,
@@ -211,22 +212,24 @@ impl Table {
         })
     }
 
-    /// The function that an address is in.
-    pub(super) fn containing(&self, address: u64) -> Option<&Entry> {
-        let after = self.entries.partition_point(|one| one.entry <= address);
+    /// The function that contains an address.
+    pub(super) fn containing(&self, address: u64) -> Option<&FunctionEntry> {
+        let after = self.entries.partition_point(|entry| entry.entry <= address);
         let entry = self.entries.get(after.checked_sub(1)?)?;
         (address < entry.end).then_some(entry)
     }
 
-    /// The functions that something points to: they may be called through a
-    /// pointer, as methods are through interfaces. Pointers in the table
-    /// itself, as layouts before Go 1.18 have them, do not count.
-    pub(super) fn pointed_to(&self, image: &Image) -> HashSet<u64> {
+    /// The functions whose address is stored in the binary, which may therefore be called through a pointer, as
+    /// interface methods are. Ignores the pointers in the table itself, which layouts before Go 1.18 have.
+    pub(super) fn pointed_to(&self, image: &ElfImage) -> HashSet<u64> {
         let functab = self.vaddr + self.functab.0..self.vaddr + self.functab.1;
-        let own = |at: u64, entry: &Entry| {
-            functab.contains(&at) || at == self.vaddr + u64::from(entry.described)
+        let own = |at: u64, entry: &FunctionEntry| {
+            functab.contains(&at) || at == self.vaddr + u64::from(entry.record)
         };
-        let by_address = |value: &u64| self.containing(*value).filter(|one| one.entry == *value);
+        let by_address = |value: &u64| {
+            self.containing(*value)
+                .filter(|entry| entry.entry == *value)
+        };
         let pointers = image
             .words()
             .filter_map(|(at, value)| by_address(&value).map(|entry| (at, entry)));
@@ -236,12 +239,11 @@ impl Table {
             .collect()
     }
 
-    /// All that stands from the first function's name to the last one's, where the names of inlined functions
-    /// are, too.
-    pub(super) fn names<'a>(&self, image: &'a Image) -> impl Iterator<Item = &'a str> {
-        let ends = |entry: &Entry| (entry.name.0, entry.name.0 + entry.name.1);
-        let first = self.entries.iter().map(|one| ends(one).0).min();
-        let last = self.entries.iter().map(|one| ends(one).1).max();
+    /// All strings from the first function's name to the last one's, which includes the names of inlined functions.
+    pub(super) fn names<'a>(&self, image: &'a ElfImage) -> impl Iterator<Item = &'a str> {
+        let ends = |entry: &FunctionEntry| (entry.name.0, entry.name.0 + entry.name.1);
+        let first = self.entries.iter().map(|entry| ends(entry).0).min();
+        let last = self.entries.iter().map(|entry| ends(entry).1).max();
         let (first, last) = (first.unwrap_or(0), last.unwrap_or(0));
         let bytes = image.at(self.vaddr + u64::from(first), (last - first) as usize);
         let names = bytes.unwrap_or_default().split(|byte| *byte == 0);
@@ -249,30 +251,28 @@ impl Table {
     }
 
     /// The name of a function.
-    pub(super) fn name<'a>(&self, image: &'a Image, entry: &Entry) -> &'a str {
+    pub(super) fn name<'a>(&self, image: &'a ElfImage, entry: &FunctionEntry) -> &'a str {
         let (at, len) = entry.name;
         let bytes = image.at(self.vaddr + u64::from(at), len as usize);
         std::str::from_utf8(bytes.unwrap_or_default()).unwrap_or_default()
     }
 }
 
-/// Where `minpc`, `maxpc` and `text` are in the runtime's `moduledata` since Go
-/// 1.16: after the pointer to the header, six slices and a pointer.
+/// The offset of `minpc`, `maxpc` and `text` in the runtime's `moduledata` since Go 1.16: after the pointer to the
+/// header, six slices and a pointer.
 const MINPC: u64 = 8 + 6 * 24 + 8;
 
-/// How many functions are looked at for the padding before them. A function
-/// that fills its last 16 or 32 bytes has none after it: at most one in 16.
+/// The number of functions checked for padding before their entry. At most one function in 16 ends exactly on a 16- or
+/// 32-byte boundary and so has no padding after it.
 const PADDING_SAMPLE: usize = 256;
 
-/// The address `runtime.text`, from which entries count since Go 1.18.
+/// Finds `runtime.text`, the base address of function entries since Go 1.18. Tries, in order:
 ///
-/// From the module data, which is where a pointer to the table is followed by
-/// the first and the last address of the code, as far apart as the functab's
-/// ends are. Else from the table's header, where releases before Go 1.26 have
-/// it. Else the start of `.text`, if there is padding before the functions
-/// then, as Go's linker leaves it; C code may come first in that section.
+/// 1. The module data: a pointer to the table, followed by a code range that matches the functab's range.
+/// 2. The table's header, which has the address before Go 1.26.
+/// 3. The start of `.text`, if the Go linker's padding then precedes the functions. C code may come first there.
 fn text_start(
-    image: &Image,
+    image: &ElfImage,
     table: u64,
     ends: (u64, u64),
     header: u64,

@@ -1,4 +1,4 @@
-//! The client by which the harness controls tracer processes.
+//! The client that the harness uses to control tracer processes.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -9,29 +9,30 @@ use std::time::Instant;
 
 use tokio::sync::{Mutex as AsyncMutex, broadcast};
 
-use super::wire::{CLEAR, Done, MARK, Notice, Planted, Refusal, What};
+use super::wire::{
+    CLEAR, Notice, OriginalBytes, Rejection, SUBCOMMAND, TracerRequest, TracerResponse,
+};
 use super::{Arm, ArmId, Event, TraceError};
-use crate::helper::{self, AskError, Helper, StartError, lock};
+use crate::helper::{self, Helper, RequestError, StartError, lock};
 use crate::process::Handle;
 
-/// Events that wait for a slow receiver.
-const EVENTS: usize = 4096;
+/// The number of events buffered for a slow receiver.
+const EVENT_BUFFER: usize = 4096;
 
-struct Shared {
+struct TracerState {
     events: broadcast::Sender<Event>,
-    /// When each arm acted first.
+    /// The time at which each fault first triggered.
     acted: Mutex<HashMap<ArmId, Instant>>,
-    planted: Mutex<Planted>,
+    original_bytes: Mutex<OriginalBytes>,
 }
 
 /// Traces one process; see the [module](super).
 ///
-/// Dropping it disarms everything, lets held threads go on and ends the tracer
-/// process.
+/// Dropping it disarms all faults, resumes held threads and stops the tracer process.
 pub struct Tracer {
     helper: Helper,
     pid: i32,
-    shared: Arc<Shared>,
+    shared: Arc<TracerState>,
     last: AtomicU64,
 }
 
@@ -42,30 +43,29 @@ impl std::fmt::Debug for Tracer {
 }
 
 impl Tracer {
-    /// Starts a tracer for a process. Nothing is seized before the first arm.
+    /// Starts a tracer for a process. The tracer does not attach until the first fault is armed.
     ///
-    /// `launcher` is an executable that calls
-    /// [`tracer_main`](super::tracer_main) first, by absolute path; normally
+    /// `launcher` is the absolute path of an executable that calls [`tracer_main`](super::tracer_main) first; normally
     /// [`std::env::current_exe`].
     pub async fn start(launcher: &Path, pid: i32) -> Result<Self, TraceError> {
         if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
             return Err(TraceError::Unsupported(std::env::consts::ARCH));
         }
-        let shared = Arc::new(Shared {
-            events: broadcast::Sender::new(EVENTS),
+        let shared = Arc::new(TracerState {
+            events: broadcast::Sender::new(EVENT_BUFFER),
             acted: Mutex::default(),
-            planted: Mutex::default(),
+            original_bytes: Mutex::default(),
         });
-        let (hearing, ending) = (Arc::clone(&shared), Arc::clone(&shared));
+        let (for_events, for_exit) = (Arc::clone(&shared), Arc::clone(&shared));
         let path = launcher.to_owned();
-        let ended = move |in_order: bool| {
-            if !in_order {
-                clear(&path, pid, &lock(&ending.planted));
+        let on_exit = move |exited_cleanly: bool| {
+            if !exited_cleanly {
+                remove_breakpoints(&path, pid, &lock(&for_exit.original_bytes));
             }
-            let _ = ending.events.send(Event::TracerEnded);
+            let _ = for_exit.events.send(Event::TracerEnded);
         };
-        let handle = move |notice| hearing.handle(notice);
-        let helper = Helper::start(launcher, MARK, &[pid.to_string()], handle, ended).await;
+        let handle = move |notice| for_events.handle(notice);
+        let helper = Helper::start(launcher, SUBCOMMAND, &[pid.to_string()], handle, on_exit).await;
         let path = launcher.to_owned();
         let helper = helper.map_err(|error| match error {
             StartError::Io(source) => TraceError::Start { path, source },
@@ -79,93 +79,90 @@ impl Tracer {
         })
     }
 
-    /// The pid of the process it traces.
+    /// The pid of the traced process.
     pub fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// Whether the tracer process is there.
+    /// Whether the tracer process is running.
     pub async fn is_running(&self) -> bool {
-        // No arm has this number: nothing is let go.
-        let answer = self.release(ArmId(0)).await;
-        !matches!(answer, Err(TraceError::TracerEnded { .. }))
+        // No fault has ID 0, so this request is only a ping.
+        let response = self.release(ArmId(0)).await;
+        !matches!(response, Err(TraceError::TracerEnded { .. }))
     }
 
-    /// Arms; resolves once in force on every thread.
+    /// Arms a fault, and resolves once it is active on every thread.
     ///
-    /// If the wait is cancelled, it is disarmed.
-    /// When it fails, nothing is armed.
+    /// If the future is dropped early or the call fails, the fault is not left armed.
     pub async fn arm(&self, arm: Arm) -> Result<ArmId, TraceError> {
         let id = ArmId(self.last.fetch_add(1, Ordering::Relaxed));
         let name = arm.name.clone();
-        let mut undo = Undo {
+        let mut guard = DisarmGuard {
             helper: &self.helper,
             arm: Some(id),
         };
-        let answer = self.ask(What::Arm(id, arm), &name).await;
-        undo.arm = None;
-        answer.map(|()| id)
+        let response = self.request(TracerRequest::Arm(id, arm), &name).await;
+        guard.arm = None;
+        response.map(|()| id)
     }
 
-    /// Disarms and lets the threads it holds go on. The last arm detaches.
-    /// Right also for an arm that is gone already.
-    /// Fails when a thread hangs in the kernel (it is let go as soon as it does stop), or the tracer is gone (and all
-    /// arms with it).
+    /// Disarms a fault and resumes the threads that it holds. Disarming the last fault detaches the tracer. Succeeds if
+    /// the fault is already disarmed.
+    /// Fails if a thread is stuck in the kernel (it is released when it does stop), or if the tracer has exited.
     pub async fn disarm(&self, id: ArmId) -> Result<(), TraceError> {
-        self.ask(What::Disarm(id), "").await
+        self.request(TracerRequest::Disarm(id), "").await
     }
 
-    /// Lets the threads it holds go on; it stays armed.
+    /// Resumes the threads that a fault holds. The fault stays armed.
     pub async fn release(&self, id: ArmId) -> Result<(), TraceError> {
-        self.ask(What::Release(id), "").await
+        self.request(TracerRequest::Release(id), "").await
     }
 
-    /// When an arm acted first, as far as the tracer has reported; it is known as well once that is disarmed or
-    /// the process has ended. All that happened before an answer of the tracer's was reported before it.
+    /// The time at which a fault first triggered, if the tracer has reported it. Still available after the fault is
+    /// disarmed or the process exits. The tracer reports all earlier events before each response.
     pub fn acted(&self, id: ArmId) -> Option<Instant> {
         lock(&self.shared.acted).get(&id).copied()
     }
 
-    /// What happens from now on. A receiver that reads too slowly gets to know how
-    /// many events it missed.
+    /// Subscribes to future events. A receiver that lags is told how many events it missed.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.shared.events.subscribe()
     }
 
-    async fn ask(&self, what: What, name: &str) -> Result<(), TraceError> {
+    async fn request(&self, request: TracerRequest, name: &str) -> Result<(), TraceError> {
         let pid = self.pid;
         let name = name.to_owned();
-        match self.helper.ask::<Done>(what).await {
+        match self.helper.request::<TracerResponse>(request).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(Refusal::Ended)) => Err(TraceError::Ended { pid }),
-            Ok(Err(Refusal::Kernel(reason))) => Err(TraceError::Refused { pid, reason }),
-            Ok(Err(Refusal::Bad(reason))) | Err(AskError::Refused(reason)) => {
+            Ok(Err(Rejection::Ended)) => Err(TraceError::Ended { pid }),
+            Ok(Err(Rejection::Kernel(reason))) => Err(TraceError::Refused { pid, reason }),
+            Ok(Err(Rejection::Bad(reason))) | Err(RequestError::Refused(reason)) => {
                 Err(TraceError::BadArm { name, reason })
             }
-            Err(AskError::Gone) => Err(TraceError::TracerEnded { pid }),
+            Err(RequestError::Gone) => Err(TraceError::TracerEnded { pid }),
         }
     }
 }
 
-/// Disarms what nobody waits for any more.
-struct Undo<'a> {
+/// Disarms a fault if the future that was arming it is dropped.
+struct DisarmGuard<'a> {
     helper: &'a Helper,
     arm: Option<ArmId>,
 }
 
-impl Drop for Undo<'_> {
+impl Drop for DisarmGuard<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.arm {
-            // It fails only if the tracer is gone, and all arms with it.
-            let _ = self.helper.notify(What::Disarm(id));
+            // This fails only if the tracer has exited, which disarms everything.
+            let _ = self.helper.notify(TracerRequest::Disarm(id));
         }
     }
 }
 
-impl Shared {
+impl TracerState {
     fn handle(&self, notice: Notice) {
         match notice {
-            Notice::Planted(planted) => *lock(&self.planted) = planted,
+            Notice::Breakpoints(original_bytes) => *lock(&self.original_bytes) = original_bytes,
             Notice::Event(event) => {
                 if let Event::Hit {
                     arm, acted: true, ..
@@ -173,24 +170,23 @@ impl Shared {
                 {
                     lock(&self.acted).entry(arm).or_insert_with(Instant::now);
                 }
-                // Nobody listens: that is their choice.
+                // Having no subscribers is not an error.
                 let _ = self.events.send(event);
             }
         }
     }
 }
 
-/// A tracer was killed: the kernel detached, but left the breakpoints.
-fn clear(launcher: &Path, pid: i32, planted: &Planted) {
-    let planted = serde_json::to_string(planted).unwrap_or_default();
-    let arguments = [pid.to_string(), format!("{CLEAR}{planted}")];
-    let mut command = helper::command(launcher, MARK, &arguments);
-    // It fails only if the process is gone, or nothing can be started at all.
+/// Removes the breakpoints of a killed tracer. The kernel detaches from the process but leaves them in its memory.
+fn remove_breakpoints(launcher: &Path, pid: i32, original_bytes: &OriginalBytes) {
+    let original_bytes = serde_json::to_string(original_bytes).unwrap_or_default();
+    let arguments = [pid.to_string(), format!("{CLEAR}{original_bytes}")];
+    let mut command = helper::command(launcher, SUBCOMMAND, &arguments);
+    // This fails only if the traced process has exited or no process can be started.
     let _ = command.stdin(Stdio::null()).stdout(Stdio::null()).status();
 }
 
-/// One tracer per process, shared by everything that is armed in it: a process
-/// can have only one.
+/// The tracers of all processes. All faults in a process share one tracer, because ptrace allows only one.
 #[derive(Debug)]
 pub struct Tracers {
     launcher: PathBuf,
@@ -206,8 +202,7 @@ impl Tracers {
         }
     }
 
-    /// The tracer of a process, which is there until that is
-    /// [forgotten](Self::forget).
+    /// Returns the tracer of a process, starting it if necessary. It is kept until [`forget`](Self::forget).
     pub async fn of(&self, process: &Handle) -> Result<Arc<Tracer>, TraceError> {
         let pid = process.pid();
         let mut running = self.running.lock().await;
@@ -219,8 +214,8 @@ impl Tracers {
         Ok(tracer)
     }
 
-    /// Forgets a process that has ended. Says whether its tracer had been
-    /// killed: then a breakpoint that was left may have ended it.
+    /// Drops the tracer of a process that has exited. Returns whether the tracer had been killed, in which case a
+    /// leftover breakpoint may have crashed the process.
     pub async fn forget(&self, process: &Handle) -> bool {
         let tracer = self.running.lock().await.remove(&process.pid());
         match tracer {

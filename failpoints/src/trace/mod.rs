@@ -1,46 +1,38 @@
-//! Faults at an exact point of a running, stock binary: at a function, or at a
-//! system call on a path.
+//! Injects faults into a running, unmodified binary at a function or at a system call on a path.
 //!
-//! A [`Tracer`] is a process of its own (`… __trace`), one for each process it
-//! traces: ptrace(2) binds a tracee to one thread, and the waits of a tracer
-//! and of the harness would steal each other's news. It seizes the process
-//! only while something is armed, and detaches with the last arm, leaving
-//! no breakpoint and no stopped thread behind.
+//! Each traced process gets its own [`Tracer`] process (`… __trace`), because ptrace(2) binds a tracee to one thread,
+//! and because a tracer and the harness would consume each other's wait statuses. The tracer is attached only while a
+//! fault is armed. It detaches when the last one is disarmed, leaving no breakpoint and no stopped thread.
 //!
 //! # Code points
 //!
-//! An address becomes an `int3` byte, which costs nothing until it is hit. To
-//! step over one, every other thread is stopped, so that none slips past.
-//! **If a tracer is itself killed by SIGKILL, the kernel detaches but leaves the
-//! breakpoints.** The harness starts another at once to clear them; a thread
-//! that hits one within these milliseconds, or that was held at one, ends the
-//! process by SIGTRAP. If the harness is killed, the tracer clears them itself.
+//! A breakpoint is an `int3` byte, which costs nothing until it is hit. To step over one, the tracer stops all other
+//! threads so that none can miss it.
+//! **If a tracer is killed by SIGKILL, the kernel detaches but leaves the breakpoints.** The harness immediately
+//! starts another tracer to remove them. A thread that hits one during those milliseconds, or that was held at one,
+//! crashes the process with SIGTRAP. If the harness is killed, the tracer removes them itself.
 //!
-//! A Go function whose stack is too small jumps to `morestack` and starts
-//! again. Such a second start is the same call: after each hit the tracer
-//! single-steps the stack check at the function's start, with signals held
-//! back, and so knows whether the function went on or will start again in the
-//! same goroutine. A start that follows a check that failed is not counted.
+//! A Go function whose stack is too small jumps to `morestack` and restarts. The restart belongs to the same call and
+//! is not counted as a hit. To detect it, the tracer single-steps through the function's stack check after each hit,
+//! with signals blocked, and records whether the function will restart in the same goroutine.
 //!
 //! # Holding a Go thread
 //!
-//! A thread held in user code keeps its P, and a stop-the-world waits for it:
-//! start the member with `GOMAXPROCS=8 GOGC=off`. A thread held in a system
-//! call gives its P away. [`Event::Released`] says whether others advanced.
+//! A thread held in user code keeps its P (the Go scheduler's processor), and a stop-the-world pause waits for it, so
+//! start the member with `GOMAXPROCS=8 GOGC=off`. A thread held in a system call releases its P. [`Event::Released`]
+//! reports whether other threads made progress.
 //!
 //! # System calls
 //!
-//! While a [`Point::Syscall`] is armed, every system call of every thread stops
-//! twice, whatever it is. That costs; code points do not.
+//! While a [`Point::Syscall`] is armed, every system call of every thread stops twice, whether or not it matches. This
+//! slows the process down; code points do not.
 //!
-//! # What ends what
+//! # Cleanup
 //!
-//! Dropping the [`Tracer`], or the harness's end, disarms all. If the tracer
-//! process is killed, held threads go on. If the traced process executes
-//! another program, all arms are gone ([`Event::Exec`]).
+//! All faults are disarmed when the [`Tracer`] is dropped, the harness exits, or the traced process execs another
+//! program ([`Event::Exec`]). If the tracer process is killed, held threads resume.
 //!
-//! Linux on x86-64 only; elsewhere [`Tracer::start`] answers
-//! [`TraceError::Unsupported`].
+//! Linux on x86-64 only; elsewhere [`Tracer::start`] returns [`TraceError::Unsupported`].
 //!
 //! Sources: ptrace(2), proc(5), signal(7), Go's `cmd/internal/obj/x86/obj6.go`
 //! (stack check) and `src/cmd/compile/abi-internal.md` (goroutine in R14).
@@ -62,13 +54,11 @@ pub use client::{Tracer, Tracers};
 pub use probe::{probe_code, probe_syscalls};
 pub use sys::let_anyone_trace;
 
-/// Becomes a tracer if this process was started as one
-/// (`… __trace <parent pid> <pid> …`), else returns.
+/// Runs a tracer if this process was started as one (`… __trace <parent pid> <pid> …`); otherwise returns.
 ///
-/// Call it first in `main`, next to
-/// [`launcher_main`](crate::process::launcher_main).
+/// Call it first in `main`, next to [`launcher_main`](crate::process::launcher_main).
 pub fn tracer_main() {
-    let Some(args) = crate::helper::arguments(wire::MARK) else {
+    let Some(args) = crate::helper::arguments(wire::SUBCOMMAND) else {
         return;
     };
     let mut args = args.peekable();
@@ -81,35 +71,34 @@ pub fn tracer_main() {
     std::process::exit(2);
 }
 
-/// Names an arm for as long as its [`Tracer`] lives; never used twice.
+/// Identifies an armed fault. A [`Tracer`] never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ArmId(pub(crate) u64);
 
-/// What to do, where, and at which hit.
+/// A fault to arm: its location, its action, and the hits on which it triggers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arm {
     pub name: String,
     pub point: Point,
-    /// The first hit that is acted on, from 1.
+    /// The first hit that triggers the action, counted from 1.
     pub hit: u64,
-    /// How many hits are acted on; 0 means all from then on. Others are reported only, but for those after the last hold
-    /// at a code point: its breakpoints are taken out, since each hit stops all threads.
+    /// The number of hits that trigger the action; 0 means no limit. Other hits are only reported. After the last hold
+    /// at a code point the breakpoints are removed, because each hit stops all threads.
     pub times: u64,
-    /// Code points only: hits count only if one of the 32 nearest return
-    /// addresses on the stack is in one of these. Any caller if empty. Needs
-    /// frame pointers, which Go on amd64 has since 1.7.
+    /// Code points only: a hit counts only if one of the 32 innermost return addresses on the stack is in one of these
+    /// ranges. Empty means any caller. Needs frame pointers, which Go on amd64 has had since 1.7.
     pub called_from: Vec<Range<u64>>,
     pub act: Act,
-    /// Code points only: each address counts once, and its breakpoint is taken out then. [`Event::Reached`] says which
-    /// it was. So thousands of them cost next to nothing once what runs often was hit.
+    /// Code points only: reports each address once, with [`Event::Reached`], and then removes its breakpoint. Thousands
+    /// of breakpoints thus cost almost nothing once the hot code has been hit.
     pub once: bool,
-    /// Results after the first of a skipped function are 0, as Go has them in further registers. Code
-    /// in C has none, and keeps what is its caller's in one of these.
+    /// Whether a skipped function uses Go's calling convention, so that its other result registers are set to 0. C has
+    /// no further results, and one of those registers is callee-saved.
     pub go: bool,
 }
 
 impl Arm {
-    /// An arm that acts on every hit, from any caller.
+    /// A fault that triggers on every hit, from any caller.
     pub fn new(name: impl Into<String>, point: Point, act: Act) -> Self {
         Self {
             name: name.into(),
@@ -124,38 +113,36 @@ impl Arm {
     }
 }
 
-/// Where an [`Arm`] is hit.
+/// The location at which an [`Arm`] is hit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Point {
-    /// A thread is about to execute the instruction at one of these.
+    /// A thread is about to execute the instruction at one of these addresses.
     Code {
         /// Absolute addresses in the traced process, not offsets in a file.
         addresses: Vec<u64>,
-        /// They are functions' entries. Needed for [`Act::Skip`], and for
-        /// counting a call once whose stack has to grow.
+        /// Whether the addresses are function entries. Required for [`Act::Skip`], and to count a call only once if its
+        /// stack has to grow.
         entry: bool,
     },
     /// A thread enters or leaves a system call.
     Syscall {
         /// Names as in syscalls(2): `write`, `fdatasync`, `renameat`.
         calls: Vec<String>,
-        /// A glob on the path of the file descriptor or of any path argument,
-        /// or on the address of a `connect` (`127.0.0.1:2380`). Without a `/`
-        /// it is matched against the last component. Any if none.
+        /// A glob on the path of the file descriptor or of any path argument, or on the address of a `connect`
+        /// (`127.0.0.1:2380`). Without a `/` it is matched against the last component. `None` matches any call.
         path: Option<String>,
         at: Edge,
     },
 }
 
-/// Which end of a function or system call.
+/// The entry or the return of a function or system call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Edge {
-    /// Before anything of it is done. Go's stack growth runs a function's first
-    /// instruction a second time.
+    /// Before it runs. If Go has to grow the stack, a function's first instruction runs twice.
     #[default]
     Entry,
-    /// When all of it is done. The thread does not know the result yet.
+    /// After it has run, but before the caller sees the result.
     Return,
 }
 
@@ -163,41 +150,39 @@ pub enum Edge {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
 pub enum Act {
-    /// SIGKILL to the whole process while the thread is stopped at the point:
-    /// it never goes on.
+    /// Sends SIGKILL to the process while the thread is stopped, so that the thread never gets past the point.
     Kill,
-    /// The thread stays stopped; all others run on. Ends by the limit,
-    /// [`Tracer::release`], [`Tracer::disarm`] or the tracer's end.
+    /// Keeps the thread stopped while the others run, until the time limit, [`Tracer::release`], [`Tracer::disarm`] or
+    /// the tracer's exit.
     Hold {
-        /// At most this long, in milliseconds.
+        /// The time limit, in milliseconds.
         for_ms: u64,
     },
-    /// A function's entry: returns to the caller at once. A system call's
-    /// entry: it is not made.
+    /// At a function's entry, returns to the caller immediately. At a system call's entry, skips the call.
     ///
-    /// Results of Go before 1.17, and of assembly functions, are on the stack,
-    /// where this cannot put them: take functions without results there.
+    /// Go before 1.17 and assembly functions return results on the stack, which this cannot set. In those cases, skip
+    /// only functions without results.
     Skip { returns: Returns },
-    /// Nothing: hits are counted and reported.
+    /// Only counts and reports hits.
     Report,
-    /// System calls only: it fails. At entry it is not made; at return it was
-    /// made, and only the answer is replaced.
+    /// System calls only: returns an error. At entry, the call is skipped; at return, it has taken effect and only its
+    /// return value is replaced.
     Fail {
         /// The error's name, for example `EIO`.
         errno: String,
     },
-    /// Entry of `write`, `pwrite64`, `sendto` only: writes at most so many
-    /// bytes. Go writes the rest by another call, and that fails.
+    /// Entry of `write`, `pwrite64` or `sendto` only: writes at most `bytes` bytes. Go then writes the rest with a
+    /// second call, which fails.
     Short {
         bytes: u64,
-        /// The error's name for the next such call on the same file descriptor,
-        /// or `KILL`: the process is killed before it.
+        /// The name of the error for the next such call on the same file descriptor, or `KILL` to kill the process
+        /// before that call.
         errno: String,
     },
 }
 
 impl Act {
-    /// Whether the process is killed.
+    /// Whether the action kills the process.
     pub fn kills(&self) -> bool {
         match self {
             Self::Kill => true,
@@ -206,15 +191,15 @@ impl Act {
         }
     }
 
-    /// Whether the process may end of it: it is killed, or a system call of its fails, and a store that cannot
-    /// write its log has to stop.
+    /// Whether the action may make the process exit: it kills the process or fails a system call, and a store that
+    /// cannot write its WAL has to stop.
     pub fn can_end(&self) -> bool {
         matches!(self, Self::Kill | Self::Fail { .. } | Self::Short { .. })
     }
 }
 
-/// The result of a skipped function: its first, an integer. A Go binary does not
-/// say whether a function has results.
+/// The first result of a skipped function, as an integer. It must be specified, because a Go binary does not record
+/// whether a function has results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Returns {
@@ -226,7 +211,7 @@ pub enum Returns {
     One,
 }
 
-/// What happened in the traced process.
+/// An event in the traced process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// A thread reached an armed point.
@@ -234,44 +219,43 @@ pub enum Event {
         arm: ArmId,
         name: String,
         tid: i32,
-        /// Which hit of this arm it was, from 1.
+        /// The number of this hit of the fault, counted from 1.
         number: u64,
-        /// Whether it was acted on (see [`Arm::hit`] and [`Arm::times`]).
+        /// Whether the hit triggered the action (see [`Arm::hit`] and [`Arm::times`]).
         acted: bool,
-        /// When, by CLOCK_MONOTONIC, in nanoseconds.
+        /// The CLOCK_MONOTONIC time of the hit, in nanoseconds.
         monotonic_ns: u64,
         /// The system call's path or address, if it has one.
         path: Option<String>,
     },
-    /// A thread first reached an address of an arm that counts each [once](Arm::once).
+    /// A thread reached an address of a fault with [`once`](Arm::once) set, for the first time.
     Reached { arm: ArmId, address: u64 },
-    /// A held thread goes on, or is gone.
+    /// A held thread resumed or exited.
     Released {
-        /// The arm that held it.
+        /// The fault that held the thread.
         arm: ArmId,
         name: String,
         tid: i32,
-        /// How long it was held, in nanoseconds.
+        /// The duration of the hold, in nanoseconds.
         held_ns: u64,
-        /// What the process's other threads used of the processor meanwhile,
-        /// in nanoseconds.
+        /// The CPU time that the process's other threads used during the hold, in nanoseconds.
         others_cpu_ns: u64,
-        /// Whether that is more than the tracer's own stops account for.
+        /// Whether the other threads made progress: their CPU time exceeds the overhead of the tracer's stops.
         advanced: bool,
         why: ReleasedBy,
     },
-    /// The process executed another program: every arm is gone.
+    /// The process exec'd another program, which disarms all faults.
     Exec,
-    /// The process ended while something was armed.
+    /// The process exited while a fault was armed.
     Ended {
-        /// Its exit code, if it ended by itself.
+        /// The exit code, if the process exited normally.
         code: Option<i32>,
-        /// The signal that ended it, if one did.
+        /// The signal that killed the process, if any.
         signal: Option<i32>,
     },
     /// Events were dropped because they arrived faster than they were read.
     Lost { count: u64 },
-    /// The tracer process is gone.
+    /// The tracer process has exited.
     TracerEnded,
 }
 
@@ -280,39 +264,39 @@ pub enum ReleasedBy {
     Limit,
     /// [`Tracer::release`].
     Release,
-    /// [`Tracer::disarm`], or the end of the tracer.
+    /// [`Tracer::disarm`], or the tracer's exit.
     Disarm,
     Death,
 }
 
-/// Why something could not be traced.
+/// An error from tracing a process.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// Not on this kind of machine.
+    /// The operating system or architecture is not supported.
     #[error("tracing needs Linux on x86-64; this is {0}")]
     Unsupported(&'static str),
     /// The tracer process could not be started.
     #[error("cannot start the tracer {path}: {source}")]
     Start { path: PathBuf, source: io::Error },
-    /// It started, but did not answer as a tracer.
+    /// The process started but did not respond as a tracer.
     #[error("{path} did not act as a tracer: does its main call tracer_main() first?")]
     NotATracer { path: PathBuf },
-    /// The process to trace is not there any more.
-    #[error("process {pid} has ended")]
+    /// The process to trace has exited.
+    #[error("process {pid} has exited")]
     Ended { pid: i32 },
-    /// The tracer process is gone.
-    #[error("the tracer of process {pid} is gone")]
+    /// The tracer process has exited.
+    #[error("the tracer of process {pid} has exited")]
     TracerEnded {
         /// The pid of the traced process.
         pid: i32,
     },
-    /// The arm makes no sense.
-    #[error("arm `{name}`: {reason}")]
+    /// The fault's specification is invalid.
+    #[error("failpoint `{name}`: {reason}")]
     BadArm { name: String, reason: String },
     #[error("tracing process {pid}: {reason}")]
     Refused {
         pid: i32,
-        /// What, and what to do about it.
+        /// A description of the failure and its remedy.
         reason: String,
     },
 }

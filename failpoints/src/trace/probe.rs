@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use super::{Act, Arm, Edge, Event, Point, TraceError, Tracer, wire};
 use crate::helper;
 
-/// How long a hit may take. It takes milliseconds.
-const LIMIT: Duration = Duration::from_secs(10);
+/// Timeout for the first hit, which normally takes milliseconds.
+const HIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Arms a function of a child of ours, hits it and detaches.
+/// Checks that code points work: arms a function in a child process, waits for a hit and detaches.
 ///
 /// See [`Tracer::start`] for `launcher`.
 pub async fn probe_code(launcher: &Path) -> Result<(), String> {
@@ -26,7 +26,7 @@ pub async fn probe_code(launcher: &Path) -> Result<(), String> {
     try_point(launcher, code).await
 }
 
-/// The same with a system call.
+/// Like [`probe_code`], for system calls.
 pub async fn probe_syscalls(launcher: &Path) -> Result<(), String> {
     let syscall = |_| Point::Syscall {
         calls: vec!["getpid".into()],
@@ -40,13 +40,13 @@ async fn try_point(launcher: &Path, point: impl Fn(u64) -> Point) -> Result<(), 
     let target = Target::start(launcher)?;
     let failed = |error: TraceError| error.to_string();
     let pid = target.child.id().cast_signed();
-    let tracer = Tracer::start(launcher, pid).await;
-    let tracer = tracer.map_err(failed)?;
+    let tracer = Tracer::start(launcher, pid).await.map_err(failed)?;
     let events = tracer.events();
     let arm = Arm::new("probe", point(target.address), Act::Report);
     let id = tracer.arm(arm).await.map_err(failed)?;
-    let hit = timeout(LIMIT, until_hit(events)).await;
-    let hit = hit.unwrap_or_else(|_| Err("armed, but never hit".into()));
+    let hit = timeout(HIT_TIMEOUT, until_hit(events))
+        .await
+        .unwrap_or_else(|_| Err("the probe was armed but never hit".into()));
     tracer.disarm(id).await.map_err(failed)?;
     hit
 }
@@ -57,7 +57,7 @@ async fn until_hit(mut events: Receiver<Event>) -> Result<(), String> {
             Ok(Event::Hit { .. }) => return Ok(()),
             Ok(Event::Ended { code, signal }) => {
                 return Err(format!(
-                    "its target ended: code {code:?}, signal {signal:?}"
+                    "the probe's child process exited: code {code:?}, signal {signal:?}"
                 ));
             }
             Ok(_) => {}
@@ -66,7 +66,7 @@ async fn until_hit(mut events: Receiver<Event>) -> Result<(), String> {
     }
 }
 
-/// A child to try it on.
+/// The child process that a probe traces.
 struct Target {
     child: Child,
     address: u64,
@@ -74,7 +74,7 @@ struct Target {
 
 impl Target {
     fn start(launcher: &Path) -> Result<Self, String> {
-        let child = helper::command(launcher, wire::MARK, &[wire::TARGET.into()])
+        let child = helper::command(launcher, wire::SUBCOMMAND, &[wire::TARGET.into()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -82,7 +82,7 @@ impl Target {
         let mut target = Self { child, address: 0 };
         let mut output = String::new();
         if let Some(stdout) = target.child.stdout.take() {
-            // Its end, if it says nothing, ends the line too.
+            // If the child exits without printing, the read ends at EOF.
             let _ = BufReader::new(stdout).read_line(&mut output);
         }
         target.address = output.trim().parse().map_err(|_| {
@@ -100,13 +100,13 @@ impl Drop for Target {
     }
 }
 
-/// The child: passes the point again and again until standard input ends.
+/// The child's main function: calls the traced function repeatedly until standard input closes.
 pub(super) fn target() -> ! {
     super::let_anyone_trace();
-    println!("{}", pass as fn() -> i32 as usize);
+    println!("{}", traced_function as fn() -> i32 as usize);
     thread::spawn(|| {
         loop {
-            pass();
+            traced_function();
             thread::sleep(Duration::from_millis(1));
         }
     });
@@ -115,6 +115,6 @@ pub(super) fn target() -> ! {
 }
 
 #[inline(never)]
-fn pass() -> i32 {
+fn traced_function() -> i32 {
     std::hint::black_box(nix::unistd::getpid().as_raw())
 }

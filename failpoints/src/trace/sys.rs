@@ -2,10 +2,10 @@
 
 #![allow(unsafe_code)]
 
-/// Lets any process of the same user trace this one, and what it executes.
+/// Allows any process of the same user to trace this process, also after exec.
 ///
-/// Yama's `ptrace_scope` 1 allows ancestors only; a tracer is a sibling. Not an
-/// error where the kernel lacks Yama. Source: prctl(2) `PR_SET_PTRACER`.
+/// Yama's `ptrace_scope` 1 allows only ancestors, but a tracer is a sibling. Does nothing if the kernel lacks Yama.
+/// Source: prctl(2) `PR_SET_PTRACER`.
 pub fn let_anyone_trace() {
     // SAFETY: this operation takes integers only and touches no memory.
     unsafe { libc::prctl(libc::PR_SET_PTRACER, libc::PR_SET_PTRACER_ANY, 0, 0, 0) };
@@ -23,7 +23,7 @@ mod x86_64 {
 
     use nix::errno::Errno;
 
-    /// How a stopped thread goes on.
+    /// The ptrace request that resumes a stopped thread.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub(in super::super) enum Resume {
         Run,
@@ -33,10 +33,10 @@ mod x86_64 {
         Detach,
     }
 
-    /// waitpid(2) with `__WALL`: the next news of any traced thread, or of one.
-    /// Raw, since nix refuses real-time signals.
+    /// waitpid(2) with `__WALL`: the next wait status of thread `tid`, or of any traced thread if `tid` is -1.
+    /// Uses libc directly, because nix rejects real-time signals.
     ///
-    /// None if there is no news (never when blocking).
+    /// Returns `None` if `block` is false and no status is pending.
     pub(in super::super) fn wait(tid: i32, block: bool) -> Result<Option<(i32, i32)>, Errno> {
         let flags = libc::__WALL | if block { 0 } else { libc::WNOHANG };
         loop {
@@ -51,8 +51,7 @@ mod x86_64 {
         }
     }
 
-    /// Lets a stopped thread go on, with this signal if not 0 (raw, for
-    /// real-time signals).
+    /// Resumes a stopped thread, delivering `signal` unless it is 0. Uses libc directly to support real-time signals.
     pub(in super::super) fn resume(tid: i32, how: Resume, signal: i32) -> Result<(), Errno> {
         let request = match how {
             Resume::Run => libc::PTRACE_CONT,
@@ -80,7 +79,7 @@ mod x86_64 {
         .map(|_| mask)
     }
 
-    /// Sets what [`signal_mask`] reads.
+    /// Sets a stopped thread's [`signal_mask`].
     pub(in super::super) fn set_signal_mask(tid: i32, mask: u64) -> Result<(), Errno> {
         // SAFETY: the kernel reads exactly `MASK_BYTES` bytes from `mask`.
         Errno::result(unsafe {
@@ -89,16 +88,14 @@ mod x86_64 {
         .map(drop)
     }
 
-    /// Whether a SIGTRAP waits for this stopped thread alone: a breakpoint it
-    /// has hit already, but not reported.
+    /// Whether a stopped thread has a pending SIGTRAP, from a breakpoint that it has hit but not yet reported.
     pub(in super::super) fn may_trap(tid: i32) -> bool {
-        const AT_ONCE: usize = 16;
+        const MAX_PEEKED: usize = 16;
         // SAFETY: both are plain old data, for which zeroes are valid.
-        let (mut range, mut infos): (libc::ptrace_peeksiginfo_args, [libc::siginfo_t; AT_ONCE]) =
+        let (mut range, mut infos): (libc::ptrace_peeksiginfo_args, [libc::siginfo_t; MAX_PEEKED]) =
             unsafe { std::mem::zeroed() };
-        range.nr = AT_ONCE as i32;
-        // SAFETY: `range` is read, and at most `range.nr` elements of `infos`
-        // are written, which it has.
+        range.nr = MAX_PEEKED as i32;
+        // SAFETY: the kernel reads `range` and writes at most `range.nr` elements, which is the length of `infos`.
         let found = unsafe {
             libc::ptrace(
                 libc::PTRACE_PEEKSIGINFO,
@@ -108,12 +105,12 @@ mod x86_64 {
             )
         };
         let found = usize::try_from(found).unwrap_or(0);
-        infos[..found.min(AT_ONCE)]
+        infos[..found.min(MAX_PEEKED)]
             .iter()
             .any(|info| info.si_signo == libc::SIGTRAP)
     }
 
-    /// What a thread at a system-call stop is about to do, or has done.
+    /// Whether a thread at a system call stop is entering or leaving the call.
     #[derive(Clone, Copy, Debug)]
     pub(in super::super) enum SyscallSide {
         Entry { number: u64, args: [u64; 6] },

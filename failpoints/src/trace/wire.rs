@@ -1,42 +1,42 @@
-//! The tracer's protocol: commands and events.
+//! The tracer's protocol: requests and events.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Arm, ArmId, Event};
 
-/// The first argument of a tracer.
-pub(super) const MARK: &str = "__trace";
+/// The first command-line argument of a tracer.
+pub(super) const SUBCOMMAND: &str = "__trace";
 
-/// The start of a tracer's argument: it clears away what another left when it
-/// was killed, and ends. What follows are the bytes to put back.
+/// The prefix of an argument that makes a tracer remove a killed tracer's breakpoints and exit. The bytes to restore
+/// follow it.
 pub(super) const CLEAR: &str = "--clear=";
 
-/// An argument of a process for [`probe_code`](super::probe_code) to trace.
+/// The argument that starts a child process for [`probe_code`](super::probe_code) to trace.
 pub(super) const TARGET: &str = "--target";
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum What {
+pub(super) enum TracerRequest {
     Arm(ArmId, Arm),
     Disarm(ArmId),
     Release(ArmId),
 }
 
-/// The answer to an order.
-pub(super) type Done = Result<(), Refusal>;
+/// The response to a request.
+pub(super) type TracerResponse = Result<(), Rejection>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Notice {
     Event(Event),
-    /// Every `int3` in memory now, with the byte under it.
-    Planted(Planted),
+    /// The current set of breakpoints.
+    Breakpoints(OriginalBytes),
 }
 
-/// Addresses, and the bytes that belong there.
-pub(super) type Planted = Vec<(u64, u8)>;
+/// The address and original byte of each breakpoint.
+pub(super) type OriginalBytes = Vec<(u64, u8)>;
 
-/// A [`TraceError`](super::TraceError) on its way.
+/// The serializable form of a [`TraceError`](super::TraceError).
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     Ended,
     Bad(String),
     Kernel(String),

@@ -1,8 +1,7 @@
-//! A process as gofail makes it: points that are set over HTTP or from the
-//! environment, and a port on which to reach them.
+//! A stand-in for a binary built with gofail. Its failpoints are set over HTTP or from the environment, and are
+//! triggered through a separate port.
 //!
-//! Protocol and grammar are those of gofail's `runtime/http.go` and
-//! `runtime/terms.go`.
+//! Protocol and grammar are those of gofail's `runtime/http.go` and `runtime/terms.go`.
 
 #![forbid(unsafe_code)]
 
@@ -25,7 +24,7 @@ const DISABLED: &str = "failpoint: failpoint is disabled";
 
 #[derive(Clone, Debug)]
 struct Term {
-    /// What is left of each count, or a probability.
+    /// The remaining value of each count modifier.
     counts: Vec<u64>,
     percents: Vec<f64>,
     action: String,
@@ -49,11 +48,11 @@ fn main() {
     let points: Points = Arc::default();
     lock(&points).extend(POINTS.map(|name| (name.to_owned(), None)));
     if let Ok(set) = std::env::var("GOFAIL_FAILPOINTS") {
-        for one in set.split(';').filter(|one| !one.is_empty()) {
-            match one.split('=').collect::<Vec<_>>()[..] {
+        for setting in set.split(';').filter(|setting| !setting.is_empty()) {
+            match setting.split('=').collect::<Vec<_>>()[..] {
                 [name, terms] => drop(enable(&points, name, terms)),
                 _ => {
-                    println!("fail to parse failpoint: bad failpoint {one:?}");
+                    println!("fail to parse failpoint: bad failpoint {setting:?}");
                     exit(1);
                 }
             }
@@ -88,7 +87,7 @@ fn lock(points: &Points) -> MutexGuard<'_, BTreeMap<String, Option<Terms>>> {
     points.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What generated code does at a point: the value it returns with, if any.
+/// Evaluates a failpoint as gofail's generated code does. Returns the value of a `return` action.
 fn reach(points: &Points, name: &str) -> Option<String> {
     let term = {
         let mut points = lock(points);
@@ -142,8 +141,8 @@ fn enable(points: &Points, name: &str, text: &str) -> Result<(), &'static str> {
 /// `(<float> "%" | <int> "*")* <action> ["(" <value> ")"]`
 fn term(text: &str) -> Option<Term> {
     let (mut counts, mut percents, mut rest) = (Vec::new(), Vec::new(), text);
-    while rest.starts_with(|one: char| one.is_ascii_digit()) {
-        let end = rest.find(|one: char| !one.is_ascii_digit() && one != '.')?;
+    while rest.starts_with(|c: char| c.is_ascii_digit()) {
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let (number, behind) = rest.split_at(end);
         match (number.contains('.'), &behind[..1]) {
             (true, "%") => percents.push(number.parse().ok()?),
@@ -153,7 +152,9 @@ fn term(text: &str) -> Option<Term> {
         rest = &behind[1..];
     }
     let actions = ["off", "return", "sleep", "panic", "break", "print"];
-    let action = actions.into_iter().find(|one| rest.starts_with(one))?;
+    let action = actions
+        .into_iter()
+        .find(|action| rest.starts_with(action))?;
     let value = match &rest[action.len()..] {
         "" => "",
         value => value.strip_prefix('(')?.strip_suffix(')')?,
@@ -166,10 +167,10 @@ fn term(text: &str) -> Option<Term> {
     })
 }
 
-/// One request; the connection ends with it.
+/// Serves one request and closes the connection.
 fn serve(points: &Points, stream: &TcpStream) {
     if let Ok((method, key, body)) = request(stream) {
-        let (status, printed) = answer(points, &method, &key, &body);
+        let (status, printed) = respond(points, &method, &key, &body);
         let _ = write!(&*stream, "HTTP/1.0 {status} Something\r\n\r\n{printed}");
     }
 }
@@ -197,7 +198,7 @@ fn request(stream: &TcpStream) -> io::Result<(String, String, String)> {
     Ok((method.to_owned(), key.to_owned(), body))
 }
 
-fn answer(points: &Points, method: &str, key: &str, body: &str) -> (u16, String) {
+fn respond(points: &Points, method: &str, key: &str, body: &str) -> (u16, String) {
     let status = |key: &str| match lock(points).get(key) {
         None => Err(NO_POINT),
         Some(None) => Err(DISABLED),

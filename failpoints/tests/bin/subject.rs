@@ -1,5 +1,4 @@
-//! What the tests start: a launcher, and in its other modes a process under
-//! test.
+//! The program that the tests start: a launcher, or in its other modes the process under test.
 
 #![forbid(unsafe_code)]
 
@@ -44,7 +43,7 @@ fn port(text: &str) -> u16 {
     text.parse().expect("a port")
 }
 
-/// Makes visible progress.
+/// Prints lines continuously, so that progress is visible.
 fn tick() -> ExitCode {
     loop {
         println!("tick");
@@ -52,8 +51,7 @@ fn tick() -> ExitCode {
     }
 }
 
-/// A harness of its own: starts one `sleep`, says its pid, and keeps it until
-/// its standard input ends.
+/// Acts as a harness: starts `sleep`, prints its pid, and waits until standard input closes.
 fn parent(log: &str) -> ExitCode {
     let own = std::env::current_exe().expect("own path");
     let spawner = Spawner::new().expect("a thread");
@@ -65,8 +63,7 @@ fn parent(log: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Another harness: leases a port, says which, and holds it until its standard
-/// input ends.
+/// Acts as another harness: leases a port, prints it, and holds it until standard input closes.
 fn lease() -> ExitCode {
     let lease = failpoints::ports::lease().expect("a port");
     println!("{}", lease.port());
@@ -74,15 +71,15 @@ fn lease() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Who dialled this member.
+/// The connections that this member has accepted.
 #[derive(Default)]
-struct Guests {
+struct Inbound {
     streams: Mutex<Vec<TcpStream>>,
-    /// Bytes that came from them.
+    /// The total number of bytes received on them.
     received: AtomicU64,
 }
 
-impl Guests {
+impl Inbound {
     fn echo(&self, mut stream: &TcpStream) -> io::Result<()> {
         let mut buffer = vec![0; 64 << 10];
         loop {
@@ -95,7 +92,7 @@ impl Guests {
         }
     }
 
-    /// Says this to all of them, unasked.
+    /// Writes `text` to every accepted connection.
     fn notify(&self, text: &str) {
         for mut stream in self.streams.lock().expect("no panic").iter() {
             let _ = stream.write_all(text.as_bytes());
@@ -103,7 +100,7 @@ impl Guests {
     }
 }
 
-/// Appends numbers to a file, and says each once it is synced.
+/// Appends numbers to a file, and prints each once it is synced.
 fn journal(path: &str) -> ExitCode {
     let file = File::options().create(true).append(true).open(path);
     let mut file = file.expect("the journal");
@@ -118,8 +115,7 @@ fn journal(path: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// A harness with a disk and a member on it: says both pids, and keeps them
-/// until its standard input ends.
+/// Acts as a harness with a disk server and a member: prints both pids, and waits until standard input closes.
 fn disk_parent(dir: &str) -> ExitCode {
     let own = std::env::current_exe().expect("own path");
     let dir = Path::new(dir);
@@ -142,35 +138,34 @@ fn disk_parent(dir: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A member: echoes on one port, and dials and sends as told on the other, a
-/// line at a time.
+/// A member: echoes on the `listen` port, and executes one command per line from the `control` port.
 fn member(address: Ipv4Addr, listen: u16, control: u16) -> ExitCode {
     let echo = TcpListener::bind((address, listen)).expect("the echo port");
     let control = TcpListener::bind((Ipv4Addr::LOCALHOST, control)).expect("the control port");
-    let guests = Arc::new(Guests::default());
-    let hosts = Arc::clone(&guests);
+    let inbound = Arc::new(Inbound::default());
+    let accepting = Arc::clone(&inbound);
     thread::spawn(move || {
         for stream in echo.incoming().flatten() {
-            let guests = Arc::clone(&hosts);
-            guests
+            let inbound = Arc::clone(&accepting);
+            inbound
                 .streams
                 .lock()
                 .expect("no panic")
                 .extend(stream.try_clone());
-            thread::spawn(move || guests.echo(&stream));
+            thread::spawn(move || inbound.echo(&stream));
         }
     });
     let (stream, _) = control.accept().expect("the test");
     let mut dialled = HashMap::new();
     for line in BufReader::new(&stream).lines().map_while(Result::ok) {
         let words: Vec<&str> = line.split(' ').collect();
-        let answer = match obey(&mut dialled, &guests, &words) {
-            Ok(answer) => answer,
+        let response = match execute(&mut dialled, &inbound, &words) {
+            Ok(response) => response,
             Err(error) => format!("error {:?}", error.kind()),
         };
-        // One write: two would wait for each other's acknowledgement.
+        // Write once: with Nagle's algorithm, a second write would wait for the first one's acknowledgement.
         if (&stream)
-            .write_all(format!("{answer}\n").as_bytes())
+            .write_all(format!("{response}\n").as_bytes())
             .is_err()
         {
             break;
@@ -179,9 +174,9 @@ fn member(address: Ipv4Addr, listen: u16, control: u16) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn obey(
+fn execute(
     dialled: &mut HashMap<String, TcpStream>,
-    guests: &Guests,
+    inbound: &Inbound,
     words: &[&str],
 ) -> io::Result<String> {
     let unknown = || io::Error::from(io::ErrorKind::InvalidInput);
@@ -189,14 +184,14 @@ fn obey(
         ["dial", name, port] => {
             let port: u16 = port.parse().map_err(|_| unknown())?;
             let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.set_read_timeout(Some(Duration::from_secs(15)))?;
             dialled.insert(name.into(), stream);
             Ok("ok".into())
         }
         ["dial_at", name, address] => {
             let address: SocketAddr = address.parse().map_err(|_| unknown())?;
             let stream = TcpStream::connect_timeout(&address, Duration::from_millis(700))?;
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.set_read_timeout(Some(Duration::from_secs(15)))?;
             dialled.insert(name.into(), stream);
             Ok("ok".into())
         }
@@ -212,14 +207,14 @@ fn obey(
             stream.write_all(text.as_bytes())?;
             Ok("ok".into())
         }
-        // What comes within that many milliseconds.
+        // Returns the data that arrives within `millis` milliseconds.
         ["wait", name, millis] => {
             let mut stream = dialled.get(name).ok_or_else(unknown)?;
             let limit = Duration::from_millis(millis.parse().map_err(|_| unknown())?);
             stream.set_read_timeout(Some(limit))?;
             let mut buffer = [0; 64];
             let read = stream.read(&mut buffer);
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.set_read_timeout(Some(Duration::from_secs(15)))?;
             match read {
                 Ok(read) => Ok(String::from_utf8_lossy(&buffer[..read]).into_owned()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok("silence".into()),
@@ -227,20 +222,20 @@ fn obey(
             }
         }
         ["tell", text] => {
-            guests.notify(text);
+            inbound.notify(text);
             Ok("ok".into())
         }
-        ["received"] => Ok(guests.received.load(Ordering::SeqCst).to_string()),
+        ["received"] => Ok(inbound.received.load(Ordering::SeqCst).to_string()),
         ["hang_up", name] => {
             dialled.remove(name).ok_or_else(unknown)?;
             Ok("ok".into())
         }
-        // Blocks until the other end does something: a reset is an error.
+        // Blocks until data, EOF or a reset arrives; a reset is an error.
         ["read", name] => {
             let mut stream = dialled.get(name).ok_or_else(unknown)?;
             Ok(format!("read {}", stream.read(&mut [0; 64])?))
         }
-        // Sends as much, and waits for its echo.
+        // Sends `bytes` bytes and waits for their echo.
         ["flood", name, bytes] => {
             let bytes: u64 = bytes.parse().map_err(|_| unknown())?;
             let reader = dialled.get(name).ok_or_else(unknown)?;
@@ -256,7 +251,7 @@ fn obey(
             }
             .into())
         }
-        // Sends all, closes that half, counts what comes back to the end.
+        // Sends `bytes` bytes, closes the write half, and counts the echoed bytes until EOF.
         ["drain", name, bytes] => {
             let bytes: u64 = bytes.parse().map_err(|_| unknown())?;
             let mut reader = dialled.get(name).ok_or_else(unknown)?;

@@ -1,5 +1,5 @@
-//! What the tests trace: does as told on standard input, a line an order and a
-//! line an answer. Also a tracer, and a harness of its own.
+//! The program that the tests trace. It reads one command per line and prints one response per line. It also acts as
+//! a tracer and as a harness.
 
 #![forbid(unsafe_code)]
 
@@ -36,13 +36,12 @@ fn main() -> ExitCode {
     let subject = Subject::default();
     for line in io::stdin().lines().map_while(Result::ok) {
         let words: Vec<&str> = line.split(' ').collect();
-        println!("{}", subject.obey(&words));
+        println!("{}", subject.execute(&words));
     }
     ExitCode::SUCCESS
 }
 
-/// Passes `point` and `busy` in a thread each until a file appears, then ends
-/// with code 7.
+/// Calls `point` and `busy` repeatedly, each in its own thread, until a file appears; then exits with code 7.
 fn run(stop: &Path) -> ExitCode {
     addresses();
     for pass in [point, busy] {
@@ -59,7 +58,7 @@ fn run(stop: &Path) -> ExitCode {
     ExitCode::from(7)
 }
 
-/// Says where the points are: `name=address …`.
+/// Prints the addresses of the traceable functions: `name=address …`.
 fn addresses() {
     let points: [(&str, usize); 7] = [
         ("point", point as fn(u64) -> u64 as usize),
@@ -119,10 +118,10 @@ struct Subject {
 }
 
 impl Subject {
-    fn obey(&self, words: &[&str]) -> String {
+    fn execute(&self, words: &[&str]) -> String {
         let number = |text: &str| text.parse::<u64>().unwrap();
         match *words {
-            // Threads that make progress and touch no point.
+            // Threads that make progress without calling a traceable function.
             ["tick", threads] => {
                 for _ in 0..number(threads) {
                     let ticks = Arc::clone(&self.ticks);
@@ -136,7 +135,7 @@ impl Subject {
                 "ok".into()
             }
             ["ticks"] => self.ticks.load(Ordering::Relaxed).to_string(),
-            // A thread that passes `point` once, with a file before and after.
+            // A thread that calls `point` once, and creates a file before and after.
             ["once", dir] => {
                 let (dir, passed) = (Path::new(dir).to_owned(), Arc::clone(&self.passed));
                 thread::spawn(move || {
@@ -148,14 +147,14 @@ impl Subject {
                 "ok".into()
             }
             ["passed"] => self.passed.load(Ordering::Relaxed).to_string(),
-            // This thread passes it, directly or by way of others.
+            // The main thread calls a function, directly or through other functions.
             ["call", times] => (0..number(times)).map(point).sum::<u64>().to_string(),
             ["spare", x] => spare(number(x)).to_string(),
             ["more", x] => more(number(x)).to_string(),
             ["outer", x] => outer(number(x)).to_string(),
             ["middle", x] => middle(number(x)).to_string(),
             ["value"] => value().to_string(),
-            // Threads that call `busy` without end, and check its answers.
+            // Threads that call `busy` forever and check its results.
             ["busy", threads] => {
                 for _ in 0..number(threads) {
                     let (calls, wrong) = (Arc::clone(&self.calls), Arc::clone(&self.wrong));
@@ -175,14 +174,17 @@ impl Subject {
             }
             ["calls"] => self.calls.load(Ordering::Relaxed).to_string(),
             ["wrong"] => self.wrong.load(Ordering::Relaxed).to_string(),
-            // New threads, each through `point` once.
+            // New threads that each call `point` once.
             ["threads", count] => {
                 let started = (0..number(count)).map(|x| thread::spawn(move || point(x)));
                 let started: Vec<_> = started.collect();
-                let sum: u64 = started.into_iter().map(|one| one.join().unwrap()).sum();
+                let sum: u64 = started
+                    .into_iter()
+                    .map(|thread| thread.join().unwrap())
+                    .sum();
                 sum.to_string()
             }
-            // Threads that come and go without end.
+            // Starts and joins threads forever.
             ["churn"] => {
                 thread::spawn(|| {
                     loop {
@@ -191,7 +193,7 @@ impl Subject {
                 });
                 "ok".into()
             }
-            // Counts the SIGUSR1 it is sent.
+            // Counts the SIGUSR1 signals received.
             ["listen"] => self.listen(),
             ["signals"] => self.signals.load(Ordering::Relaxed).to_string(),
             ["write", path, bytes] => {
@@ -250,8 +252,7 @@ fn printed<T: std::fmt::Debug>(result: io::Result<T>) -> String {
     }
 }
 
-/// A harness that holds a thread of another process at a point, says so, and
-/// waits to be killed.
+/// Acts as a harness that holds a thread of another process at a point, prints `armed`, and waits to be killed.
 fn harness(pid: i32, address: u64) -> ExitCode {
     let own = std::env::current_exe().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -1,4 +1,4 @@
-//! One etcd member with its data directory on a disk of ours.
+//! One etcd member with its data directory on a FUSE disk.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -40,7 +40,7 @@ fn base64(text: &str) -> String {
     text.as_bytes().chunks(3).map(digits).collect()
 }
 
-/// One request through etcd's JSON gateway.
+/// Sends one request through etcd's JSON gateway.
 fn post(port: u16, path: &str, body: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
@@ -49,11 +49,12 @@ fn post(port: u16, path: &str, body: &str) -> io::Result<String> {
         body.len()
     );
     stream.write_all(format!("{head}{body}").as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    match answer.starts_with("HTTP/1.1 200") {
-        true => Ok(answer),
-        false => Err(io::Error::other(answer)),
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    if response.starts_with("HTTP/1.1 200") {
+        Ok(response)
+    } else {
+        Err(io::Error::other(response))
     }
 }
 
@@ -65,8 +66,8 @@ fn put(port: u16, key: &str, value: &str) -> io::Result<()> {
 
 fn holds(port: u16, key: &str, value: &str) -> io::Result<bool> {
     let body = format!(r#"{{"key":"{}"}}"#, base64(key));
-    let answer = post(port, "/v3/kv/range", &body)?;
-    Ok(answer.contains(&format!(r#""value":"{}""#, base64(value))))
+    let response = post(port, "/v3/kv/range", &body)?;
+    Ok(response.contains(&format!(r#""value":"{}""#, base64(value))))
 }
 
 struct Bench {
@@ -96,7 +97,7 @@ impl Bench {
         }
     }
 
-    /// Starts etcd, on the disk or on the plain directory, until it serves.
+    /// Starts etcd, on the disk or on an ordinary directory, and waits until it serves.
     async fn etcd(&self, data: &Path, on_disk: bool) -> Process {
         let etcd = std::env::var("ETCD").expect("ETCD names the binary to test against");
         let log = self.dir.path().join("log");
@@ -131,8 +132,7 @@ impl Bench {
     }
 }
 
-/// Puts, in a loop of each writer's own, until told to stop or refused; how
-/// many were acknowledged to each.
+/// Starts writers that put keys until told to stop or until a put fails. Each returns its number of acknowledged puts.
 fn write(port: u16, round: usize, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHandle<usize>> {
     (0..4)
         .map(|writer| {
@@ -152,10 +152,9 @@ fn write(port: u16, round: usize, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHan
         .collect()
 }
 
-/// Whether this etcd answers a lone member's write before it is in its log, so that the last write of
-/// each writer may be lost: before 3.4.21, and 3.5.0 to 3.5.4
-/// (<https://github.com/etcd-io/etcd/issues/14370>).
-fn answers_too_early() -> bool {
+/// Whether a single member of this etcd release acknowledges a write before it is in the WAL, so that each writer's
+/// last write may be lost: before 3.4.21, and 3.5.0 to 3.5.4 (<https://github.com/etcd-io/etcd/issues/14370>).
+fn acknowledges_too_early() -> bool {
     let etcd = std::env::var("ETCD").expect("ETCD names the binary to test against");
     let printed = std::process::Command::new(etcd).arg("--version").output();
     let printed = String::from_utf8(printed.unwrap().stdout).unwrap();
@@ -179,12 +178,12 @@ async fn lose_five_times(options: Options, survival: impl Fn(u64) -> Survival) {
     let data = bench.disk.backing().to_owned();
     let port = bench.client.port();
     let mut acknowledged: Vec<Vec<usize>> = Vec::new();
-    let at_risk = usize::from(answers_too_early());
+    let at_risk = usize::from(acknowledges_too_early());
     for round in 0..5 {
         let process = bench.etcd(&data, true).await;
         for (round, writers) in acknowledged.iter().enumerate() {
             for (writer, &count) in writers.iter().enumerate() {
-                // The last ones are those at risk.
+                // Only the most recent writes are at risk.
                 for index in count.saturating_sub(20)..count.saturating_sub(at_risk) {
                     let (key, value) = (
                         format!("{round}/{writer}/{index}"),
@@ -216,13 +215,13 @@ async fn lose_five_times(options: Options, survival: impl Fn(u64) -> Survival) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a real etcd"]
+#[ignore = "needs ETCD, root and FUSE"]
 async fn acknowledged_writes_survive_power_losses() {
     lose_five_times(Options::default(), |_| Survival::SyncedOnly).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a real etcd"]
+#[ignore = "needs ETCD, root and FUSE"]
 async fn acknowledged_writes_survive_torn_and_reordered_writes() {
     lose_five_times(Options::default(), |seed| match seed % 2 {
         0 => Survival::Torn,
@@ -231,9 +230,9 @@ async fn acknowledged_writes_survive_torn_and_reordered_writes() {
     .await;
 }
 
-/// What the mount costs, printed: the same writers on it and beside it.
+/// Prints the overhead of the mount: runs the same writers with and without it.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a real etcd"]
+#[ignore = "needs ETCD, root and FUSE"]
 async fn throughput_on_the_mount() {
     let bench = Bench::start(Options::default()).await;
     let plain = bench.dir.path().join("plain");

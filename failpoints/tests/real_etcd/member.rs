@@ -1,4 +1,4 @@
-//! One member of its own, asked through its JSON gateway.
+//! A single etcd member, accessed through its JSON gateway.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use failpoints::ports::{self, PortLease};
 use failpoints::process::{Process, SpawnSpec, Spawner};
 
-/// Tracer and launcher in one.
+/// Acts as both tracer and launcher.
 pub(crate) const TRACED: &str = env!("CARGO_BIN_EXE_failpoints-traced");
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -50,7 +50,7 @@ impl Member {
             format!("--listen-peer-urls={peer}"),
             format!("--initial-advertise-peer-urls={peer}"),
             format!("--initial-cluster=m1={peer}"),
-            // No commit of the backend in between, so that files keep still.
+            // Prevent periodic backend commits, so that the files do not change.
             "--backend-batch-interval=1h".into(),
             "--backend-batch-limit=1000000".into(),
         ]
@@ -97,7 +97,7 @@ impl Member {
         Client::connect(self.port())
     }
 
-    /// Does this in a thread of its own, since it blocks.
+    /// Runs a blocking request in its own thread.
     pub(crate) fn ask<T: Send + 'static>(
         &self,
         what: impl FnOnce(&mut Client) -> io::Result<T> + Send + 'static,
@@ -106,7 +106,7 @@ impl Member {
         std::thread::spawn(move || what(&mut Client::connect(port)?))
     }
 
-    /// Nobody traces it and nothing keeps it stopped.
+    /// Asserts that no thread is traced or stopped.
     pub(crate) fn assert_untouched(&self) {
         for thread in std::fs::read_dir(format!("/proc/{}/task", self.pid()))
             .unwrap()
@@ -159,9 +159,10 @@ impl Client {
         let mut body = vec![0; length];
         self.0.read_exact(&mut body)?;
         let body = String::from_utf8_lossy(&body).into_owned();
-        match status.contains(" 200") {
-            true => Ok(body),
-            false => Err(io::Error::other(format!("{status}: {body}"))),
+        if status.contains(" 200") {
+            Ok(body)
+        } else {
+            Err(io::Error::other(format!("{status}: {body}")))
         }
     }
 
@@ -193,9 +194,10 @@ fn base64(text: &str) -> String {
             bits << 8 | u32::from(*chunk.get(n).unwrap_or(&0))
         });
         for n in 0..4 {
-            out.push(match n <= chunk.len() {
-                true => DIGITS[(bits >> (18 - 6 * n)) as usize & 63] as char,
-                false => '=',
+            out.push(if n <= chunk.len() {
+                DIGITS[(bits >> (18 - 6 * n)) as usize & 63] as char
+            } else {
+                '='
             });
         }
     }

@@ -1,4 +1,4 @@
-//! Three members behind proxies, spoken to through etcd's JSON gateway.
+//! Three etcd members behind proxies, accessed through the JSON gateway.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
-/// How long what must come may take, on a machine that is busy.
+/// Timeout for events that must happen, with a margin for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const REQUEST: Duration = Duration::from_secs(2);
 
@@ -23,15 +23,15 @@ pub(crate) const NAMES: [&str; 3] = ["m1", "m2", "m3"];
 #[derive(Clone, Copy)]
 pub(crate) enum Peers {
     Direct,
-    /// Behind proxies, under TLS.
+    /// Behind proxies, with TLS.
     Proxied,
-    /// The same in the clear, with proxies before clients too.
+    /// Behind proxies without TLS, and with client proxies too.
     ProxiedClients,
 }
 
 struct Member {
     _process: Process,
-    /// Where clients dial.
+    /// The port that clients dial.
     client: u16,
     _ports: Vec<PortLease>,
 }
@@ -128,7 +128,7 @@ impl Cluster {
         Some(Session(BufReader::new(stream)))
     }
 
-    /// Whether a put through this member was answered.
+    /// Whether a put through this member was acknowledged.
     pub(crate) async fn put(&self, at: usize) -> bool {
         match self.dial(at).await {
             Some(mut session) => session.put().await,
@@ -144,7 +144,7 @@ impl Cluster {
         }
     }
 
-    /// Whom a member takes for the leader, by index.
+    /// The index of the leader according to this member.
     pub(crate) async fn leader_of(&self, at: usize) -> Option<usize> {
         let leader = self.status(at).await?["leader"].as_str()?.to_owned();
         for other in 0..3 {
@@ -190,7 +190,7 @@ impl Cluster {
             }
             if revisions
                 .iter()
-                .all(|one| one.is_string() && *one == revisions[0])
+                .all(|revision| revision.is_string() && *revision == revisions[0])
             {
                 return;
             }

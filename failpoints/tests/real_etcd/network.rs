@@ -19,14 +19,14 @@ fn others(at: usize) -> Vec<&'static str> {
     others.map(|other| NAMES[other]).collect()
 }
 
-/// Whether a put through this member stays without an answer for a while.
+/// Whether a put through this member gets no response for a while.
 async fn fails(cluster: &Cluster, at: usize) -> bool {
     let answered = tokio::time::timeout(Duration::from_millis(700), cluster.put(at)).await;
     !answered.unwrap_or(false)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd binary: ETCD=/path/to/etcd"]
+#[ignore = "needs ETCD"]
 async fn a_leader_that_nobody_hears_is_replaced_also_under_tls() {
     let cluster = Cluster::start(Peers::Proxied).await;
     for how in [How::Blackhole, How::Lossy] {
@@ -41,7 +41,7 @@ async fn a_leader_that_nobody_hears_is_replaced_also_under_tls() {
         for link in &mute {
             assert_eq!(now[link].bytes, stats[link].bytes, "{link} leaks");
         }
-        // It hears of the new term, by streams that are open.
+        // The old leader learns of the new term through its incoming streams.
         let new = cluster.wait_leader(old, |leader| leader != old).await;
         let back = Link::new(NAMES[new], NAMES[old]);
         let received = cluster.proxies.stats()[&back].bytes;
@@ -59,7 +59,7 @@ async fn a_leader_that_nobody_hears_is_replaced_also_under_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd binary: ETCD=/path/to/etcd"]
+#[ignore = "needs ETCD"]
 async fn shapes_and_kinds_come_and_go_and_members_converge() {
     let cluster = Cluster::start(Peers::Proxied).await;
     let slow = Effect::Slow(Slow {
@@ -93,7 +93,7 @@ async fn shapes_and_kinds_come_and_go_and_members_converge() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd binary: ETCD=/path/to/etcd"]
+#[ignore = "needs ETCD"]
 async fn an_answer_that_is_held_from_clients_is_to_a_write_that_took_effect() {
     let cluster = Cluster::start(Peers::ProxiedClients).await;
     let links = shapes::one_way(&["m1"], &[CLIENTS]);
@@ -106,7 +106,7 @@ async fn an_answer_that_is_held_from_clients_is_to_a_write_that_took_effect() {
     assert!(held.held > 0 && held.bytes > 0, "{held:?}");
 }
 
-/// Puts a second of closed-loop writers.
+/// The throughput of closed-loop writers, in puts per second.
 async fn throughput(peers: Peers, time: Duration) -> f64 {
     let cluster = std::sync::Arc::new(Cluster::start(peers).await);
     let started = Instant::now();
@@ -128,12 +128,12 @@ async fn throughput(peers: Peers, time: Duration) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an etcd binary: ETCD=/path/to/etcd"]
+#[ignore = "needs ETCD"]
 async fn throughput_through_the_proxies() {
     let time = std::env::var("SECONDS_A_ROUND").map_or(1.5, |text| text.parse().unwrap());
     let time = Duration::from_secs_f64(time);
-    // What else runs meets one or the other: the best of three pairs counts. On an idle machine a
-    // release build has 0.94.
+    // Other load can disturb either measurement, so use the best of three pairs. A release build on an idle machine
+    // reaches 0.94.
     let mut best = 0.0_f64;
     for _ in 0..3 {
         let direct = throughput(Peers::Direct, time).await;

@@ -1,4 +1,4 @@
-//! The functions of a release, by the patterns that scenarios use.
+//! Finds the functions of an etcd release by the patterns that scenarios use.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -36,8 +36,7 @@ fn a_release_has_its_functions() {
         symbols.len()
     );
     assert!(symbols.go_version().unwrap().starts_with("go1."));
-    // Half a second in release builds; a debug build on a busy machine has
-    // more.
+    // A release build takes half a second; a debug build on a busy machine takes longer.
     let limit = if cfg!(debug_assertions) { 10_000 } else { 500 };
     assert!(opened < Duration::from_millis(limit), "{opened:?}");
     for pattern in [
@@ -92,7 +91,7 @@ fn what_may_be_skipped_is_told() {
                 "{refresh:?}"
             );
         }
-        // The code is elsewhere in these, and what there is is inlined.
+        // In these releases the code has moved, and the remaining function is inlined.
         "3.5.0" | "3.5.1" => {
             let error = symbols.find(refresh).unwrap_err();
             let SymbolError::NotFound { nearest, .. } = &error else {

@@ -1,4 +1,4 @@
-//! Exact points of real etcd: held, killed at, counted once a call.
+//! Failpoints in real etcd: holds, kills, and one hit per call.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -50,7 +50,7 @@ async fn next_hit(events: &mut Receiver<Event>) -> u64 {
     }
 }
 
-/// How often to repeat what must come out the same every time.
+/// The number of repetitions of a check that must always give the same result.
 fn rounds() -> usize {
     let set = std::env::var("TRACE_ROUNDS").ok();
     set.map_or(3, |rounds| rounds.parse().unwrap())
@@ -88,7 +88,7 @@ async fn two_hundred_rounds_under_writes_leave_it_healthy() {
         times.sort();
         println!("{what}: median {:?}, worst {:?}", times[100], times[199]);
     }
-    // Milliseconds; the rest is for a busy machine.
+    // This takes milliseconds; the margin is for a busy machine.
     assert!(armed[100] < Duration::from_millis(100), "{:?}", armed[100]);
     let before = writers.done();
     let start = Instant::now();
@@ -106,8 +106,7 @@ async fn a_call_is_counted_once_however_long_it_is_held() {
     let member = Member::start().await;
     let tracer = tracer(&member).await;
     let mut events = tracer.events();
-    // Long enough for the runtime to ask for preemption, which makes the
-    // function start again.
+    // Long enough for the Go runtime to request preemption, which restarts the function.
     let arm = Arm::new("put", entry(PUT), Act::Hold { for_ms: 40 });
     let arm = tracer.arm(arm).await.unwrap();
     let puts = 20;
@@ -163,7 +162,7 @@ async fn a_hit_is_told_by_its_callers() {
     let member = Member::start().await;
     let tracer = tracer(&member).await;
     let mut events = tracer.events();
-    // Every commit comes here; that of a defragmentation by two frames.
+    // Every commit calls this function; a defragmentation is two frames up the stack.
     let point = entry("backend.(*batchTx).commit");
     let plain = Arm::new("any", point.clone(), Act::Report);
     let plain = tracer.arm(plain).await.unwrap();
@@ -194,7 +193,7 @@ async fn a_hit_is_told_by_its_callers() {
     assert!(of_defrag > 0 && of_defrag < all, "{of_defrag} of {all}");
 }
 
-/// The backend's directory: the inode of `db`, and the file to replace it.
+/// The inode of the backend's `db`, and the temporary files that would replace it.
 fn backend(member: &Member) -> (u64, Vec<PathBuf>) {
     let db = fs::metadata(member.file("snap/db")).unwrap().ino();
     let files = fs::read_dir(member.file("snap")).unwrap().flatten();
@@ -205,8 +204,7 @@ fn backend(member: &Member) -> (u64, Vec<PathBuf>) {
     (db, temporary.collect())
 }
 
-/// Kills at a point of a defragmentation. Returns the inode of `db` before and
-/// after, and the temporary files left.
+/// Kills at a point of a defragmentation. Returns the inode of `db` before and after, and the temporary files left.
 async fn kill_in_defrag(member: &mut Member, point: Point) -> (u64, u64, Vec<PathBuf>) {
     let tracer = tracer(member).await;
     let mut events = tracer.events();
@@ -241,7 +239,7 @@ async fn recovers(member: &mut Member) {
 async fn a_kill_comes_exactly_at_the_entry_of_defragdb() {
     let mut member = Member::start().await;
     for _ in 0..rounds() {
-        // The file is made before the call and filled in it.
+        // The file is created before the call and filled during it.
         let (before, after, temporary) =
             kill_in_defrag(&mut member, entry("backend.defragdb")).await;
         assert_eq!(before, after);

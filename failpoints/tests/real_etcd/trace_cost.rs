@@ -1,4 +1,4 @@
-//! What being armed costs etcd.
+//! The throughput cost of armed failpoints in etcd.
 
 use std::time::{Duration, Instant};
 
@@ -7,14 +7,14 @@ use failpoints::trace::{Act, Arm, Edge, Point};
 use crate::member::{Member, Writers};
 use crate::trace::{entry, tracer};
 
-/// Writes a second while this is so.
+/// Measures writes per second.
 async fn rate(writers: &Writers, time: Duration) -> f64 {
     let (before, start) = (writers.done(), Instant::now());
     tokio::time::sleep(time).await;
     (writers.done() - before) as f64 / start.elapsed().as_secs_f64()
 }
 
-/// Alternates armed and not, so that both see the same machine.
+/// Alternates between armed and disarmed, so that both see the same machine load.
 async fn cost(point: Point, turns: u32, turn: Duration) -> f64 {
     let member = Member::start().await;
     let tracer = tracer(&member).await;
@@ -34,16 +34,16 @@ async fn cost(point: Point, turns: u32, turn: Duration) -> f64 {
     armed / free
 }
 
-/// Whether this is a measurement, on a machine that does nothing else. Otherwise
-/// short turns must do, and wide limits.
+/// Whether this is a precise measurement on an idle machine. Otherwise the test uses short turns and wide limits.
 fn measuring() -> bool {
     std::env::var("TRACE_COST").is_ok()
 }
 
 fn turns() -> (u32, Duration) {
-    match measuring() {
-        true => (20, Duration::from_millis(500)),
-        false => (10, Duration::from_millis(100)),
+    if measuring() {
+        (20, Duration::from_millis(500))
+    } else {
+        (10, Duration::from_millis(100))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Small ELF executables as Go's linker would lay them out, byte by byte.
+//! Builds small ELF executables, byte by byte, in the layout of Go's linker.
 
 use failpoints::symbol::Layout;
 
@@ -12,38 +12,38 @@ pub(crate) enum Op {
     Jump(&'static str),
 }
 
-/// How Go's release is written down.
+/// The way in which the Go version is recorded.
 #[derive(Clone, Copy)]
 pub(crate) enum BuildInfo {
     None,
-    /// As since Go 1.18: the string itself.
+    /// Since Go 1.18: the string itself.
     Inline,
-    /// As before: a pointer to the string.
+    /// Before Go 1.18: a pointer to the string.
     Pointer,
 }
 
-/// What to build.
+/// The specification of a binary.
 #[derive(Clone)]
 pub(crate) struct Binary {
     pub(crate) layout: Layout,
     pub(crate) position_independent: bool,
-    /// Whether the section headers are left.
+    /// Whether to include section headers.
     pub(crate) sections: bool,
-    /// Whether the header of the table says where the text starts.
+    /// Whether the table's header has the text start address.
     pub(crate) text_start: bool,
-    /// Whether there is module data, which says so too.
+    /// Whether to include module data, which also has that address.
     pub(crate) module_data: bool,
     pub(crate) build_info: BuildInfo,
     pub(crate) functions: Vec<(&'static str, Vec<Op>)>,
-    /// Functions that something points to.
+    /// Functions whose address is stored in the binary.
     pub(crate) pointed_to: Vec<&'static str>,
 }
 
-/// The bytes, and where things ended up.
+/// The bytes of a binary, and the locations of its parts.
 pub(crate) struct Built {
     pub(crate) bytes: Vec<u8>,
     pub(crate) entries: Vec<u64>,
-    /// Where the function table is in the file.
+    /// The function table's byte range in the file.
     pub(crate) table: std::ops::Range<usize>,
 }
 
@@ -165,7 +165,7 @@ impl Binary {
         bytes
     }
 
-    /// Functions one after the other, each padded to 32 bytes.
+    /// Lays out the functions in order, each padded to 32 bytes.
     fn text(&self, start: u64) -> (Vec<u8>, Vec<u64>) {
         let size = |ops: &[Op]| {
             let sizes = ops.iter().map(|op| match op {
@@ -201,7 +201,7 @@ impl Binary {
         (text, entries)
     }
 
-    /// Returns where it is.
+    /// Appends the build info and returns its address.
     fn build_info(&self, data: &mut Data) -> u64 {
         let string_at = data.here();
         data.bytes.extend(VERSION.as_bytes());
@@ -262,22 +262,23 @@ impl Binary {
         if self.layout != Layout::Go12 {
             word(data, 0);
             if !wide {
-                match self.text_start {
-                    true => data.pointer(text),
-                    false => word(data, 0),
+                if self.text_start {
+                    data.pointer(text)
+                } else {
+                    word(data, 0)
                 }
             }
             for offset in [names, 0, 0, 0, functab] {
                 word(data, offset);
             }
         }
-        let number = |data: &mut Data, value: u64| match wide {
-            true => data.bytes.extend(value.to_le_bytes()),
-            false => data.bytes.extend((value as u32).to_le_bytes()),
-        };
-        let address = |data: &mut Data, value: u64| match wide {
-            true => data.pointer(value),
-            false => data.bytes.extend(((value - text) as u32).to_le_bytes()),
+        let number = |data: &mut Data, value: u64| data.bytes.extend(&value.to_le_bytes()[..width]);
+        let address = |data: &mut Data, value: u64| {
+            if wide {
+                data.pointer(value)
+            } else {
+                number(data, value - text)
+            }
         };
         for (index, entry) in entries.iter().enumerate() {
             address(data, *entry);
@@ -314,7 +315,7 @@ impl Data {
         self.bytes.resize(self.bytes.len().next_multiple_of(to), 0);
     }
 
-    /// A pointer, as it lies in the file: relocated ones are 0.
+    /// Appends a pointer. A pointer with a relocation is stored as 0.
     fn pointer(&mut self, value: u64) {
         if self.relocate && value != 0 {
             self.relocations.push((self.here(), value));
@@ -325,27 +326,27 @@ impl Data {
 }
 
 fn put16(bytes: &mut Vec<u8>, values: &[u16]) {
-    bytes.extend(values.iter().flat_map(|one| one.to_le_bytes()));
+    bytes.extend(values.iter().flat_map(|value| value.to_le_bytes()));
 }
 
 fn put32(bytes: &mut Vec<u8>, values: &[u32]) {
-    bytes.extend(values.iter().flat_map(|one| one.to_le_bytes()));
+    bytes.extend(values.iter().flat_map(|value| value.to_le_bytes()));
 }
 
 fn put64(bytes: &mut Vec<u8>, values: &[u64]) {
-    bytes.extend(values.iter().flat_map(|one| one.to_le_bytes()));
+    bytes.extend(values.iter().flat_map(|value| value.to_le_bytes()));
 }
 
-/// Appends section headers, and says where in the ELF header.
+/// Appends section headers, and records their location in the ELF header.
 fn sections(bytes: &mut Vec<u8>, all: &[(&str, u64, usize, usize)]) {
     let mut names = vec![0];
     let mut headers = vec![0; 64];
     let header = |name: u32, kind: u32, vaddr: u64, offset: usize, size: usize| {
-        let mut one = Vec::new();
-        put32(&mut one, &[name, kind]);
+        let mut bytes = Vec::new();
+        put32(&mut bytes, &[name, kind]);
         let (offset, size) = (offset as u64, size as u64);
-        put64(&mut one, &[2, vaddr, offset, size, 0, 1, 0]);
-        one
+        put64(&mut bytes, &[2, vaddr, offset, size, 0, 1, 0]);
+        bytes
     };
     for (name, vaddr, offset, size) in all {
         headers.extend(header(names.len() as u32, 1, *vaddr, *offset, *size));

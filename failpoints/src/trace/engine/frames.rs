@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-/// How many return addresses are looked at.
+/// The maximum number of return addresses examined.
 pub(super) const DEPTH: usize = 32;
 
 pub(super) trait Memory {
-    /// Reads as much as there is of `buffer`, from its start; returns how much.
+    /// Fills as much of `buffer` as is readable, and returns the number of bytes read.
     fn read(&self, address: u64, buffer: &mut [u8]) -> usize;
 
     fn word(&self, address: u64) -> Option<u64> {
@@ -17,9 +17,8 @@ pub(super) trait Memory {
 
 /// Whether a return address on the stack is in one of `callers`.
 ///
-/// `at_boundary`: at a function's entry or return, where the stack pointer
-/// points at the return address and the frame pointer is the caller's. The
-/// chain ends where it does not lead to higher addresses.
+/// `at_boundary` is true at a function's entry or return, when the stack pointer points at the return address and the
+/// frame pointer is the caller's. The walk stops when a frame pointer does not lead to a higher address.
 pub(super) fn called_from(
     memory: &impl Memory,
     at_boundary: bool,

@@ -9,22 +9,22 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
 
 use super::frames::{self, Memory};
-use super::thread::{Held, Hold, Next, State};
+use super::thread::{Held, Hold, ResumeAction, State};
 use super::tracee::Tracee;
 use crate::trace::{Act, ArmId, Event, ReleasedBy, Returns};
 
-/// What stopping a thread costs the process itself.
+/// The CPU time that stopping a thread can itself add to the traced process.
 const NOISE: Duration = Duration::from_micros(50);
 
 impl Tracee {
-    /// Processor time of the process so far.
+    /// The CPU time used by the process so far.
     pub(super) fn cpu(&self) -> Duration {
         let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(self.pid));
         let time = clock.and_then(clock_gettime);
         time.map_or(Duration::ZERO, Duration::from)
     }
 
-    /// When the next hold ends by its limit.
+    /// The earliest time at which a hold expires.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let held = self
             .threads
@@ -54,13 +54,13 @@ impl Tracee {
     }
 
     fn end_holds(&mut self, why: ReleasedBy, ends: impl Fn(i32, &Hold) -> bool) {
-        let mut over = Vec::new();
+        let mut ended = Vec::new();
         let mut free = Vec::new();
         for (&tid, thread) in &mut self.threads {
             let State::Held(held) = &mut thread.state else {
                 continue;
             };
-            over.extend(
+            ended.extend(
                 held.holds
                     .extract_if(.., |hold| ends(tid, hold))
                     .map(|h| (tid, h)),
@@ -69,10 +69,10 @@ impl Tracee {
                 free.push(tid);
             }
         }
-        if !over.is_empty() {
+        if !ended.is_empty() {
             let cpu = self.cpu();
-            for (tid, hold) in over {
-                // A process that is gone has no clock any more.
+            for (tid, hold) in ended {
+                // The CPU clock reads zero after the process has exited.
                 let others = cpu.saturating_sub(hold.cpu);
                 self.out.event(Event::Released {
                     arm: hold.arm,
@@ -89,36 +89,36 @@ impl Tracee {
             let Some(thread) = self.threads.get_mut(&tid) else {
                 continue;
             };
-            let state = std::mem::replace(&mut thread.state, State::Doomed);
+            let state = std::mem::replace(&mut thread.state, State::Killed);
             if let (State::Held(held), false) = (state, why == ReleasedBy::Death) {
-                self.go_on(tid, held.next);
+                self.resume_from_point(tid, held.next);
             }
         }
     }
 
-    /// From a point, as was decided there.
-    pub(super) fn go_on(&mut self, tid: i32, next: Next) {
+    /// Resumes a thread from a failpoint with the action chosen when it stopped.
+    pub(super) fn resume_from_point(&mut self, tid: i32, next: ResumeAction) {
         match next {
-            Next::Code {
+            ResumeAction::Code {
                 address,
                 skip: None,
-            } => self.step_on(tid, address),
-            Next::Code {
+            } => self.step_over(tid, address),
+            ResumeAction::Code {
                 skip: Some(returns),
                 ..
             } => {
-                self.return_at_once(tid, returns);
+                self.skip_function(tid, returns);
                 self.resume(tid, 0);
             }
-            Next::Syscall(change) => {
+            ResumeAction::Syscall(change) => {
                 self.change_syscall(tid, change);
                 self.resume(tid, 0);
             }
         }
     }
 
-    /// From a function's entry to its caller.
-    fn return_at_once(&self, tid: i32, (returns, go): (Returns, bool)) {
+    /// Skips a function: makes a thread at the function's entry return to the caller.
+    fn skip_function(&self, tid: i32, (returns, go): (Returns, bool)) {
         let thread = Pid::from_raw(tid);
         let Ok(mut registers) = ptrace::getregs(thread) else {
             return;
@@ -131,7 +131,7 @@ impl Tracee {
         if returns != Returns::Nothing {
             registers.rax = u64::from(returns == Returns::One);
             if go {
-                // The order of Go's registers: an error that is nil takes two.
+                // Zero the other result registers, in Go's order; a nil error occupies two.
                 registers.rbx = 0;
                 registers.rcx = 0;
                 registers.rdi = 0;
@@ -151,7 +151,7 @@ pub(super) fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What the arms that are hit want done.
+/// The combined actions of all faults that a thread has hit.
 #[derive(Default)]
 pub(super) struct Decision {
     pub(super) kill: bool,
@@ -163,7 +163,7 @@ impl Tracee {
         if let Some(goroutine) = self.goroutine(address, registers)
             && self.restarting.remove(&(goroutine, address))
         {
-            return self.step_on(tid, address);
+            return self.step_over(tid, address);
         }
         let mut decision = Decision::default();
         let mut skip = None;
@@ -208,11 +208,11 @@ impl Tracee {
                 Act::Report | Act::Fail { .. } | Act::Short { .. } => {}
             }
         }
-        self.carry_out(tid, decision, Next::Code { address, skip });
+        self.apply_decision(tid, decision, ResumeAction::Code { address, skip });
     }
 
-    /// Kills, holds, or lets the thread go on.
-    pub(super) fn carry_out(&mut self, tid: i32, decision: Decision, next: Next) {
+    /// Kills the process, holds the thread, or resumes it.
+    pub(super) fn apply_decision(&mut self, tid: i32, decision: Decision, next: ResumeAction) {
         let cpu = if decision.holds.is_empty() {
             Duration::ZERO
         } else {
@@ -222,14 +222,14 @@ impl Tracee {
             return;
         };
         if decision.kill {
-            // It leaves this stop only to die.
-            thread.state = State::Doomed;
+            // The thread stays stopped until it dies.
+            thread.state = State::Killed;
             self.killed = true;
             let _ = kill(Pid::from_raw(self.pid), Signal::SIGKILL);
             return;
         }
         if decision.holds.is_empty() {
-            return self.go_on(tid, next);
+            return self.resume_from_point(tid, next);
         }
         let since = Instant::now();
         let holds = decision.holds.into_iter();

@@ -1,4 +1,4 @@
-//! The tracer process: one thread, one loop.
+//! The tracer process: a single-threaded event loop.
 
 mod frames;
 mod holds;
@@ -21,15 +21,14 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use serde_json::Value;
 
-use super::wire::{CLEAR, What};
-use crate::helper::{MAX_ORDER, Message, Order};
+use super::wire::{CLEAR, TracerRequest};
+use crate::helper::{MAX_REQUEST_BYTES, Message, Request};
 use tracee::Tracee;
 
-/// Seconds that the last detaching may take. It has a limit of its own; this
-/// one is for a system call that hangs.
-const LAST_LIMIT: u32 = 20;
+/// The alarm timeout for the final detach, in seconds. Detaching has its own timeout; this covers a hung system call.
+const DETACH_ALARM_SECS: u32 = 20;
 
-/// Runs until standard input ends, then disarms all and exits.
+/// Runs until standard input closes, then disarms all faults and exits.
 pub(super) fn main(args: impl Iterator<Item = String>) -> ! {
     match run(args) {
         Ok(()) => std::process::exit(0),
@@ -41,61 +40,62 @@ pub(super) fn main(args: impl Iterator<Item = String>) -> ! {
 }
 
 fn run(mut args: impl Iterator<Item = String>) -> Result<(), String> {
-    let pid = args.next().and_then(|arg| arg.parse().ok());
-    let pid = pid.ok_or("the pid to trace is missing")?;
+    let pid = args
+        .next()
+        .and_then(|arg| arg.parse().ok())
+        .ok_or("the pid to trace is missing")?;
     let left = args.next();
 
-    // No PR_SET_PDEATHSIG: the kernel would kill us before we could take the
-    // breakpoints away, which it leaves in place. The end of standard input
-    // reports the parent's death as well.
+    // Do not use PR_SET_PDEATHSIG: the kernel would kill the tracer before it could remove the breakpoints. EOF on
+    // standard input also reports the parent's death.
     let mut children = SigSet::empty();
     children.add(Signal::SIGCHLD);
     children
         .thread_block()
         .map_err(|e| format!("sigprocmask: {e}"))?;
-    let news = SignalFd::with_flags(&children, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
+    let signals = SignalFd::with_flags(&children, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
         .map_err(|e| format!("signalfd: {e}"))?;
-    let out = out::Out::new().map_err(|e| format!("standard output: {e}"))?;
-    let mut tracee = Tracee::new(pid, news, out);
+    let out = out::MessageWriter::new().map_err(|e| format!("standard output: {e}"))?;
+    let mut tracee = Tracee::new(pid, signals, out);
     if let Some(bytes) = left.as_deref().and_then(|arg| arg.strip_prefix(CLEAR)) {
         let bytes = serde_json::from_str(bytes).map_err(|e| format!("{CLEAR}: {e}"))?;
-        return within_limit(|| tracee.clear(bytes));
+        return with_alarm(|| tracee.clear(bytes));
     }
-    tracee.out.say(&Message::Answer(0, Ok(Value::Null)));
+    tracee.out.send(&Message::Response(0, Ok(Value::Null)));
 
-    let mut orders = Orders::default();
-    while !orders.ended {
+    let mut requests = RequestReader::default();
+    while !requests.ended {
         if !tracee.is_busy() {
             wait(&tracee, true, tracee.next_deadline());
         }
-        tracee.news();
+        tracee.poll_threads();
         tracee.end_due_holds();
         tracee.out.flush();
-        for order in orders.read()? {
-            tracee.obey(order);
+        for request in requests.read()? {
+            tracee.handle_request(request);
         }
     }
-    within_limit(|| {
-        let left = tracee.leave();
+    with_alarm(|| {
+        let left = tracee.detach();
         tracee.out.flush();
         left
     })
 }
 
-/// Ends us if this takes much longer than it may.
-fn within_limit<T>(work: impl FnOnce() -> T) -> T {
-    nix::unistd::alarm::set(LAST_LIMIT);
+/// Runs `work` under an alarm that kills the tracer if it hangs.
+fn with_alarm<T>(work: impl FnOnce() -> T) -> T {
+    nix::unistd::alarm::set(DETACH_ALARM_SECS);
     let done = work();
     nix::unistd::alarm::cancel();
     done
 }
 
-/// Sleeps until there is news of a thread, room for output, an order (if asked
-/// for), or the deadline.
-fn wait(tracee: &Tracee, for_orders: bool, deadline: Option<Instant>) {
+/// Sleeps until a thread changes state, pending output can be written, a request arrives (if `for_requests`), or the
+/// deadline passes.
+fn wait(tracee: &Tracee, for_requests: bool, deadline: Option<Instant>) {
     let (input, output) = (std::io::stdin(), std::io::stdout());
     let mut fds = vec![PollFd::new(tracee.signals.as_fd(), PollFlags::POLLIN)];
-    if for_orders {
+    if for_requests {
         fds.push(PollFd::new(input.as_fd(), PollFlags::POLLIN));
     }
     if tracee.out.is_waiting() {
@@ -110,20 +110,20 @@ fn wait(tracee: &Tracee, for_orders: bool, deadline: Option<Instant>) {
             PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)
         }
     };
-    // Interrupted or not, the callers look at everything again.
+    // EINTR is harmless: callers recheck everything.
     let _ = poll(&mut fds, timeout);
 }
 
-/// Orders from standard input, a line each.
+/// Reads requests from standard input, one per line.
 #[derive(Default)]
-struct Orders {
+struct RequestReader {
     buffer: Vec<u8>,
     ended: bool,
 }
 
-impl Orders {
-    /// Those that are there, without waiting.
-    fn read(&mut self) -> Result<Vec<Order<What>>, String> {
+impl RequestReader {
+    /// Returns the requests that have arrived, without blocking.
+    fn read(&mut self) -> Result<Vec<Request<TracerRequest>>, String> {
         let input = std::io::stdin();
         loop {
             let mut fds = [PollFd::new(input.as_fd(), PollFlags::POLLIN)];
@@ -140,16 +140,16 @@ impl Orders {
                 Err(nix::errno::Errno::EINTR) => {}
                 Err(error) => return Err(format!("standard input: {error}")),
             }
-            if self.buffer.len() > 2 * MAX_ORDER {
+            if self.buffer.len() > 2 * MAX_REQUEST_BYTES {
                 break;
             }
         }
-        let mut orders = Vec::new();
+        let mut requests = Vec::new();
         while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = self.buffer.drain(..=end).collect();
-            let order = serde_json::from_slice(&line);
-            orders.push(order.map_err(|e| format!("an order that is none: {e}"))?);
+            let request = serde_json::from_slice(&line);
+            requests.push(request.map_err(|e| format!("malformed request: {e}"))?);
         }
-        Ok(orders)
+        Ok(requests)
     }
 }

@@ -1,5 +1,4 @@
-//! Writes the tracer's events in order, without ever waiting for the reader: a
-//! full pipe must not keep a thread stopped.
+//! Writes the tracer's messages in order and without blocking, so that a full pipe never keeps a thread stopped.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Write};
@@ -10,19 +9,19 @@ use crate::helper::Message;
 use crate::trace::Event;
 use crate::trace::wire::Notice;
 
-/// Events that wait for the reader; more are dropped and counted.
-const EVENTS: usize = 4096;
+/// The maximum number of queued events. Further ones are dropped and counted.
+const MAX_QUEUED_EVENTS: usize = 4096;
 
-pub(super) struct Out {
+pub(super) struct MessageWriter {
     pipe: std::io::Stdout,
     lines: VecDeque<Vec<u8>>,
-    /// Bytes of the first line that are out already.
+    /// The number of bytes of the first line that are already written.
     written: usize,
     events: usize,
     lost: u64,
 }
 
-impl Out {
+impl MessageWriter {
     pub(super) fn new() -> nix::Result<Self> {
         let pipe = std::io::stdout();
         let flags = OFlag::from_bits_truncate(fcntl(&pipe, FcntlArg::F_GETFL)?);
@@ -37,15 +36,15 @@ impl Out {
     }
 
     pub(super) fn event(&mut self, event: Event) {
-        if self.events >= EVENTS {
+        if self.events >= MAX_QUEUED_EVENTS {
             self.lost += 1;
             return;
         }
         self.events += 1;
-        self.say(&Message::Event(Notice::Event(event)));
+        self.send(&Message::Event(Notice::Event(event)));
     }
 
-    pub(super) fn say(&mut self, notice: &Message<Notice>) {
+    pub(super) fn send(&mut self, notice: &Message<Notice>) {
         // Plain data: it always serializes.
         let mut line = serde_json::to_vec(notice).unwrap_or_default();
         line.push(b'\n');
@@ -64,7 +63,7 @@ impl Out {
                 Ok(n) => self.written += n,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-                // Nobody reads any more: standard input is about to end too.
+                // The reader has exited, so standard input is about to close too.
                 Err(_) => self.written = line.len(),
             }
             if self.written == line.len() {
@@ -80,8 +79,7 @@ impl Out {
     }
 }
 
-/// Past the standard library's line buffer, which loses what it could not
-/// write.
+/// Bypasses the standard library's line buffer, which loses data that it could not write.
 struct RawOut<'a>(&'a std::io::Stdout);
 
 impl Write for RawOut<'_> {

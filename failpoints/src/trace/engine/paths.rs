@@ -1,33 +1,33 @@
-//! System calls and errors by name, and the paths and addresses among their arguments.
+//! Looks up system calls and errnos by name, and extracts paths and addresses from system call arguments.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use super::frames::Memory;
 
-/// The longest path that is read (`PATH_MAX`).
+/// The maximum path length (`PATH_MAX`).
 const PATH: usize = 4096;
 
-/// What an argument of a system call says about its file.
+/// The arguments, by index, that identify a system call's file or address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Names {
+enum FileArgument {
     Fd(usize),
     Path(usize),
-    /// A path under the directory of a file descriptor.
+    /// A directory file descriptor and a path relative to it.
     PathAt(usize, usize),
     /// A socket address and its length.
     Address(usize, usize),
 }
 use std::collections::BTreeSet;
 
-use Names::{Address, Fd, Path as P, PathAt};
+use FileArgument::{Address, Fd, Path as P, PathAt};
 use nix::errno::Errno;
 
 use crate::trace::{Act, Edge};
 
-/// Name, number, and what names its file. From syscalls(2) and each call's
-/// page; calls that are not here have no file, or are not of use here.
-const CALLS: &[(&str, i64, &[Names])] = &[
+/// Each supported system call's name, number and file arguments, from syscalls(2) and the calls' manual pages.
+/// Omitted calls have no file or are not useful for fault injection.
+const CALLS: &[(&str, i64, &[FileArgument])] = &[
     ("read", libc::SYS_read, &[Fd(0)]),
     ("write", libc::SYS_write, &[Fd(0)]),
     ("open", libc::SYS_open, &[P(0)]),
@@ -123,13 +123,13 @@ pub(super) fn number(name: &str) -> Option<u64> {
     u64::try_from(found.1).ok()
 }
 
-/// Every name there is, for errors.
+/// All supported system call names, for error messages.
 pub(super) fn known() -> String {
     let names: Vec<&str> = CALLS.iter().map(|(name, ..)| *name).collect();
     names.join(", ")
 }
 
-/// Paths and addresses that a system call names.
+/// The paths and socket addresses in a system call's arguments.
 pub(super) fn paths(pid: i32, memory: &impl Memory, number: u64, args: &[u64; 6]) -> Vec<String> {
     let found = CALLS
         .iter()
@@ -139,15 +139,15 @@ pub(super) fn paths(pid: i32, memory: &impl Memory, number: u64, args: &[u64; 6]
     };
     let cwd = || link(&format!("/proc/{pid}/cwd"));
     let path_at = |directory: &dyn Fn() -> Option<PathBuf>, argument: u64| {
-        let path = text(memory, argument)?;
+        let path = c_string(memory, argument)?;
         if Path::new(&path).is_absolute() {
             return Some(path);
         }
         Some(directory()?.join(path).to_string_lossy().into_owned())
     };
-    let of = |name: &Names| match *name {
+    let of = |name: &FileArgument| match *name {
         Fd(fd) => {
-            // Descriptors are ints; the upper half of a register is anything.
+            // File descriptors are ints, so the upper half of the register is undefined.
             let path = link(&format!("/proc/{pid}/fd/{}", args[fd] as i32))?;
             let path = path.to_string_lossy();
             Some(path.strip_suffix(" (deleted)").unwrap_or(&path).to_owned())
@@ -171,8 +171,8 @@ fn link(path: &str) -> Option<PathBuf> {
     std::fs::read_link(path).ok()
 }
 
-/// A C string, page by page: the next page may not be mapped.
-fn text(memory: &impl Memory, address: u64) -> Option<String> {
+/// Reads a C string one page at a time, because the next page may not be mapped.
+fn c_string(memory: &impl Memory, address: u64) -> Option<String> {
     const PAGE: u64 = 4096;
     let mut bytes = vec![0; PATH];
     let first = (PAGE - address % PAGE) as usize;
@@ -206,8 +206,8 @@ fn socket_address(bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Calls whose third argument is how much to write.
-const COUNTED: [&str; 3] = ["write", "pwrite64", "sendto"];
+/// System calls whose third argument is the number of bytes to write.
+const WRITE_CALLS: [&str; 3] = ["write", "pwrite64", "sendto"];
 
 pub(super) fn numbers(calls: &[String]) -> Result<BTreeSet<u64>, String> {
     if calls.is_empty() {
@@ -219,7 +219,7 @@ pub(super) fn numbers(calls: &[String]) -> Result<BTreeSet<u64>, String> {
     calls.iter().map(number).collect()
 }
 
-/// Errors that a system call may be made to fail with: what disks and networks say.
+/// The errors that can be injected into a system call: typical disk and network failures.
 const ERRNOS: [(&str, Errno); 14] = [
     ("EIO", Errno::EIO),
     ("ENOSPC", Errno::ENOSPC),
@@ -249,13 +249,15 @@ pub(super) fn check(act: &Act, calls: &[String], at: Edge) -> Result<(), String>
     match act {
         Act::Fail { errno } => errno_of(errno).map(drop),
         Act::Skip { .. } if at == Edge::Return => {
-            Err("a system call can be skipped at its entry only".into())
+            Err("a system call can be skipped only at its entry".into())
         }
         Act::Short { .. }
-            if at == Edge::Return || calls.iter().any(|c| !COUNTED.contains(&c.as_str())) =>
+            if at == Edge::Return || calls.iter().any(|c| !WRITE_CALLS.contains(&c.as_str())) =>
         {
-            let counted = COUNTED.join(", ");
-            Err(format!("only the entry of {counted} can be cut short"))
+            let calls = WRITE_CALLS.join(", ");
+            Err(format!(
+                "a short write can be injected only at the entry of {calls}"
+            ))
         }
         Act::Short { errno, .. } if !act.kills() => errno_of(errno).map(drop),
         _ => Ok(()),
@@ -299,9 +301,9 @@ mod tests {
         let rename = number("rename").unwrap();
         let found = paths(1, &memory, rename, &[0x1000, 0x1002, 0, 0, 0, 0]);
         assert_eq!(found, ["/a/b", "/b"]);
-        assert_eq!(text(&memory, 0x1005).as_deref(), Some("c/d"));
-        assert_eq!(text(&memory, 0x1009), None);
-        assert_eq!(text(&memory, u64::MAX), None);
+        assert_eq!(c_string(&memory, 0x1005).as_deref(), Some("c/d"));
+        assert_eq!(c_string(&memory, 0x1009), None);
+        assert_eq!(c_string(&memory, u64::MAX), None);
         let own = i32::try_from(std::process::id()).unwrap();
         let found = paths(
             own,
@@ -318,8 +320,8 @@ mod tests {
         let mut bytes = vec![b'x'; 4096 + 10];
         bytes.push(0);
         let memory = Flat(0x1000, bytes);
-        assert_eq!(text(&memory, 0x1ff0).unwrap().len(), 26);
-        assert_eq!(text(&memory, 0x1000), None, "longer than PATH_MAX");
+        assert_eq!(c_string(&memory, 0x1ff0).unwrap().len(), 26);
+        assert_eq!(c_string(&memory, 0x1000), None, "longer than PATH_MAX");
     }
 
     #[test]

@@ -8,14 +8,14 @@ use std::os::unix::fs::FileExt;
 use super::frames::Memory;
 use super::prologue::{StackCheck, stack_check};
 use crate::trace::ArmId;
-use crate::trace::wire::Planted;
+use crate::trace::wire::OriginalBytes;
 
 const INT3: u8 = 0xcc;
-/// First bytes of near returns.
+/// The opcodes of near returns.
 const RETURNS: [u8; 2] = [0xc2, 0xc3];
 
-/// The traced process's memory, as a file. It belongs to the program that ran
-/// when it was opened, not to one executed later.
+/// The traced process's `/proc/<pid>/mem`. It refers to the program that ran when it was opened, not to one exec'd
+/// later.
 pub(super) struct MemoryFile(Option<File>);
 
 impl MemoryFile {
@@ -59,25 +59,25 @@ impl Memory for MemoryFile {
 }
 
 #[derive(Debug)]
-struct Place {
-    /// The byte under the `int3`.
+struct Breakpoint {
+    /// The original byte that the `int3` replaced.
     byte: u8,
-    /// The stack pointer points at a return address: at an entry or a return.
+    /// Set at a function's entry or return, when the stack pointer points at a return address.
     at_boundary: bool,
     check: Option<StackCheck>,
     arms: BTreeSet<ArmId>,
 }
 
-/// Every address with a breakpoint.
+/// All breakpoints in the traced process.
 #[derive(Debug, Default)]
-pub(super) struct Points {
-    places: BTreeMap<u64, Place>,
-    /// `int3`s taken away; a thread may have hit one and not reported it yet.
+pub(super) struct Breakpoints {
+    breakpoints: BTreeMap<u64, Breakpoint>,
+    /// Addresses of removed breakpoints. A thread may have hit one without having reported it yet.
     removed: BTreeSet<u64>,
 }
 
-impl Points {
-    /// Puts a breakpoint at each address. All or none.
+impl Breakpoints {
+    /// Sets a breakpoint at each address. On error, sets none.
     pub(super) fn add(
         &mut self,
         arm: ArmId,
@@ -105,61 +105,64 @@ impl Points {
         if memory.read(address, &mut byte) != 1 {
             return Err(format!("nothing is mapped at {address:#x}"));
         }
-        let check = match entry {
-            true => check_at(&self.places, memory, address),
-            false => None,
+        let check = if entry {
+            check_at(&self.breakpoints, memory, address)
+        } else {
+            None
         };
-        if let Some(place) = self.places.get_mut(&address) {
-            place.arms.insert(arm);
-            place.at_boundary |= entry;
-            place.check = place.check.take().or(check);
+        if let Some(breakpoint) = self.breakpoints.get_mut(&address) {
+            breakpoint.arms.insert(arm);
+            breakpoint.at_boundary |= entry;
+            breakpoint.check = breakpoint.check.take().or(check);
             return Ok(());
         }
         memory
             .write(address, &[INT3])
             .map_err(|e| format!("cannot write a breakpoint at {address:#x}: {e}"))?;
         self.removed.remove(&address);
-        let place = Place {
+        let breakpoint = Breakpoint {
             byte: byte[0],
             at_boundary: entry || RETURNS.contains(&byte[0]),
             check,
             arms: BTreeSet::from([arm]),
         };
-        self.places.insert(address, place);
+        self.breakpoints.insert(address, breakpoint);
         Ok(())
     }
 
-    /// Takes away what only this arm needs.
+    /// Removes a fault's breakpoints, except those that other faults also use.
     pub(super) fn remove(&mut self, arm: ArmId, memory: &MemoryFile) {
-        let all: Vec<u64> = self.places.keys().copied().collect();
+        let all: Vec<u64> = self.breakpoints.keys().copied().collect();
         for address in all {
             self.remove_at(arm, address, memory);
         }
     }
 
-    /// The same at one address.
+    /// Like [`remove`](Self::remove), for one address.
     pub(super) fn remove_at(&mut self, arm: ArmId, address: u64, memory: &MemoryFile) {
-        let Some(place) = self.places.get_mut(&address) else {
+        let Some(breakpoint) = self.breakpoints.get_mut(&address) else {
             return;
         };
-        place.arms.remove(&arm);
-        if place.arms.is_empty() {
+        breakpoint.arms.remove(&arm);
+        if breakpoint.arms.is_empty() {
             // It fails only if the process is gone.
-            let _ = memory.write(address, &[place.byte]);
-            self.places.remove(&address);
+            let _ = memory.write(address, &[breakpoint.byte]);
+            self.breakpoints.remove(&address);
             self.removed.insert(address);
         }
     }
 
-    /// Every `int3`, with the byte under it.
-    pub(super) fn planted(&self) -> Planted {
-        let places = self.places.iter();
-        places.map(|(at, place)| (*at, place.byte)).collect()
+    /// The address and original byte of every breakpoint.
+    pub(super) fn original_bytes(&self) -> OriginalBytes {
+        let breakpoints = self.breakpoints.iter();
+        breakpoints
+            .map(|(at, breakpoint)| (*at, breakpoint.byte))
+            .collect()
     }
 
-    /// Puts bytes back that another tracer left covered.
-    pub(super) fn uncover(&mut self, planted: Planted, memory: &MemoryFile) {
-        for (address, byte) in planted {
+    /// Restores the original bytes at breakpoints that another tracer left behind.
+    pub(super) fn restore(&mut self, original_bytes: OriginalBytes, memory: &MemoryFile) {
+        for (address, byte) in original_bytes {
             let mut found = [0];
             if memory.read(address, &mut found) == 1 && found == [INT3] {
                 let _ = memory.write(address, &[byte]);
@@ -168,53 +171,55 @@ impl Points {
         }
     }
 
-    /// The memory is gone, or no thread is traced any more.
+    /// Forgets all breakpoints without writing to memory, after the process has exited, exec'd or been detached.
     pub(super) fn forget(&mut self) {
-        self.places.clear();
+        self.breakpoints.clear();
         self.removed.clear();
     }
 
     pub(super) fn is_set(&self, address: u64) -> bool {
-        self.places.contains_key(&address)
+        self.breakpoints.contains_key(&address)
     }
 
-    /// Whether an `int3` is or was here.
-    pub(super) fn is_ours(&self, address: u64) -> bool {
+    /// Whether a breakpoint is or was set at this address.
+    pub(super) fn is_or_was_set(&self, address: u64) -> bool {
         self.is_set(address) || self.removed.contains(&address)
     }
 
     pub(super) fn is_at_boundary(&self, address: u64) -> bool {
-        let place = self.places.get(&address);
-        place.is_some_and(|place| place.at_boundary)
+        let breakpoint = self.breakpoints.get(&address);
+        breakpoint.is_some_and(|breakpoint| breakpoint.at_boundary)
     }
 
     pub(super) fn check(&self, address: u64) -> Option<&StackCheck> {
-        self.places.get(&address)?.check.as_ref()
+        self.breakpoints.get(&address)?.check.as_ref()
     }
 
     pub(super) fn arms(&self, address: u64) -> Vec<ArmId> {
-        let place = self.places.get(&address);
-        place.map_or(Vec::new(), |place| place.arms.iter().copied().collect())
+        let breakpoint = self.breakpoints.get(&address);
+        breakpoint.map_or(Vec::new(), |breakpoint| {
+            breakpoint.arms.iter().copied().collect()
+        })
     }
 
-    /// Puts the byte back under an `int3`, or the `int3` over it.
-    pub(super) fn show(&self, address: u64, original: bool, memory: &MemoryFile) {
-        if let Some(place) = self.places.get(&address) {
-            let _ = memory.write(address, &[if original { place.byte } else { INT3 }]);
+    /// Writes the original byte to a breakpoint's address if `original` is set, and the `int3` otherwise.
+    pub(super) fn write_byte(&self, address: u64, original: bool, memory: &MemoryFile) {
+        if let Some(breakpoint) = self.breakpoints.get(&address) {
+            let _ = memory.write(address, &[if original { breakpoint.byte } else { INT3 }]);
         }
     }
 }
 
-/// The stack check, read past the breakpoints that are there already.
+/// Finds a function's stack check, reading the original bytes in place of existing breakpoints.
 fn check_at(
-    places: &BTreeMap<u64, Place>,
+    breakpoints: &BTreeMap<u64, Breakpoint>,
     memory: &MemoryFile,
     address: u64,
 ) -> Option<StackCheck> {
     let read = |from: u64, buffer: &mut [u8]| {
         let length = memory.read(from, buffer);
-        for (at, place) in places.range(from..from + length as u64) {
-            buffer[(at - from) as usize] = place.byte;
+        for (at, breakpoint) in breakpoints.range(from..from + length as u64) {
+            buffer[(at - from) as usize] = breakpoint.byte;
         }
         length
     };

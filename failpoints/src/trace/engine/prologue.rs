@@ -1,50 +1,47 @@
-//! Finds the check of the stack's size at a Go function's start.
+//! Finds the stack growth check in a Go function's prologue.
 //!
-//! The check is the function's first instructions: the stack pointer, or what
-//! it will become, is compared with the goroutine's guard, and a conditional
-//! jump leads to a call of `morestack` that ends in a jump back to the entry.
-//! That jump back distinguishes the check from any other comparison.
+//! The function's first instructions compare the stack pointer, or its future value, with the goroutine's stack guard.
+//! A conditional jump then leads to a call of `morestack`, followed by a jump back to the entry. That jump back
+//! distinguishes the check from any other comparison.
 //!
 //! Source: Go's `cmd/internal/obj/x86/obj6.go`, `stacksplit`.
 
 use iced_x86::{Decoder, DecoderOptions, FlowControl, Instruction, Mnemonic, OpKind, Register};
 
-/// Bytes of a function's start that are looked at.
-const START: usize = 96;
+/// The number of bytes decoded at a function's start.
+const PROLOGUE_BYTES: usize = 96;
 const INSTRUCTIONS: usize = 14;
-/// Bytes of the block that calls `morestack`: it also saves and restores the
-/// registers that hold arguments.
-const BLOCK: usize = 320;
+/// The number of bytes decoded in the block that calls `morestack`, which also saves and restores argument registers.
+const MORESTACK_BYTES: usize = 320;
 
-/// The check at one function's entry.
+/// The stack check at one function's entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StackCheck {
-    /// The first instruction after it.
+    /// The address of the first instruction after the check.
     pub(super) end: u64,
-    /// Where it jumps when the stack is too small.
+    /// The jump targets taken when the stack is too small.
     pub(super) grows: Vec<u64>,
-    /// Where the goroutine's address is at the entry.
     pub(super) goroutine: Goroutine,
 }
 
-/// Where the goroutine's address is at a function's entry.
+/// The location of the goroutine pointer at a function's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goroutine {
     /// Go 1.17 and newer.
     R14,
-    /// Before: thread-local storage, at this distance from the FS base.
+    /// Before Go 1.17: thread-local storage, at this offset from the FS base.
     Local(u64),
 }
 
-/// Finds the check; none if the function has none, or is not Go's.
+/// Finds the stack check; `None` if the function has none or is not a Go function.
 ///
-/// `read` fills a buffer from an address and says how many bytes there were.
+/// `read` fills a buffer from an address and returns the number of bytes read.
 pub(super) fn stack_check(
     read: impl Fn(u64, &mut [u8]) -> usize,
     entry: u64,
 ) -> Option<StackCheck> {
-    let mut bytes = [0; START];
-    let length = read(entry, &mut bytes).min(START);
+    let mut bytes = [0; PROLOGUE_BYTES];
+    let length = read(entry, &mut bytes).min(PROLOGUE_BYTES);
     let mut decoder = Decoder::with_ip(64, &bytes[..length], entry, DecoderOptions::NONE);
     let mut found: Option<StackCheck> = None;
     let mut goroutine = None;
@@ -100,10 +97,10 @@ fn goroutine_of(instruction: &Instruction) -> Option<Goroutine> {
         .then(|| Goroutine::Local(instruction.memory_displacement64()))
 }
 
-/// Whether this block calls something and then jumps to the entry.
+/// Whether this block makes a call and then jumps to the entry.
 fn leads_back(read: &impl Fn(u64, &mut [u8]) -> usize, block: u64, entry: u64) -> bool {
-    let mut bytes = [0; BLOCK];
-    let length = read(block, &mut bytes).min(BLOCK);
+    let mut bytes = [0; MORESTACK_BYTES];
+    let length = read(block, &mut bytes).min(MORESTACK_BYTES);
     let mut called = false;
     for instruction in Decoder::with_ip(64, &bytes[..length], block, DecoderOptions::NONE).iter() {
         match instruction.flow_control() {
@@ -134,7 +131,7 @@ mod tests {
         stack_check(read, ENTRY)
     }
 
-    /// `call` somewhere, `jmp` back to the start of `code`.
+    /// Appends a `call` and a `jmp` back to the start of `code`.
     fn grow(mut code: Vec<u8>) -> Vec<u8> {
         code.extend([0xe8, 0, 0, 0, 0, 0xe9]);
         let next = i32::try_from(code.len() + 4).unwrap();
@@ -186,7 +183,7 @@ mod tests {
             0x49, 0x3b, 0x66, 0x10, 0x76, 1, 0xc3, 0xe8, 0, 0, 0, 0, 0xc3,
         ];
         assert_eq!(check(&start), None);
-        // It does, but nothing is called: a loop.
+        // The jump leads back without a call, so this is a loop.
         let start = [0x49, 0x3b, 0x66, 0x10, 0x76, 1, 0xc3, 0xeb, 0xf7];
         assert_eq!(check(&start), None);
         assert_eq!(check(&[]), None);

@@ -8,17 +8,16 @@ use nix::unistd::Pid;
 
 use super::frames::Memory;
 use super::prologue::{Goroutine, StackCheck};
-use super::stops::{News, TRAP_TRACE};
+use super::stops::{TRAP_TRACE, WaitEvent};
 use super::thread;
 use super::thread::State;
 use super::tracee::Tracee;
 use crate::trace::sys::{self, Resume};
 
-/// No stack check has as many instructions.
-const STEPS: usize = 24;
+/// The maximum number of single steps, which exceeds the length of any stack check.
+const MAX_STEPS: usize = 24;
 
-/// Signals that an instruction itself raises: they must not be held back, or
-/// the kernel kills the process.
+/// Signals raised by an instruction itself. Blocking them would make the kernel kill the process.
 const SYNCHRONOUS: [i32; 6] = [
     libc::SIGTRAP,
     libc::SIGSEGV,
@@ -28,18 +27,18 @@ const SYNCHRONOUS: [i32; 6] = [
     libc::SIGSYS,
 ];
 
-enum Stepped {
-    /// Past it: the function has begun.
+enum StepOutcome {
+    /// The thread is past the breakpoint and any stack check.
     Past,
-    /// To `morestack`: the function will start again.
+    /// The thread jumped to `morestack`, so the function will restart.
     Restarts,
-    News(i32),
+    Stopped(i32),
     Gone,
 }
 
 impl Tracee {
-    /// Lets a thread at a breakpoint go on.
-    pub(super) fn step_on(&mut self, tid: i32, address: u64) {
+    /// Resumes a thread that is stopped at a breakpoint.
+    pub(super) fn step_over(&mut self, tid: i32, address: u64) {
         if !self.points.is_set(address) {
             // Disarmed while the thread was held.
             return self.resume(tid, 0);
@@ -51,9 +50,9 @@ impl Tracee {
         let goroutine = self.goroutine(address, &registers);
 
         self.stop_world(tid);
-        self.points.show(address, true, &self.memory);
-        // A Go signal handler may make the thread come back to the entry by
-        // itself (asyncPreempt), which could not be distinguished from a new call.
+        self.points.write_byte(address, true, &self.memory);
+        // Block signals while stepping: Go's asyncPreempt handler could return the thread to the entry, which would
+        // look like a new call.
         let mask = sys::signal_mask(tid);
         if let Ok(mask) = mask {
             let all_but = SYNCHRONOUS
@@ -61,67 +60,67 @@ impl Tracee {
                 .fold(!0, |all, n| all & !(1_u64 << (n - 1)));
             let _ = sys::set_signal_mask(tid, mask | all_but);
         }
-        let stepped = self.step(tid, address, check.as_ref());
+        let outcome = self.step(tid, address, check.as_ref());
         if let Ok(mask) = mask {
             let _ = sys::set_signal_mask(tid, mask);
         }
-        self.points.show(address, false, &self.memory);
-        // What was kept is looked at next.
+        self.points.write_byte(address, false, &self.memory);
+        // Handle the wait statuses that were queued in the meantime.
         self.world_stops = false;
-        self.look_again();
-        match stepped {
-            Stepped::Past => self.resume(tid, 0),
-            Stepped::Restarts => {
+        self.mark_pending();
+        match outcome {
+            StepOutcome::Past => self.resume(tid, 0),
+            StepOutcome::Restarts => {
                 if let Some(goroutine) = goroutine {
                     self.restarting.insert((goroutine, address));
                 }
                 self.resume(tid, 0);
             }
-            Stepped::News(status) => self.on_status(tid, status),
-            Stepped::Gone => {}
+            StepOutcome::Stopped(status) => self.on_status(tid, status),
+            StepOutcome::Gone => {}
         }
     }
 
-    fn step(&mut self, tid: i32, address: u64, check: Option<&StackCheck>) -> Stepped {
+    fn step(&mut self, tid: i32, address: u64, check: Option<&StackCheck>) -> StepOutcome {
         let thread = Pid::from_raw(tid);
         let mut steps = 0;
-        while steps < STEPS {
+        while steps < MAX_STEPS {
             if sys::resume(tid, Resume::Step, 0).is_err() {
-                return Stepped::Gone;
+                return StepOutcome::Gone;
             }
-            let Some(status) = self.step_news(tid) else {
-                return Stepped::Gone;
+            let Some(status) = self.wait_for_step(tid) else {
+                return StepOutcome::Gone;
             };
-            match News::of(status) {
-                News::Exited(_) | News::Signaled(_) => {
+            match WaitEvent::of(status) {
+                WaitEvent::Exited(_) | WaitEvent::Signaled(_) => {
                     self.on_status(tid, status);
-                    return Stepped::Gone;
+                    return StepOutcome::Gone;
                 }
-                // A stop asked for earlier; it did not move.
-                News::Interrupted => continue,
-                News::Trap if ptrace::getsiginfo(thread).is_ok_and(|i| i.si_code == TRAP_TRACE) => {
-                }
-                _ => return Stepped::News(status),
+                // An earlier interrupt arrived; the thread has not moved.
+                WaitEvent::Interrupted => continue,
+                WaitEvent::Trap
+                    if ptrace::getsiginfo(thread).is_ok_and(|i| i.si_code == TRAP_TRACE) => {}
+                _ => return StepOutcome::Stopped(status),
             }
             steps += 1;
             let (Some(check), Ok(registers)) = (check, ptrace::getregs(thread)) else {
-                return Stepped::Past;
+                return StepOutcome::Past;
             };
             if check.grows.contains(&registers.rip) {
-                return Stepped::Restarts;
+                return StepOutcome::Restarts;
             }
             if !(address..check.end).contains(&registers.rip) {
-                return Stepped::Past;
+                return StepOutcome::Past;
             }
         }
-        Stepped::Past
+        StepOutcome::Past
     }
 
-    /// Waits for a thread that was made to step.
+    /// Waits for the status of a single-stepped thread.
     ///
-    /// Not in the kernel if it leads its process: the end of a leader is reported
-    /// only after the ends of its other threads were taken.
-    fn step_news(&mut self, tid: i32) -> Option<i32> {
+    /// Polls instead of blocking for the thread group leader, whose exit is reported only after all other threads have
+    /// been reaped.
+    fn wait_for_step(&mut self, tid: i32) -> Option<i32> {
         let leader = tid == self.pid;
         loop {
             match sys::wait(tid, !leader) {
@@ -130,14 +129,14 @@ impl Tracee {
                     let soon = Instant::now() + Duration::from_millis(1);
                     super::wait(self, false, Some(soon));
                     while let Ok(Some(_)) = self.signals.read_signal() {}
-                    self.look_again();
+                    self.mark_pending();
                 }
                 _ => return None,
             }
         }
     }
 
-    /// The goroutine that calls the function at this address, if it is Go's.
+    /// The current goroutine, if `address` is the entry of a Go function with a stack check.
     pub(super) fn goroutine(&self, address: u64, registers: &user_regs_struct) -> Option<u64> {
         match self.points.check(address)?.goroutine {
             Goroutine::R14 => Some(registers.r14),
@@ -145,17 +144,21 @@ impl Tracee {
         }
     }
 
-    /// Stops every thread but this one, and keeps their news.
-    fn stop_world(&mut self, but: i32) {
+    /// Stops all other threads and queues their wait statuses.
+    fn stop_world(&mut self, except: i32) {
         self.world_stops = true;
-        let others: Vec<i32> = self.threads.keys().copied().filter(|t| *t != but).collect();
+        let others: Vec<i32> = self
+            .threads
+            .keys()
+            .copied()
+            .filter(|t| *t != except)
+            .collect();
         for tid in others {
             if matches!(self.threads[&tid].state, State::Running) {
                 self.interrupt(tid);
             }
         }
-        // A thread that does not stop is in the kernel, and stops before its
-        // next instruction.
-        let _ = self.until_stopped();
+        // A thread that does not stop is in the kernel, and will stop before its next instruction.
+        let _ = self.wait_until_stopped();
     }
 }

@@ -1,4 +1,4 @@
-//! Handles the stops of a thread that the kernel reports.
+//! Handles the thread stops and exits that the kernel reports.
 
 use nix::sys::ptrace;
 use nix::unistd::Pid;
@@ -14,12 +14,12 @@ const EVENT_STOP: i32 = 128;
 
 /// `si_code` of a SIGTRAP (sigaction(2)).
 pub(super) const TRAP_TRACE: i32 = 2;
-/// As x86 Linux reports `int3`.
+/// The `si_code` with which x86 Linux reports an `int3`.
 const SI_KERNEL: i32 = 0x80;
 
-/// Kinds of news, as waitpid(2) encodes them.
+/// A decoded waitpid(2) status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum WaitEvent {
     Exited(i32),
     Signaled(i32),
     GroupStop,
@@ -32,7 +32,7 @@ pub(super) enum News {
     Other,
 }
 
-impl News {
+impl WaitEvent {
     pub(super) fn of(status: i32) -> Self {
         if libc::WIFEXITED(status) {
             return Self::Exited(libc::WEXITSTATUS(status));
@@ -59,15 +59,14 @@ impl News {
 
 impl Tracee {
     pub(super) fn on_status(&mut self, tid: i32, status: i32) {
-        let news = News::of(status);
-        match news {
-            News::Exited(_) | News::Signaled(_) => return self.on_end(tid, news),
-            News::Executed => return self.on_exec(tid),
+        let event = WaitEvent::of(status);
+        match event {
+            WaitEvent::Exited(_) | WaitEvent::Signaled(_) => return self.on_end(tid, event),
+            WaitEvent::Executed => return self.on_exec(tid),
             _ => {}
         }
         if !self.threads.contains_key(&tid) {
-            // A new thread may stop before its maker reports it. A new
-            // process is none of ours.
+            // A new thread may stop before its parent reports the clone. A new process is not traced.
             if thread::state(self.pid, tid).is_none() {
                 let _ = sys::resume(tid, Resume::Detach, 0);
                 return;
@@ -77,32 +76,31 @@ impl Tracee {
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;
         };
-        // Any stop takes the place of one that was asked for before it. One
-        // asked for after it still comes, and does no harm.
+        // Any stop satisfies an earlier interrupt. A later interrupt still arrives, and is harmless.
         thread.interrupted = false;
         if self.world_stops {
             thread.state = State::Parked;
             self.parked.push_back((tid, status));
             return;
         }
-        match news {
-            News::GroupStop => self.listen(tid),
-            News::Cloned => {
+        match event {
+            WaitEvent::GroupStop => self.listen(tid),
+            WaitEvent::Cloned => {
                 let child = ptrace::getevent(Pid::from_raw(tid)).ok();
                 if let Some(child) = child.and_then(|child| i32::try_from(child).ok()) {
                     self.on_clone(child);
                 }
                 self.resume(tid, 0);
             }
-            News::Syscall => self.on_syscall(tid),
-            News::Trap => self.on_trap(tid),
-            News::Signal(signal) => self.resume(tid, signal),
+            WaitEvent::Syscall => self.on_syscall(tid),
+            WaitEvent::Trap => self.on_trap(tid),
+            WaitEvent::Signal(signal) => self.resume(tid, signal),
             _ => self.resume(tid, 0),
         }
     }
 
-    /// Reported before or after its first stop, which may have been its last
-    /// with us.
+    /// Registers a new thread. The clone event may arrive before or after the thread's first stop, at which it may
+    /// already have been detached.
     fn on_clone(&mut self, child: i32) {
         let own = nix::unistd::getpid().as_raw();
         if !self.threads.contains_key(&child) && thread::tracer_of(self.pid, child) == Some(own) {
@@ -110,27 +108,27 @@ impl Tracee {
         }
     }
 
-    fn on_end(&mut self, tid: i32, news: News) {
+    fn on_end(&mut self, tid: i32, event: WaitEvent) {
         self.release_thread(tid, ReleasedBy::Death);
         self.threads.remove(&tid);
         self.parked.retain(|(parked, _)| *parked != tid);
         if tid == self.pid {
-            let (code, signal) = match news {
-                News::Exited(code) => (Some(code), None),
-                News::Signaled(signal) => (None, Some(signal)),
+            let (code, signal) = match event {
+                WaitEvent::Exited(code) => (Some(code), None),
+                WaitEvent::Signaled(signal) => (None, Some(signal)),
                 _ => (None, None),
             };
             self.forget(Event::Ended { code, signal });
         }
     }
 
-    /// The other threads are gone, and with the memory every breakpoint.
+    /// Handles exec, which destroys the other threads and all breakpoints.
     fn on_exec(&mut self, tid: i32) {
         self.forget(Event::Exec);
         let _ = sys::resume(tid, Resume::Detach, 0);
     }
 
-    /// A breakpoint of ours, or a SIGTRAP of the program's own.
+    /// Handles a SIGTRAP, which comes from a breakpoint or from the program itself.
     fn on_trap(&mut self, tid: i32) {
         let thread = Pid::from_raw(tid);
         let (Ok(info), Ok(mut registers)) = (ptrace::getsiginfo(thread), ptrace::getregs(thread))
@@ -138,15 +136,15 @@ impl Tracee {
             return;
         };
         let address = registers.rip.wrapping_sub(1);
-        if info.si_code != SI_KERNEL || !self.points.is_ours(address) {
+        if info.si_code != SI_KERNEL || !self.points.is_or_was_set(address) {
             return self.resume(tid, libc::SIGTRAP);
         }
         registers.rip = address;
         if ptrace::setregs(thread, registers).is_err() {
             return;
         }
-        if self.leaving || !self.points.is_set(address) {
-            // Hit before it was taken away.
+        if self.detaching || !self.points.is_set(address) {
+            // The thread hit the breakpoint just before it was removed.
             self.resume(tid, 0);
         } else {
             self.hit(tid, address, &registers);
@@ -161,18 +159,28 @@ mod tests {
     #[test]
     fn wait_statuses_are_classified() {
         let stop = |signal: i32, event: i32| event << 16 | signal << 8 | 0x7f;
-        assert_eq!(News::of(7 << 8), News::Exited(7));
-        assert_eq!(News::of(9), News::Signaled(9));
-        assert_eq!(News::of(stop(libc::SIGTRAP, 128)), News::Interrupted);
+        assert_eq!(WaitEvent::of(7 << 8), WaitEvent::Exited(7));
+        assert_eq!(WaitEvent::of(9), WaitEvent::Signaled(9));
+        assert_eq!(
+            WaitEvent::of(stop(libc::SIGTRAP, 128)),
+            WaitEvent::Interrupted
+        );
         for signal in [libc::SIGSTOP, libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU] {
-            assert_eq!(News::of(stop(signal, 128)), News::GroupStop);
-            assert_eq!(News::of(stop(signal, 0)), News::Signal(signal));
+            assert_eq!(WaitEvent::of(stop(signal, 128)), WaitEvent::GroupStop);
+            assert_eq!(WaitEvent::of(stop(signal, 0)), WaitEvent::Signal(signal));
         }
-        assert_eq!(News::of(stop(libc::SIGTRAP, 3)), News::Cloned);
-        assert_eq!(News::of(stop(libc::SIGTRAP, 4)), News::Executed);
-        assert_eq!(News::of(stop(libc::SIGTRAP | 0x80, 0)), News::Syscall);
-        assert_eq!(News::of(stop(libc::SIGTRAP, 0)), News::Trap);
-        assert_eq!(News::of(stop(64, 0)), News::Signal(64), "real-time signals");
-        assert_eq!(News::of(0xffff), News::Other, "continued");
+        assert_eq!(WaitEvent::of(stop(libc::SIGTRAP, 3)), WaitEvent::Cloned);
+        assert_eq!(WaitEvent::of(stop(libc::SIGTRAP, 4)), WaitEvent::Executed);
+        assert_eq!(
+            WaitEvent::of(stop(libc::SIGTRAP | 0x80, 0)),
+            WaitEvent::Syscall
+        );
+        assert_eq!(WaitEvent::of(stop(libc::SIGTRAP, 0)), WaitEvent::Trap);
+        assert_eq!(
+            WaitEvent::of(stop(64, 0)),
+            WaitEvent::Signal(64),
+            "real-time signals"
+        );
+        assert_eq!(WaitEvent::of(0xffff), WaitEvent::Other, "continued");
     }
 }

@@ -1,4 +1,4 @@
-//! Stops at system calls: which arms count them, and how calls are changed.
+//! Handles system call stops: matches them against armed faults and modifies the calls.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use super::holds::{Decision, monotonic};
 use super::paths;
 use super::paths::errno_of;
-use super::thread::{AtExit, Change, Next};
+use super::thread::{AtExit, ResumeAction, SyscallChange};
 use super::tracee::Tracee;
 use crate::trace::sys::{self, SyscallSide};
 use crate::trace::{Act, Edge, Event, Returns};
@@ -27,18 +27,19 @@ impl Tracee {
         self.at_syscall(tid, number, args, side);
     }
 
-    /// Finishes what was begun at the entry. The call, if somebody asks.
+    /// Completes a change begun at the call's entry. Returns the call's number and arguments if a fault is armed on
+    /// return.
     fn on_exit(&mut self, tid: i32) -> Option<(u64, [u64; 6])> {
         let at_exit = self.threads.get_mut(&tid)?.at_exit.take();
-        let asked = self.arms.values().any(|armed| armed.is_at(Edge::Return));
-        if at_exit.is_none() && !asked {
+        let armed_on_return = self.arms.values().any(|armed| armed.is_at(Edge::Return));
+        if at_exit.is_none() && !armed_on_return {
             return None;
         }
         let thread = Pid::from_raw(tid);
         let mut registers = ptrace::getregs(thread).ok()?;
         match at_exit {
-            Some(AtExit::Answer(answer)) => registers.rax = answer.cast_unsigned(),
-            Some(AtExit::Third(third)) => registers.rdx = third,
+            Some(AtExit::ReturnValue(result)) => registers.rax = result.cast_unsigned(),
+            Some(AtExit::ThirdArgument(third)) => registers.rdx = third,
             None => {}
         }
         if at_exit.is_some() {
@@ -46,21 +47,21 @@ impl Tracee {
         }
         let r = &registers;
         let args = [r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9];
-        asked.then_some((r.orig_rax, args))
+        armed_on_return.then_some((r.orig_rax, args))
     }
 
     fn at_syscall(&mut self, tid: i32, number: u64, args: [u64; 6], side: Edge) {
         let arms = self.arms.iter_mut();
-        let concerned: Vec<_> = arms
+        let matching: Vec<_> = arms
             .filter(|(_, armed)| armed.is_at(side) && armed.calls.contains(&number))
             .collect();
-        if self.leaving || concerned.is_empty() {
+        if self.detaching || matching.is_empty() {
             return self.resume(tid, 0);
         }
         let paths = paths::paths(self.pid, &self.memory, number, &args);
         let mut decision = Decision::default();
-        let mut change = Change::default();
-        for (id, armed) in concerned {
+        let mut change = SyscallChange::default();
+        for (id, armed) in matching {
             let path = match &armed.pattern {
                 None => paths.first(),
                 Some(pattern) => match paths.iter().find(|path| pattern.matches(path.as_ref())) {
@@ -80,9 +81,10 @@ impl Tracee {
                 path: path.cloned(),
             });
             if let (Some(_), Act::Short { errno, .. }) = (rest, &armed.arm.act) {
-                match armed.arm.act.kills() {
-                    true => decision.kill = true,
-                    false => change.fail(errno, side),
+                if armed.arm.act.kills() {
+                    decision.kill = true;
+                } else {
+                    change.fail(errno, side);
                 }
                 continue;
             }
@@ -95,7 +97,7 @@ impl Tracee {
                 }
                 Act::Skip { returns } => {
                     change.suppress = true;
-                    change.at_exit = Some(AtExit::Answer((*returns == Returns::One).into()));
+                    change.at_exit = Some(AtExit::ReturnValue((*returns == Returns::One).into()));
                 }
                 Act::Fail { errno } => change.fail(errno, side),
                 Act::Short { bytes, .. } if args[2] > *bytes => {
@@ -105,13 +107,12 @@ impl Tracee {
                 Act::Short { .. } | Act::Report => {}
             }
         }
-        self.carry_out(tid, decision, Next::Syscall(change));
+        self.apply_decision(tid, decision, ResumeAction::Syscall(change));
     }
 
-    /// Changes a system call that a stopped thread is about to make, or has
-    /// made.
-    pub(super) fn change_syscall(&mut self, tid: i32, change: Change) {
-        if !change.suppress && change.count.is_none() && change.answer.is_none() {
+    /// Modifies the system call that a stopped thread is about to make or has just made.
+    pub(super) fn change_syscall(&mut self, tid: i32, change: SyscallChange) {
+        if !change.suppress && change.count.is_none() && change.result.is_none() {
             return;
         }
         let thread = Pid::from_raw(tid);
@@ -120,14 +121,14 @@ impl Tracee {
         };
         let mut at_exit = change.at_exit;
         if change.suppress {
-            // No such system call.
+            // An invalid system call number makes the kernel skip the call.
             registers.orig_rax = u64::MAX;
         } else if let Some(count) = change.count {
-            at_exit = Some(AtExit::Third(registers.rdx));
+            at_exit = Some(AtExit::ThirdArgument(registers.rdx));
             registers.rdx = count;
         }
-        if let Some(answer) = change.answer {
-            registers.rax = answer.cast_unsigned();
+        if let Some(result) = change.result {
+            registers.rax = result.cast_unsigned();
         }
         if ptrace::setregs(thread, registers).is_ok()
             && let Some(thread) = self.threads.get_mut(&tid)
@@ -137,16 +138,16 @@ impl Tracee {
     }
 }
 
-impl Change {
+impl SyscallChange {
     fn fail(&mut self, errno: &str, side: Edge) {
-        // The name was looked at before it was armed.
-        let answer = -i64::from(errno_of(errno).unwrap_or(Errno::EIO) as i32);
+        // The name was validated when the fault was armed.
+        let result = -i64::from(errno_of(errno).unwrap_or(Errno::EIO) as i32);
         match side {
             Edge::Entry => {
                 self.suppress = true;
-                self.at_exit = Some(AtExit::Answer(answer));
+                self.at_exit = Some(AtExit::ReturnValue(result));
             }
-            Edge::Return => self.answer = Some(answer),
+            Edge::Return => self.result = Some(result),
         }
     }
 }

@@ -4,70 +4,70 @@ use std::time::{Duration, Instant};
 
 use crate::trace::{ArmId, Returns};
 
-/// What is done when a changed system call ends.
+/// The register change to apply when a modified system call returns.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AtExit {
-    Answer(i64),
-    /// Its third argument is put back; the kernel's ABI preserves it.
-    Third(u64),
+    ReturnValue(i64),
+    /// Restores the third argument, which the kernel's ABI preserves.
+    ThirdArgument(u64),
 }
 
-/// One arm's hold of one thread.
+/// One fault's hold on one thread.
 pub(super) struct Hold {
     pub(super) arm: ArmId,
     pub(super) name: String,
     pub(super) since: Instant,
     pub(super) until: Instant,
-    /// Processor time of the whole process when it began.
+    /// The CPU time of the whole process when the hold began.
     pub(super) cpu: Duration,
 }
 
-/// A held thread: by whom, and what is left to do.
+/// A held thread: its holds, and the action to take when they end.
 pub(super) struct Held {
     pub(super) holds: Vec<Hold>,
-    pub(super) next: Next,
+    pub(super) next: ResumeAction,
 }
 
-/// How a thread goes on from a point.
-pub(super) enum Next {
-    /// Executes the function, or leaves it at once.
+/// The action with which a thread resumes from a failpoint.
+pub(super) enum ResumeAction {
+    /// Executes the function, or returns from it immediately.
     Code {
         address: u64,
         skip: Option<(Returns, bool)>,
     },
-    /// Enters or leaves the system call, changed.
-    Syscall(Change),
+    /// Enters or leaves the system call, with a modification.
+    Syscall(SyscallChange),
 }
 
-/// What is changed of a system call.
+/// A modification of a system call.
 #[derive(Default)]
-pub(super) struct Change {
+pub(super) struct SyscallChange {
     pub(super) at_exit: Option<AtExit>,
-    /// Entry: it is not made.
+    /// At entry: skip the call.
     pub(super) suppress: bool,
-    /// Entry: it writes no more than this.
+    /// At entry: write at most this many bytes.
     pub(super) count: Option<u64>,
-    /// Exit: what it answers.
-    pub(super) answer: Option<i64>,
+    /// At exit: replace the return value.
+    pub(super) result: Option<i64>,
 }
 
 pub(super) enum State {
     Running,
-    /// In a group-stop that is not ours to end.
+    /// In a group-stop (such as SIGSTOP), which the tracer must not end.
     Listening,
-    /// At a point, until its holds end.
+    /// Stopped at a failpoint until its holds end.
     Held(Box<Held>),
-    /// Stopped with its news in the queue, while the world stops.
+    /// Stopped with its wait status queued, while another thread is single-stepped.
     Parked,
-    /// At a point, killed.
-    Doomed,
+    /// Stopped at a failpoint with SIGKILL pending.
+    Killed,
 }
 
 pub(super) struct Thread {
     pub(super) state: State,
-    /// A stop was asked for that has not come yet.
+    /// An interrupt was requested and the thread has not stopped yet.
     pub(super) interrupted: bool,
-    /// What is left to do when its system call ends.
+    /// The change to apply when the current system call returns.
     pub(super) at_exit: Option<AtExit>,
 }
 
@@ -81,8 +81,8 @@ impl Thread {
     }
 }
 
-/// The process's start time (proc_pid_stat(5), field 22); none if it is gone.
-pub(super) fn birth(pid: i32) -> Option<u64> {
+/// The process's start time (proc_pid_stat(5), field 22); `None` if it has exited.
+pub(super) fn start_time(pid: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(") ")?;
     if rest.starts_with(['Z', 'X']) {

@@ -1,4 +1,4 @@
-//! Seizes threads, stops them, resumes them and lets them go.
+//! Attaches to, interrupts, resumes and detaches from threads.
 
 use nix::errno::Errno;
 use nix::sys::ptrace::{self, Options};
@@ -8,21 +8,21 @@ use super::points::MemoryFile;
 use super::thread::{State, Thread, state, tracer_of};
 use super::tracee::Tracee;
 use crate::trace::sys::{self, Resume};
-use crate::trace::wire::Refusal;
+use crate::trace::wire::Rejection;
 
 impl Tracee {
     /// Seizes every thread that is not traced yet.
     ///
-    /// Seized threads hand new ones over; those of unseized threads turn up
-    /// under /proc, so it is looked at until nothing new does.
-    pub(super) fn seize(&mut self) -> Result<(), Refusal> {
+    /// Children of seized threads are attached automatically. Children of other threads appear only in /proc, so it is
+    /// rescanned until no new thread appears.
+    pub(super) fn seize(&mut self) -> Result<(), Rejection> {
         let options = Options::PTRACE_O_TRACECLONE
             | Options::PTRACE_O_TRACEEXEC
             | Options::PTRACE_O_TRACESYSGOOD;
         loop {
             let mut found = false;
             let listed = std::fs::read_dir(format!("/proc/{}/task", self.pid));
-            for entry in listed.map_err(|_| Refusal::Ended)?.flatten() {
+            for entry in listed.map_err(|_| Rejection::Ended)?.flatten() {
                 let Some(tid) = entry.file_name().to_str().and_then(|s| s.parse().ok()) else {
                     continue;
                 };
@@ -32,11 +32,13 @@ impl Tracee {
                 match ptrace::seize(Pid::from_raw(tid), options) {
                     Ok(()) => {}
                     Err(Errno::EPERM) if tracer_of(self.pid, tid) == Some(own_pid()) => {}
-                    // It is on its way out.
+                    // The thread is exiting.
                     Err(_) if !matches!(state(self.pid, tid), Some(s) if !"ZXx".contains(s)) => {
                         continue;
                     }
-                    Err(errno) => return Err(Refusal::Kernel(why(self.pid, tid, errno))),
+                    Err(errno) => {
+                        return Err(Rejection::Kernel(explain_seize_error(self.pid, tid, errno)));
+                    }
                 }
                 found = true;
                 self.threads.insert(tid, Thread::new());
@@ -46,50 +48,52 @@ impl Tracee {
             }
         }
         if self.threads.is_empty() {
-            return Err(Refusal::Ended);
+            return Err(Rejection::Ended);
         }
         if !self.memory.is_open() {
             let memory = MemoryFile::open(self.pid);
-            self.memory = memory
-                .map_err(|e| Refusal::Kernel(format!("cannot open /proc/{}/mem: {e}", self.pid)))?;
+            self.memory = memory.map_err(|e| {
+                Rejection::Kernel(format!("cannot open /proc/{}/mem: {e}", self.pid))
+            })?;
         }
         Ok(())
     }
 
-    /// Asks a running thread to stop; its next news is a stop of some kind.
+    /// Asks a running thread to stop. Its next wait status is a stop of some kind.
     pub(super) fn interrupt(&mut self, tid: i32) {
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;
         };
         if !thread.interrupted && matches!(thread.state, State::Running | State::Listening) {
-            // It fails only if the thread is gone, which is news too.
+            // This fails only if the thread has exited, which waitpid also reports.
             let _ = ptrace::interrupt(Pid::from_raw(tid));
             thread.interrupted = true;
         }
     }
 
-    /// Lets a stopped thread go on, with this signal if not 0.
+    /// Resumes a stopped thread, delivering `signal` unless it is 0.
     pub(super) fn resume(&mut self, tid: i32, signal: i32) {
-        if self.leaving {
-            return self.depart(tid, signal);
+        if self.detaching {
+            return self.detach_thread(tid, signal);
         }
         let syscalls = self.arms.values().any(|armed| !armed.calls.is_empty());
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;
         };
         thread.state = State::Running;
-        let how = match syscalls || thread.at_exit.is_some() {
-            true => Resume::ToSyscall,
-            false => Resume::Run,
+        let how = if syscalls || thread.at_exit.is_some() {
+            Resume::ToSyscall
+        } else {
+            Resume::Run
         };
-        // It fails only if the thread was killed, which is news too.
+        // This fails only if the thread was killed, which waitpid also reports.
         let _ = sys::resume(tid, how, signal);
     }
 
-    /// Leaves a thread in its group-stop, and is notified when that ends.
+    /// Leaves a thread in its group-stop, with a notification when the stop ends.
     pub(super) fn listen(&mut self, tid: i32) {
-        if self.leaving {
-            return self.depart(tid, 0);
+        if self.detaching {
+            return self.detach_thread(tid, 0);
         }
         if let Some(thread) = self.threads.get_mut(&tid) {
             thread.state = State::Listening;
@@ -97,14 +101,14 @@ impl Tracee {
         }
     }
 
-    /// Detaches from a stopped thread, unless it has something left to report:
-    /// then it goes on just to report it.
-    fn depart(&mut self, tid: i32, signal: i32) {
+    /// Detaches from a stopped thread. If it has a pending trap or system call change, resumes it until that stop
+    /// instead.
+    fn detach_thread(&mut self, tid: i32, signal: i32) {
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;
         };
         thread.state = State::Running;
-        // It is about to stop again anyway.
+        // The thread is about to stop again anyway.
         thread.interrupted = true;
         let _ = if thread.at_exit.is_some() {
             sys::resume(tid, Resume::ToSyscall, signal)
@@ -121,11 +125,11 @@ fn own_pid() -> i32 {
     nix::unistd::getpid().as_raw()
 }
 
-/// What a refusal to seize means, and what to do.
-fn why(pid: i32, tid: i32, errno: Errno) -> String {
+/// Explains why PTRACE_SEIZE failed, and what to do.
+fn explain_seize_error(pid: i32, tid: i32, errno: Errno) -> String {
     let seize = format!("ptrace(PTRACE_SEIZE) of thread {tid}: {errno}");
     if let Some(other) = tracer_of(pid, tid).filter(|other| *other != 0) {
-        return format!("{seize}: process {other} traces it already (a debugger, strace?)");
+        return format!("{seize}: process {other} traces it already (a debugger or strace?)");
     }
     let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope");
     match scope.as_deref().map(str::trim) {

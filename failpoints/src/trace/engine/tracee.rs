@@ -1,4 +1,4 @@
-//! The traced process: what is armed, and in force on which thread.
+//! The state of the traced process: its threads and armed faults.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -6,37 +6,35 @@ use std::time::{Duration, Instant};
 use nix::sys::signalfd::SignalFd;
 use serde_json::json;
 
-use super::out::Out;
-use super::points::{MemoryFile, Points};
+use super::out::MessageWriter;
+use super::points::{Breakpoints, MemoryFile};
 use super::thread::Thread;
 use super::{paths, thread};
-use crate::helper::{Message, Order};
+use crate::helper::{Message, Request};
 use crate::pattern::Pattern;
-use crate::trace::wire::{Notice, Planted, Refusal, What};
+use crate::trace::wire::{Notice, OriginalBytes, Rejection, TracerRequest};
 use crate::trace::{Act, Arm, ArmId, Edge, Event, Point, ReleasedBy};
 
-/// How long threads may take to stop. Longer only in system calls that cannot
-/// be interrupted, on a hanging disk.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
-/// After this long a thread that cannot be interrupted counts as stopped: it
-/// does stop before its next instruction.
-const STOP_PATIENCE: Duration = Duration::from_millis(2);
-/// News handled before orders are looked at.
-const AT_ONCE: usize = 512;
+/// Timeout for threads to stop. Only an uninterruptible system call, such as on a hung disk, takes longer.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this long, a thread in uninterruptible sleep counts as stopped: it will stop before its next instruction.
+const UNINTERRUPTIBLE_GRACE: Duration = Duration::from_millis(2);
+/// The maximum number of wait statuses handled before checking for requests.
+const STATUS_BATCH: usize = 512;
 
-pub(super) struct Armed {
+pub(super) struct ArmedFault {
     pub(super) arm: Arm,
     pub(super) matched: u64,
     pub(super) acted: u64,
-    /// Numbers of its system calls.
+    /// The numbers of the system calls to match.
     pub(super) calls: BTreeSet<u64>,
     pub(super) pattern: Option<Pattern>,
     /// The file descriptor of a write that was cut short.
     pub(super) cut: Option<u64>,
 }
 
-impl Armed {
-    /// Counts a hit: its number, and whether to act on it.
+impl ArmedFault {
+    /// Counts a hit. Returns its number and whether the fault triggers on it.
     pub(super) fn count(&mut self) -> (u64, bool) {
         self.matched += 1;
         let act =
@@ -45,7 +43,7 @@ impl Armed {
         (self.matched, act)
     }
 
-    /// Whether it is armed at this side of system calls.
+    /// Whether the fault is armed on this edge (entry or return) of a system call.
     pub(super) fn is_at(&self, side: Edge) -> bool {
         matches!(self.arm.point, Point::Syscall { at, .. } if at == side)
     }
@@ -53,64 +51,64 @@ impl Armed {
 
 pub(super) struct Tracee {
     pub(super) pid: i32,
-    /// Start time; another process with this pid has another.
-    birth: Option<u64>,
+    /// The process's start time, which detects pid reuse.
+    start_time: Option<u64>,
     pub(super) signals: SignalFd,
-    pub(super) out: Out,
+    pub(super) out: MessageWriter,
     pub(super) memory: MemoryFile,
     pub(super) threads: BTreeMap<i32, Thread>,
-    pub(super) arms: BTreeMap<ArmId, Armed>,
-    pub(super) points: Points,
+    pub(super) arms: BTreeMap<ArmId, ArmedFault>,
+    pub(super) points: Breakpoints,
     /// Threads are detached as they stop.
-    pub(super) leaving: bool,
+    pub(super) detaching: bool,
     /// Threads stay stopped, with their wait statuses saved in `parked`.
     pub(super) world_stops: bool,
     pub(super) parked: VecDeque<(i32, i32)>,
-    /// Goroutine and address of calls that will start again.
+    /// The goroutine and function address of each call that will restart after growing its stack.
     pub(super) restarting: HashSet<(u64, u64)>,
-    /// An arm killed the process.
+    /// Set once a fault has killed the process.
     pub(super) killed: bool,
     busy: bool,
-    /// What was last reported as planted.
-    announced: Planted,
+    /// The breakpoints last reported to the harness.
+    announced: OriginalBytes,
 }
 
 impl Tracee {
-    pub(super) fn new(pid: i32, signals: SignalFd, out: Out) -> Self {
+    pub(super) fn new(pid: i32, signals: SignalFd, out: MessageWriter) -> Self {
         Self {
             pid,
-            birth: thread::birth(pid),
+            start_time: thread::start_time(pid),
             signals,
             out,
             memory: MemoryFile::closed(),
             threads: BTreeMap::new(),
             arms: BTreeMap::new(),
-            points: Points::default(),
-            leaving: false,
+            points: Breakpoints::default(),
+            detaching: false,
             world_stops: false,
             parked: VecDeque::new(),
             restarting: HashSet::new(),
             killed: false,
             busy: false,
-            announced: Planted::new(),
+            announced: OriginalBytes::new(),
         }
     }
 
-    /// Whether there may be news already.
+    /// Whether wait statuses may be pending.
     pub(super) fn is_busy(&self) -> bool {
         self.busy
     }
 
-    /// Wait statuses are pending.
-    pub(super) fn look_again(&mut self) {
+    /// Records that wait statuses are pending.
+    pub(super) fn mark_pending(&mut self) {
         self.busy = true;
     }
 
-    /// Takes what the kernel has to say, without waiting.
-    pub(super) fn news(&mut self) {
+    /// Handles pending wait statuses without blocking.
+    pub(super) fn poll_threads(&mut self) {
         while let Ok(Some(_)) = self.signals.read_signal() {}
         self.busy = true;
-        for _ in 0..AT_ONCE {
+        for _ in 0..STATUS_BATCH {
             if !self.world_stops
                 && let Some((tid, status)) = self.parked.pop_front()
             {
@@ -127,78 +125,79 @@ impl Tracee {
         }
     }
 
-    pub(super) fn obey(&mut self, order: Order<What>) {
-        let done = match order.what {
-            What::Arm(id, arm) => self.arm(id, arm),
-            What::Disarm(id) => self.disarm(id),
-            What::Release(id) => {
+    pub(super) fn handle_request(&mut self, request: Request<TracerRequest>) {
+        let done = match request.what {
+            TracerRequest::Arm(id, arm) => self.arm(id, arm),
+            TracerRequest::Disarm(id) => self.disarm(id),
+            TracerRequest::Release(id) => {
                 self.release(id, ReleasedBy::Release);
                 Ok(())
             }
         };
-        self.out.say(&Message::Answer(order.id, Ok(json!(done))));
+        self.out
+            .send(&Message::Response(request.id, Ok(json!(done))));
     }
 
-    fn arm(&mut self, id: ArmId, arm: Arm) -> Result<(), Refusal> {
-        let armed = prepare(arm).map_err(Refusal::Bad)?;
-        if self.birth.is_none() || thread::birth(self.pid) != self.birth {
-            return Err(Refusal::Ended);
+    fn arm(&mut self, id: ArmId, arm: Arm) -> Result<(), Rejection> {
+        let armed = prepare(arm).map_err(Rejection::Bad)?;
+        if self.start_time.is_none() || thread::start_time(self.pid) != self.start_time {
+            return Err(Rejection::Ended);
         }
-        let done = self.put_in_force(id, armed);
+        let done = self.activate(id, armed);
         if done.is_err() {
             let _ = self.disarm(id);
         }
         done
     }
 
-    fn put_in_force(&mut self, id: ArmId, armed: Armed) -> Result<(), Refusal> {
-        self.leaving = false;
+    fn activate(&mut self, id: ArmId, armed: ArmedFault) -> Result<(), Rejection> {
+        self.detaching = false;
         self.seize()?;
         if let Point::Code { addresses, entry } = &armed.arm.point {
             self.points
                 .add(id, addresses, *entry, &self.memory)
-                .map_err(Refusal::Bad)?;
-            self.report_planted();
+                .map_err(Rejection::Bad)?;
+            self.report_breakpoints();
         }
         self.arms.insert(id, armed);
-        self.change().map_err(Refusal::Kernel)?;
-        // The program may have ended, or executed another, meanwhile. If it was
-        // killed at a point, the arm was in force.
-        match self.killed || self.arms.contains_key(&id) {
-            true => Ok(()),
-            false => Err(Refusal::Ended),
+        self.refresh_threads().map_err(Rejection::Kernel)?;
+        // The process may have exited or exec'd in the meantime. If a fault killed it, arming succeeded.
+        if self.killed || self.arms.contains_key(&id) {
+            Ok(())
+        } else {
+            Err(Rejection::Ended)
         }
     }
 
-    /// Also right for an arm that is gone already.
-    fn disarm(&mut self, id: ArmId) -> Result<(), Refusal> {
+    /// Succeeds if the fault is already disarmed.
+    fn disarm(&mut self, id: ArmId) -> Result<(), Rejection> {
         self.points.remove(id, &self.memory);
-        self.report_planted();
+        self.report_breakpoints();
         let known = self.arms.remove(&id).is_some();
         self.release(id, ReleasedBy::Disarm);
         if self.arms.is_empty() {
-            self.leave().map_err(Refusal::Kernel)
+            self.detach().map_err(Rejection::Kernel)
         } else if known {
-            self.change().map_err(Refusal::Kernel)
+            self.refresh_threads().map_err(Rejection::Kernel)
         } else {
             Ok(())
         }
     }
 
-    /// So that another can put the bytes back if we cannot.
-    fn report_planted(&mut self) {
-        let planted = self.points.planted();
-        if planted != self.announced {
+    /// Reports the breakpoints to the harness, so that another tracer can remove them if this one is killed.
+    fn report_breakpoints(&mut self) {
+        let original_bytes = self.points.original_bytes();
+        if original_bytes != self.announced {
             self.out
-                .say(&Message::Event(Notice::Planted(planted.clone())));
-            self.announced = planted;
+                .send(&Message::Event(Notice::Breakpoints(original_bytes.clone())));
+            self.announced = original_bytes;
         }
     }
 
-    /// Puts what is armed now in force on every thread: each goes on by it from its next stop.
-    fn change(&mut self) -> Result<(), String> {
+    /// Interrupts every thread, so that each resumes with the currently armed faults.
+    fn refresh_threads(&mut self) -> Result<(), String> {
         self.interrupt_all();
-        self.until_stopped()
+        self.wait_until_stopped()
     }
 
     fn interrupt_all(&mut self) {
@@ -209,22 +208,23 @@ impl Tracee {
     }
 
     /// Waits until every thread that was interrupted has stopped, or cannot run.
-    pub(super) fn until_stopped(&mut self) -> Result<(), String> {
+    pub(super) fn wait_until_stopped(&mut self) -> Result<(), String> {
         let start = Instant::now();
         loop {
-            self.news();
+            self.poll_threads();
             let waited = start.elapsed();
             let threads = self.threads.iter();
             let waiting: Vec<i32> = threads
                 .filter(|(_, thread)| thread.interrupted)
                 .map(|(tid, _)| *tid)
                 .collect();
-            let is_stopped =
-                |tid: &i32| waited > STOP_PATIENCE && thread::state(self.pid, *tid) == Some('D');
+            let is_stopped = |tid: &i32| {
+                waited > UNINTERRUPTIBLE_GRACE && thread::state(self.pid, *tid) == Some('D')
+            };
             if waiting.iter().all(is_stopped) {
                 return Ok(());
             }
-            if waited > STOP_LIMIT {
+            if waited > STOP_TIMEOUT {
                 return Err(format!("threads {waiting:?} do not stop"));
             }
             if !self.busy {
@@ -234,36 +234,36 @@ impl Tracee {
         }
     }
 
-    /// Takes away what a tracer left that was killed.
-    pub(super) fn clear(&mut self, planted: Planted) -> Result<(), String> {
+    /// Removes the breakpoints that a killed tracer left behind.
+    pub(super) fn clear(&mut self, original_bytes: OriginalBytes) -> Result<(), String> {
         match self.seize() {
             Ok(()) => {}
-            Err(Refusal::Ended) => return Ok(()),
-            Err(Refusal::Bad(reason) | Refusal::Kernel(reason)) => return Err(reason),
+            Err(Rejection::Ended) => return Ok(()),
+            Err(Rejection::Bad(reason) | Rejection::Kernel(reason)) => return Err(reason),
         }
-        self.points.uncover(planted, &self.memory);
-        self.leave()
+        self.points.restore(original_bytes, &self.memory);
+        self.detach()
     }
 
-    /// Disarms all and detaches, leaving the process as it was.
-    pub(super) fn leave(&mut self) -> Result<(), String> {
+    /// Disarms all faults and detaches, leaving the process as it was.
+    pub(super) fn detach(&mut self) -> Result<(), String> {
         let arms: Vec<ArmId> = self.arms.keys().copied().collect();
         for id in arms {
             self.points.remove(id, &self.memory);
         }
-        self.report_planted();
+        self.report_breakpoints();
         self.arms.clear();
         self.restarting.clear();
-        self.leaving = true;
+        self.detaching = true;
         self.release_all(ReleasedBy::Disarm);
         let start = Instant::now();
         while !self.threads.is_empty() {
             self.interrupt_all();
-            self.news();
-            if start.elapsed() > STOP_LIMIT {
+            self.poll_threads();
+            if start.elapsed() > STOP_TIMEOUT {
                 let left: Vec<_> = self.threads.keys().collect();
                 return Err(format!(
-                    "threads {left:?} do not stop; they are let go when they do"
+                    "threads {left:?} do not stop; they will be detached when they do"
                 ));
             }
             if !self.threads.is_empty() && !self.busy {
@@ -275,7 +275,7 @@ impl Tracee {
         Ok(())
     }
 
-    /// The process is gone, or its program is: so is all that was armed.
+    /// Forgets all faults and threads after the process has exited or exec'd.
     pub(super) fn forget(&mut self, event: Event) {
         self.release_all(ReleasedBy::Death);
         if !self.arms.is_empty() {
@@ -286,17 +286,17 @@ impl Tracee {
         self.parked.clear();
         self.restarting.clear();
         self.points.forget();
-        self.report_planted();
+        self.report_breakpoints();
         self.memory = MemoryFile::closed();
     }
 }
 
-/// Checks what can be checked before the process is touched.
-fn prepare(arm: Arm) -> Result<Armed, String> {
+/// Validates a fault before attaching to the process.
+fn prepare(arm: Arm) -> Result<ArmedFault, String> {
     if arm.hit == 0 {
         return Err("hits count from 1: `hit` is 0".into());
     }
-    let mut armed = Armed {
+    let mut armed = ArmedFault {
         arm,
         matched: 0,
         acted: 0,
@@ -314,14 +314,16 @@ fn prepare(arm: Arm) -> Result<Armed, String> {
                     return Err("only a function's entry can be skipped".into());
                 }
                 Act::Fail { .. } | Act::Short { .. } => {
-                    return Err("only system calls fail or write short".into());
+                    return Err(
+                        "errors and short writes can be injected only into system calls".into(),
+                    );
                 }
                 _ => {}
             }
         }
         Point::Syscall { calls, path, at } => {
             if !armed.arm.called_from.is_empty() {
-                return Err("`called_from` is for code points".into());
+                return Err("`called_from` applies only to code points".into());
             }
             armed.calls = paths::numbers(calls)?;
             let pattern = path.as_deref().map(Pattern::new).transpose();

@@ -1,4 +1,4 @@
-//! What `gauntlet doctor` asks about tracing.
+//! The tracing probes that `gauntlet doctor` runs.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A process on a disk: started in its namespace, cut off, killed.
+//! Processes on a disk: started in its namespace, hit by power losses, and killed.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use failpoints::disk::Survival;
 use failpoints::process::{SpawnSpec, Spawner};
 
-use crate::bench::{Bench, SUBJECT, able};
+use super::bench::{Bench, SUBJECT};
 
 fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
@@ -23,12 +23,11 @@ fn mounts() -> String {
     fs::read_to_string("/proc/self/mountinfo").unwrap()
 }
 
-/// Acknowledged is what the log says; synced is what the disk has.
+/// The member's output lists the acknowledged writes, and each must be on the disk.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn what_a_member_acknowledged_survives_its_power_cuts() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let spawner = Spawner::new().unwrap();
     for round in 0..5 {
         let log = bench.dir.path().join(format!("log{round}"));
@@ -61,11 +60,10 @@ async fn what_a_member_acknowledged_survives_its_power_cuts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn the_mount_is_in_its_own_namespace_only() {
     let before = mounts();
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let path = bench.dir.path().join("data");
     let path = path.to_str().unwrap();
     assert!(!mounts().contains(path), "{before}");
@@ -77,12 +75,10 @@ async fn the_mount_is_in_its_own_namespace_only() {
     assert!(!Path::new(&format!("/proc/{pid}")).exists());
 }
 
-/// The harness dies by SIGKILL: so do the server and who is on its mount.
+/// Killing the harness with SIGKILL also kills the disk server and the member on its mount.
 #[test]
+#[ignore = "needs root and FUSE"]
 fn a_killed_harness_leaves_neither_process_nor_mount() {
-    if !able() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let mut harness = Command::new(SUBJECT)
         .arg("disk-parent")
@@ -104,20 +100,19 @@ fn a_killed_harness_leaves_neither_process_nor_mount() {
     assert!(!mounts().contains(dir.path().to_str().unwrap()));
 }
 
-/// The server dies: who is on the mount gets errors, and nobody hangs.
+/// If the server dies, operations on the mount fail instead of hanging.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn a_killed_server_fails_what_it_served() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let file = fs::File::create(bench.at("f")).unwrap();
     let pid = nix::unistd::Pid::from_raw(bench.server.pid() as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGKILL).unwrap();
     wait_until("errors", || {
         std::os::unix::fs::FileExt::write_all_at(&file, b"x", 0).is_err()
     });
-    let refused = bench.disk.stats().await.unwrap_err();
-    assert!(refused.to_string().contains("ended"), "{refused}");
+    let error = bench.disk.stats().await.unwrap_err();
+    assert!(error.to_string().contains("exited"), "{error}");
     drop(file);
     assert!(!mounts().contains(bench.dir.path().to_str().unwrap()));
 }

@@ -1,15 +1,12 @@
-//! Code points on a real, multi-threaded program: held, killed, skipped,
-//! counted, and left as it was.
-
-#[path = "support/traced.rs"]
-mod traced;
+//! Code points in a real multi-threaded program: holds, kills, skips, hit counts and clean detaching.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use failpoints::trace::{Act, Arm, Event, Point, ReleasedBy, Returns, TraceError, Tracer};
 use tokio::sync::broadcast::error::TryRecvError;
-use traced::{PATIENCE, Subject, next, next_hit, tracer_of, until};
+
+use crate::traced::{PATIENCE, Subject, next, next_hit, tracer_of, until};
 
 const LONG: Act = Act::Hold { for_ms: 1_000_000 };
 
@@ -62,8 +59,8 @@ async fn hits_are_counted_and_acted_on_from_the_nth_on() {
     );
     (arm.hit, arm.times) = (3, 2);
     let arm = tracer.arm(arm).await.unwrap();
-    let answers = [(); 6].map(|()| subject.number("value"));
-    assert_eq!(answers, [7, 7, 1, 1, 7, 7]);
+    let results = [(); 6].map(|()| subject.number("value"));
+    assert_eq!(results, [7, 7, 1, 1, 7, 7]);
     for (n, acted) in [false, false, true, true, false, false]
         .into_iter()
         .enumerate()
@@ -86,7 +83,7 @@ async fn a_function_costs_nothing_after_its_last_hold() {
     assert_eq!([(); 3].map(|()| subject.number("value")), [7; 3]);
     assert_eq!(next_hit(&mut events).await, (1, true));
     assert!(matches!(next(&mut events).await, Event::Released { .. }));
-    // The next hit is that of another arm.
+    // The next hit belongs to another fault.
     tracer.arm(subject.arm("value", Act::Report)).await.unwrap();
     assert_eq!(subject.number("value"), 7);
     assert_eq!(next_hit(&mut events).await, (1, true));
@@ -151,7 +148,7 @@ async fn a_kill_comes_exactly_at_the_point() {
         let tracer = subject.tracer().await;
         let mut events = tracer.events();
         let arm = tracer.arm(subject.arm("point", Act::Kill)).await.unwrap();
-        // Several at once.
+        // Several threads race to the point.
         for _ in 0..3 {
             subject.try_say(&format!("once {}", dir.path().display()));
         }
@@ -230,7 +227,7 @@ async fn no_thread_slips_past_and_every_answer_is_right() {
             Err(_) => break,
         }
     }
-    // Each of the four may have been past the point when it was armed.
+    // Each of the four threads may have been past the point when it was armed.
     assert!(hits + 4 >= counted, "{hits} hits of {counted} calls");
     assert_eq!(subject.number("wrong"), 0);
     subject.assert_untouched();
@@ -292,8 +289,8 @@ async fn arms_come_and_go_while_threads_are_held() {
     for name in names {
         arms.push(tracer.arm(subject.arm(name, skip.clone())).await.unwrap());
     }
-    let answers = ["value", "spare 1", "more 1", "outer 1", "middle 1"].map(|o| subject.number(o));
-    assert_eq!(answers, [1; 5]);
+    let results = ["value", "spare 1", "more 1", "outer 1", "middle 1"].map(|o| subject.number(o));
+    assert_eq!(results, [1; 5]);
     for arm in arms {
         tracer.disarm(arm).await.unwrap();
     }

@@ -1,4 +1,4 @@
-//! Many rounds, many writers.
+//! Repeated faults and power losses, with concurrent writers.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -10,13 +10,12 @@ use std::thread;
 
 use failpoints::disk::{Effect, Op, Rule, Survival};
 
-use crate::bench::Bench;
+use super::bench::Bench;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn two_hundred_rounds_of_faults_and_losses() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let log = bench.at("log");
     for round in 0..200_u64 {
         let rule = match round % 4 {
@@ -55,8 +54,7 @@ async fn two_hundred_rounds_of_faults_and_losses() {
     assert_eq!(bench.disk.stats().await.unwrap().losses, 200);
 }
 
-/// Counts up in records of a file, goes on from what was synced, and publishes
-/// what it has synced.
+/// Writes consecutive numbers to a file, continuing after the last synced one, and publishes each synced number.
 fn count_up(path: &Path, synced: &AtomicU64, stop: &AtomicBool) -> std::io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let first = synced.load(Ordering::Relaxed) + 1;
@@ -70,7 +68,7 @@ fn count_up(path: &Path, synced: &AtomicU64, stop: &AtomicBool) -> std::io::Resu
         )?;
         if next.is_multiple_of(3) {
             file.sync_data()?;
-            // A sync after the loss says nothing of what was written before it.
+            // A sync after the power loss proves nothing about writes made before it.
             if stop.load(Ordering::Acquire) {
                 break;
             }
@@ -80,12 +78,11 @@ fn count_up(path: &Path, synced: &AtomicU64, stop: &AtomicBool) -> std::io::Resu
     Ok(())
 }
 
-/// No loss, whatever survives it, takes what a writer has synced.
+/// No kind of power loss discards data that a writer has synced.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn concurrent_writers_keep_what_they_synced() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let writers: Vec<_> = (0..6)
         .map(|index| (bench.at(&format!("w{index}")), Arc::new(AtomicU64::new(0))))
         .collect();
@@ -114,7 +111,7 @@ async fn concurrent_writers_keep_what_they_synced() {
         stop.store(true, Ordering::Release);
         bench.disk.power_loss(survival, seed).await.unwrap();
         for counting in counting {
-            // What was under way when the power went has failed.
+            // Operations in progress during the power loss fail.
             let _ = counting.join().unwrap();
         }
         for (path, synced) in &writers {

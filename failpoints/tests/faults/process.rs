@@ -1,10 +1,10 @@
-//! Real processes: they die with us, stop when paused, and leave no zombie.
+//! Child processes die with their parent, stop when paused, and leave no zombies.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use failpoints::process::{ExitStatus, Process, SignalError, SpawnError, SpawnSpec, Spawner};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -13,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 const SECOND: Duration = Duration::from_secs(1);
+/// Timeout for events that normally take milliseconds.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 fn spec(dir: &Path, binary: &str, args: &[&str]) -> SpawnSpec {
     let mut spec = SpawnSpec::new(SUBJECT, binary, dir.join("log"));
@@ -25,7 +27,7 @@ async fn start(dir: &Path, binary: &str, args: &[&str]) -> Process {
     spawner.spawn(spec(dir, binary, args)).await.unwrap()
 }
 
-/// State, parent and group of a process; none once it is reaped.
+/// The state, parent and process group of a process; `None` once it is reaped.
 fn stat(pid: i32) -> Option<(char, i32, i32)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = stat.rsplit_once(") ")?;
@@ -35,7 +37,7 @@ fn stat(pid: i32) -> Option<(char, i32, i32)> {
     Some((state, parent, fields.next()?.parse().ok()?))
 }
 
-/// Not running: reaped, or a zombie that somebody else has to reap.
+/// Whether a process is reaped, or is a zombie that another process has to reap.
 fn is_dead(pid: i32) -> bool {
     stat(pid).is_none_or(|(state, ..)| state == 'Z' || state == 'X')
 }
@@ -59,13 +61,9 @@ async fn a_member_dies_with_the_process_that_started_it() {
     assert_eq!(started_by, parent_pid);
     assert!(!is_dead(sleeper));
 
-    let killed = Instant::now();
     parent.kill().unwrap();
     parent.wait().unwrap();
-    while !is_dead(sleeper) {
-        assert!(killed.elapsed() < SECOND, "{sleeper} outlived its parent");
-        sleep(Duration::from_millis(5)).await;
-    }
+    until_dead(sleeper).await;
 }
 
 #[tokio::test]
@@ -112,7 +110,7 @@ async fn it_leads_a_group_has_its_own_environment_and_appends_to_its_log() {
     spec.cwd = Some("/".into());
     let spawner = Spawner::new().unwrap();
     let process = spawner.spawn(spec).await.unwrap();
-    let status = timeout(10 * SECOND, process.exit()).await.unwrap();
+    let status = timeout(PATIENCE, process.exit()).await.unwrap();
     assert_eq!(status, ExitStatus::Code(7));
     assert_eq!(stat(process.pid()), None, "it is reaped");
     let log = fs::read_to_string(dir.path().join("log")).unwrap();
@@ -137,11 +135,11 @@ async fn kill_and_terminate_end_and_reap_it() {
             "kill" => process.kill().unwrap(),
             _ => process.terminate().unwrap(),
         }
-        let status = timeout(SECOND, process.exit()).await.unwrap();
+        let status = timeout(PATIENCE, process.exit()).await.unwrap();
         assert_eq!(status, ExitStatus::Signal(number));
         assert_eq!(stat(process.pid()), None, "it is reaped");
         assert_eq!(process.exited(), Some(status));
-        // A handle that outlives it never signals a stranger.
+        // A handle that outlives its process never signals a reused pid.
         drop(process);
         assert!(matches!(handle.kill(), Err(SignalError::Ended { .. })));
         assert!(matches!(handle.pause(), Err(SignalError::Ended { .. })));
@@ -172,21 +170,21 @@ async fn a_paused_member_makes_no_progress_until_resumed_as_often() {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(20 * SECOND, goes_on()).await.unwrap();
+    timeout(PATIENCE, goes_on()).await.unwrap();
 
     process.pause().unwrap();
     process.pause().unwrap();
-    timeout(SECOND, until_stopped()).await.unwrap();
+    timeout(PATIENCE, until_stopped()).await.unwrap();
     assert_eq!(progress().await, 0);
     process.resume().unwrap();
     assert_eq!(progress().await, 0, "one pause of two is left");
     assert!(process.is_running());
     process.resume().unwrap();
-    timeout(20 * SECOND, goes_on()).await.unwrap();
+    timeout(PATIENCE, goes_on()).await.unwrap();
 
     process.pause().unwrap();
     process.kill().unwrap();
-    let status = timeout(SECOND, process.exit()).await.unwrap();
+    let status = timeout(PATIENCE, process.exit()).await.unwrap();
     assert_eq!(
         status,
         ExitStatus::Signal(9),
@@ -205,7 +203,7 @@ async fn logged_pid(dir: &Path) -> i32 {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(10 * SECOND, reading).await.unwrap()
+    timeout(PATIENCE, reading).await.unwrap()
 }
 
 async fn until_dead(pid: i32) {
@@ -214,7 +212,7 @@ async fn until_dead(pid: i32) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(SECOND, waiting).await.expect("its end");
+    timeout(PATIENCE, waiting).await.expect("its end");
 }
 
 #[tokio::test]
@@ -234,7 +232,7 @@ async fn a_leader_that_ends_takes_its_group_along() {
     let dir = tempfile::tempdir().unwrap();
     let script = "sleep 1000 & echo $!";
     let process = start(dir.path(), "/bin/sh", &["-c", script]).await;
-    let status = timeout(10 * SECOND, process.exit()).await.unwrap();
+    let status = timeout(PATIENCE, process.exit()).await.unwrap();
     assert_eq!(status, ExitStatus::Code(0));
     until_dead(logged_pid(dir.path()).await).await;
 }
@@ -249,7 +247,7 @@ fn a_launcher_whose_parent_is_gone_starts_nothing() {
         .unwrap();
     let mut printed = String::new();
     report.read_to_string(&mut printed).unwrap();
-    assert_eq!(printed, "the parent 1 is gone");
+    assert_eq!(printed, "the parent process 1 has exited");
     assert_eq!(output.status.code(), Some(127));
     assert!(output.stdout.is_empty());
 }

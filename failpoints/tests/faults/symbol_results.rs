@@ -1,14 +1,10 @@
-//! Whether what a function returns is used, derived from its callers' code.
-
-// The other users of the fixture build binaries in other ways.
-#[allow(dead_code)]
-#[path = "symbol/fixture.rs"]
-mod fixture;
+//! Decides from callers' code whether a function's results are used.
 
 use failpoints::symbol::{Layout, ResultUse, Symbols};
-use fixture::{Binary, Op};
 
-/// cmp rsp, [r14+16]: what functions begin with since Go 1.17.
+use crate::fixture::{Binary, Op};
+
+/// cmp rsp, [r14+16]: the first instruction of functions since Go 1.17.
 const CHECK: Op = Op::Raw(&[0x49, 0x3b, 0x66, 0x10]);
 const RET: Op = Op::Raw(&[0xc3]);
 
@@ -19,10 +15,10 @@ fn open(binary: &Binary) -> Symbols {
     Symbols::open(&path).unwrap()
 }
 
-/// What skipping `main.f` would be, called by `main.caller` with this behind.
-fn used(layout: Layout, behind: &[Op], pointed_to: bool) -> ResultUse {
+/// Analyzes the results of `main.f`, whose caller executes `after_call` after the call.
+fn used(layout: Layout, after_call: &[Op], pointed_to: bool) -> ResultUse {
     let mut caller = vec![CHECK, Op::Call("main.f")];
-    caller.extend(behind.iter().cloned());
+    caller.extend(after_call.iter().cloned());
     let register = matches!(layout, Layout::Go118 | Layout::Go120);
     let first: &[Op] = if register { &[CHECK, RET] } else { &[RET] };
     if !register {
@@ -59,10 +55,10 @@ fn used(layout: Layout, behind: &[Op], pointed_to: bool) -> ResultUse {
 
 #[test]
 fn results_in_registers() {
-    let used = |behind: &[Op]| used(Layout::Go120, behind, false);
+    let used = |after_call: &[Op]| used(Layout::Go120, after_call, false);
     let unused = ResultUse::Unused { call_sites: 1 };
-    // xor eax, eax, ebx, ecx; the rest stays as it is, and the caller's caller
-    // calls something that takes nothing.
+    // Zeroes eax, ebx and ecx. The other registers are unchanged, and the caller's caller then calls a function
+    // without arguments.
     let clear = Op::Raw(&[0x31, 0xc0, 0x31, 0xdb, 0x31, 0xc9]);
     assert_eq!(used(&[clear.clone(), RET]), unused);
     assert_eq!(used(&[Op::Call("main.none"), RET]), unused);
@@ -73,7 +69,7 @@ fn results_in_registers() {
         (&[0xf2, 0x0f, 0x11, 0x04, 0x24][..], 9),
         // xor eax, eax; test al, al; mov rcx, rbx
         (&[0x31, 0xc0, 0x84, 0xc0, 0x48, 0x89, 0xd9][..], 13),
-        // je +2; xor eax, eax; test eax, eax: by one way only.
+        // je +2; xor eax, eax; test eax, eax: read on one path only.
         (&[0x74, 2, 0x31, 0xc0, 0x85, 0xc0][..], 13),
     ] {
         let ResultUse::Used { at: found } = used(&[Op::Raw(read), RET]) else {
@@ -82,8 +78,7 @@ fn results_in_registers() {
         assert_eq!(found.len(), 1);
         assert_eq!(found[0] % 32, at, "{read:x?}");
     }
-    // test [r12], al: not al, but the address is read. sete r8b; test r8b, r8b;
-    // sbb rdi, rdi: what was there before does not matter.
+    // test [r12], al reads the address, not al. sete r8b; test r8b, r8b and sbb rdi, rdi ignore the old values.
     let nothing = Op::Raw(&[
         0x41, 0x84, 0x04, 0x24, 0x41, 0x0f, 0x94, 0xc0, 0x45, 0x84, 0xc0, 0x48, 0x19, 0xff,
     ]);
@@ -114,7 +109,7 @@ fn results_in_registers() {
 
 #[test]
 fn results_on_the_stack() {
-    let used = |behind: &[Op]| used(Layout::Go116, behind, false);
+    let used = |after_call: &[Op]| used(Layout::Go116, after_call, false);
     let unused = ResultUse::Unused { call_sites: 1 };
     assert_eq!(used(&[RET]), unused);
     // The area is 16 bytes. mov rax, [rsp+16]: a local.

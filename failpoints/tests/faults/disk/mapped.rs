@@ -1,7 +1,6 @@
-//! Readers through a mapping: what lies in the page cache must not hide what
-//! happened below it.
+//! Reads through a memory mapping: the page cache must not hide changes to the disk.
 
-// mmap(2) has no safe form: what it maps may change under the reader.
+// mmap(2) has no safe wrapper, because the mapped data may change while it is read.
 #![allow(unsafe_code)]
 
 use std::fs::{self, File};
@@ -11,19 +10,18 @@ use std::os::unix::fs::FileExt;
 use failpoints::disk::{Effect, Rule};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 
-use crate::bench::Bench;
+use super::bench::Bench;
 
 const LEN: usize = 64 << 10;
 
-/// A shared, read-only mapping, as bbolt has one.
+/// A shared, read-only mapping, like bbolt's.
 struct Mapping(std::ptr::NonNull<std::ffi::c_void>);
 
 impl Mapping {
     fn of(file: &File) -> Self {
         let len = NonZeroUsize::new(LEN).unwrap();
         let flags = MapFlags::MAP_SHARED;
-        // SAFETY: a new mapping at an address of the kernel's choice; nothing
-        // else refers to it.
+        // SAFETY: a new mapping at an address of the kernel's choice; nothing else refers to it.
         let at = unsafe { mmap(None, len, ProtFlags::PROT_READ, flags, file, 0) };
         Self(at.unwrap())
     }
@@ -31,8 +29,7 @@ impl Mapping {
     fn read(&self) -> Vec<u8> {
         let start = self.0.cast::<u8>().as_ptr();
         let byte = |index| {
-            // SAFETY: within the mapping, which the file covers; volatile,
-            // since the file may change between two reads.
+            // SAFETY: within the mapping, which the file covers; volatile, since the file may change between two reads.
             unsafe { start.add(index).read_volatile() }
         };
         (0..LEN).map(byte).collect()
@@ -47,10 +44,9 @@ impl Drop for Mapping {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn lost_bytes_vanish_from_mappings() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let file = File::create_new(bench.at("db")).unwrap();
     file.write_all_at(&[1; LEN], 0).unwrap();
     file.sync_data().unwrap();
@@ -64,10 +60,9 @@ async fn lost_bytes_vanish_from_mappings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn flips_are_seen_by_read_and_through_mappings_and_heal() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let file = File::create_new(bench.at("db")).unwrap();
     let plain: Vec<u8> = (0..LEN).map(|index| (index / 7) as u8).collect();
     file.write_all_at(&plain, 0).unwrap();

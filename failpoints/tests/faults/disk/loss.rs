@@ -6,13 +6,12 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use failpoints::disk::{Metadata, Options, Survival};
 
-use crate::bench::{Bench, names};
+use super::bench::{Bench, names};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn what_was_synced_stays_and_the_rest_goes() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let mut file = File::create(bench.at("wal")).unwrap();
     file.write_all(b"synced").unwrap();
     file.sync_data().unwrap();
@@ -40,11 +39,10 @@ async fn what_was_synced_stays_and_the_rest_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn names_are_durable_in_order_and_by_their_directory() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
-    // As etcd makes a WAL: a directory renamed into place, its parent synced.
+    let bench = Bench::start().await;
+    // As etcd creates a WAL: rename a directory into place, then sync its parent.
     fs::create_dir(bench.at("wal.tmp")).unwrap();
     let file = File::create(bench.at("wal.tmp/0.wal")).unwrap();
     file.set_len(1 << 20).unwrap();
@@ -52,7 +50,7 @@ async fn names_are_durable_in_order_and_by_their_directory() {
     file.sync_data().unwrap();
     fs::rename(bench.at("wal.tmp"), bench.at("wal")).unwrap();
     File::open(&bench.at).unwrap().sync_all().unwrap();
-    // Replaced by rename, but neither synced: back to what it was.
+    // A rename and an unlink that are never synced are undone.
     fs::write(bench.at("db"), "old").unwrap();
     File::open(bench.at("db")).unwrap().sync_all().unwrap();
     let mut new = File::create(bench.at("db.tmp")).unwrap();
@@ -65,8 +63,7 @@ async fn names_are_durable_in_order_and_by_their_directory() {
     assert_eq!(fs::read(bench.at("db")).unwrap(), b"old");
     let wal = fs::read(bench.at("wal/0.wal")).unwrap();
     assert_eq!((wal.len(), &wal[..5]), (1 << 20, &b"entry"[..]));
-    // Renamed over another, and committed by a later change: its data went
-    // before the rename, though nobody synced them.
+    // If a later sync commits a rename over another file, the data written before the rename is durable too.
     let mut new = File::create(bench.at("db.tmp")).unwrap();
     new.write_all(b"new").unwrap();
     fs::rename(bench.at("db.tmp"), bench.at("db")).unwrap();
@@ -80,14 +77,13 @@ async fn names_are_durable_in_order_and_by_their_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn strict_names_take_a_sync_of_their_directory() {
     let options = Options {
         metadata: Metadata::Strict,
         ..Options::default()
     };
-    let Some(bench) = Bench::with(options).await else {
-        return;
-    };
+    let bench = Bench::with(options).await;
     for dir in ["a", "b"] {
         fs::create_dir(bench.at(dir)).unwrap();
     }
@@ -105,10 +101,9 @@ async fn strict_names_take_a_sync_of_their_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn writes_under_o_dsync_are_durable() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let flags = libc::O_DSYNC;
     let mut options = OpenOptions::new();
     let options = options.create(true).append(true).custom_flags(flags);
@@ -122,13 +117,12 @@ async fn writes_under_o_dsync_are_durable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn a_torn_write_survives_in_part() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let path = bench.at("db");
     let file = File::create(&path).unwrap();
-    // In memory already: the kernel splits a write where it has to fetch.
+    // Overwrite cached pages, because the kernel splits a write at pages that it must fetch.
     let [old, new] = [1, 2].map(|byte| vec![byte; 64 << 10]);
     let mut torn = 0;
     for seed in 0..30 {
@@ -149,10 +143,9 @@ async fn a_torn_write_survives_in_part() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn a_subset_of_writes_survives_out_of_order() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let path = bench.at("db");
     let file = File::create(&path).unwrap();
     let (mut reordered, mut all) = (0, std::collections::BTreeSet::new());
@@ -176,10 +169,9 @@ async fn a_subset_of_writes_survives_out_of_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn what_is_frozen_is_held_and_then_lost_or_done() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let file = File::create(bench.at("f")).unwrap();
     file.write_all_at(b"old", 0).unwrap();
     file.sync_all().unwrap();
@@ -204,10 +196,9 @@ async fn what_is_frozen_is_held_and_then_lost_or_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn healing_makes_everything_durable_and_leaves_plain_files() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     fs::write(bench.at("a"), "a").unwrap();
     File::open(bench.at("a")).unwrap().sync_all().unwrap();
     fs::remove_file(bench.at("a")).unwrap();

@@ -1,6 +1,4 @@
-//! Faults of ordered links, armed and measured.
-
-#![allow(dead_code)]
+//! Helpers that inject faults into directed links and read their counters.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -9,10 +7,10 @@ use std::time::{Duration, Instant};
 use failpoints::network::{Effect, How, Imposed, Link, LinkStats, shapes};
 use tokio::time::{sleep, timeout};
 
-use crate::support::Cluster;
+use super::cluster::Cluster;
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
-/// Nothing was said for this long, in milliseconds: silence.
+/// How long to wait, in milliseconds, before concluding that no data arrives.
 pub(crate) const SILENCE: &str = "150";
 
 pub(crate) fn one_way(from: &str, to: &str) -> BTreeSet<Link> {
@@ -31,7 +29,7 @@ pub(crate) async fn arm(cluster: &Cluster, effect: Effect, links: BTreeSet<Link>
 pub(crate) const HELD: Effect = Effect::Cut(How::Blackhole);
 pub(crate) const LOST: Effect = Effect::Cut(How::Lossy);
 
-/// Waits for a condition that is bound to come.
+/// Waits for a condition that must eventually hold.
 pub(crate) async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
     let waiting = async {
         while !holds().await {
@@ -56,7 +54,7 @@ pub(crate) async fn wait_received(cluster: &mut Cluster, name: &str, bytes: u64)
     }
 }
 
-/// a–b with a connection dialled from each side.
+/// Starts members a and b, with one connection dialled from each side.
 pub(crate) async fn pair() -> Cluster {
     let mut cluster = Cluster::start(&["a", "b"]).await;
     let [to_a, to_b] = ["a", "b"].map(|name| cluster.proxy_port(name));

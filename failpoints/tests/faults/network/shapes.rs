@@ -1,4 +1,4 @@
-//! Shapes of partitions, by what each member still hears.
+//! Partition shapes, checked by the senders that each member can still hear.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ fn members(count: usize) -> Vec<String> {
     (1..=count).map(|n| format!("m{n}")).collect()
 }
 
-/// Whom each hears, as `m1:m1,m2`.
+/// Each member's reachable senders, formatted as `m1:m1,m2`.
 fn receivers(members: &[String], cut: &BTreeSet<Link>) -> Vec<String> {
     let received: BTreeMap<_, _> = shapes::receivers(members, cut);
     let spell = |(to, from): (String, BTreeSet<String>)| {

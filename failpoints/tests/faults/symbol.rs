@@ -1,9 +1,4 @@
-//! Reading functions of Go binaries, all layouts, whole and damaged.
-
-// The other users of the fixture build binaries in other ways.
-#[allow(dead_code)]
-#[path = "symbol/fixture.rs"]
-mod fixture;
+//! Reads functions from Go binaries of all layouts, both intact and damaged.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,11 +7,12 @@ use std::process::Command;
 
 use failpoints::symbol::{Layout, SymbolError, Symbols};
 use failpoints::trace::Edge;
-use fixture::{Binary, BuildInfo, Built, Op, VERSION};
+
+use crate::fixture::{Binary, BuildInfo, Built, Op, VERSION};
 
 const LAYOUTS: [Layout; 4] = [Layout::Go12, Layout::Go116, Layout::Go118, Layout::Go120];
 
-/// cmp rsp, [r14+16]: what functions begin with since Go 1.17.
+/// cmp rsp, [r14+16]: the first instruction of functions since Go 1.17.
 const CHECK: Op = Op::Raw(&[0x49, 0x3b, 0x66, 0x10]);
 const RET: Op = Op::Raw(&[0xc3]);
 
@@ -112,7 +108,7 @@ fn the_text_start_comes_from_the_module_data_the_header_or_the_section() {
     assert!(
         error
             .to_string()
-            .contains("the address its offsets count from")
+            .contains("the base address of its offsets")
     );
 }
 
@@ -199,7 +195,7 @@ fn entry_and_return_points() {
     assert!(
         error
             .to_string()
-            .contains(&format!("leaves by a jump at {jump:#x}")),
+            .contains(&format!("exits by a jump at {jump:#x}")),
         "{error}"
     );
     assert_eq!(symbols.returns(close).unwrap().tail_jumps, [jump]);
@@ -234,8 +230,8 @@ fn files_that_are_no_go_binaries_are_named() {
             "{printed}"
         );
     };
-    not(b"", "no ELF file");
-    not(b"hello", "no ELF file");
+    not(b"", "not an ELF file");
+    not(b"hello", "not an ELF file");
     not(b"#!/bin/sh\nexec etcd\n", "a script");
     not(b"\x7fELF", "64-bit");
     let whole = Binary::new(Layout::Go120, &functions()).build();
@@ -247,17 +243,17 @@ fn files_that_are_no_go_binaries_are_named() {
     not(&narrow, "64-bit");
     let mut object = whole.bytes.clone();
     object[16] = 1;
-    not(&object, "no executable");
+    not(&object, "not an executable");
     let mut plain = whole.bytes.clone();
     plain[whole.table.start] = 0;
     not(&plain, "no Go function table");
     let error = Symbols::open(Path::new("/nonexistent/etcd")).unwrap_err();
     assert!(matches!(error, SymbolError::Read { .. }), "{error}");
     let error = Symbols::open(Path::new("/")).unwrap_err();
-    assert!(error.to_string().contains("no regular file"), "{error}");
+    assert!(error.to_string().contains("not a regular file"), "{error}");
 }
 
-/// A small generator of numbers, so that a failure comes back.
+/// A small deterministic random number generator, so that failures are reproducible.
 struct Numbers(u64);
 
 impl Numbers {
@@ -270,15 +266,15 @@ impl Numbers {
     }
 }
 
-/// Everything that can be asked of a binary.
+/// Runs every query on a binary. Returns whether it could be opened.
 fn ask_all(bytes: &[u8]) -> bool {
     let Ok(symbols) = open_bytes(bytes) else {
         return false;
     };
     let all: Vec<_> = symbols.functions().collect();
     assert_eq!(all.len(), symbols.len());
-    for one in &all {
-        let _ = symbols.addresses(*one, Edge::Return);
+    for function in &all {
+        let _ = symbols.addresses(*function, Edge::Return);
     }
     let _ = symbols.find("(*backend).defrag");
     let _ = symbols.results_read_of(&all);
@@ -295,13 +291,16 @@ fn damaged_files_are_errors_never_panics() {
             binary.position_independent = position_independent;
             binary.sections = numbers.below(2) == 0;
             let Built { bytes, table, .. } = binary.build();
-            let mut count = |bytes: &[u8]| match ask_all(bytes) {
-                true => read += 1,
-                false => refused += 1,
+            let mut count = |bytes: &[u8]| {
+                *(if ask_all(bytes) {
+                    &mut read
+                } else {
+                    &mut refused
+                }) += 1
             };
             for _ in 0..25 {
                 count(&bytes[..numbers.below(bytes.len())]);
-                // Headers, table, anything.
+                // Corrupt the headers, the table, or any byte.
                 for range in [0..232, table.clone(), 0..bytes.len()] {
                     let mut garbled = bytes.clone();
                     for _ in 0..1 + numbers.below(4) {
@@ -337,7 +336,7 @@ fn each_field_of_the_table_is_checked() {
             "{error}"
         );
         let cut = open_bytes(&bytes[..table.start + 20]).unwrap_err();
-        assert!(cut.to_string().contains("cut off"), "{cut}");
+        assert!(cut.to_string().contains("truncated"), "{cut}");
     }
 }
 
@@ -367,11 +366,20 @@ fn addresses_are_moved_by_where_a_process_was_loaded() {
         std::fs::write(&path, binary.build().bytes).unwrap();
         std::fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
         let symbols = Symbols::open(&path).unwrap();
-        let mut child = Command::new(&path).spawn().unwrap();
+        // A child of a concurrent test may hold the file open for writing until it execs.
+        let mut child = (0..3_000)
+            .find_map(|_| match Command::new(&path).spawn() {
+                Err(error) if error.kind() == std::io::ErrorKind::ExecutableFileBusy => {
+                    std::thread::sleep(std::time::Duration::from_millis(10));
+                    None
+                }
+                spawned => Some(spawned.unwrap()),
+            })
+            .expect("the executable stays busy");
         let pid = i32::try_from(child.id()).unwrap();
         let bias = symbols.bias_in(pid);
         let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).unwrap();
-        // The same path, another file.
+        // Replace the file at the same path.
         std::fs::rename(&path, dir.path().join("away")).unwrap();
         std::fs::write(&path, binary.build().bytes).unwrap();
         let replaced = Symbols::open(&path).unwrap().bias_in(pid);

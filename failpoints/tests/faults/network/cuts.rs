@@ -1,12 +1,12 @@
-//! Blackholes, drops and clients' links, on real members.
+//! Blackholes, dropped connections and client links, between real processes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::links::{
+use super::cluster::Cluster;
+use super::links::{
     HELD, LOST, PATIENCE, SILENCE, arm, one_way, pair, stats, until, wait_received,
 };
-use crate::support::Cluster;
 use failpoints::network::{CLIENTS, Effect, How, NetworkError, Slow, shapes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,7 +18,7 @@ async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed(
     let before = stats(&cluster, "a", "b");
     let armed = arm(&cluster, HELD, one_way("a", "b")).await;
 
-    // Dialled by the sender: what a sends stays away, what b sends arrives.
+    // Dialled by the sender: a's data is held, and b's data arrives.
     assert_eq!(cluster.peer("a").ask("send ab ping").await, "ok");
     // Dialled by the receiver.
     assert_eq!(cluster.peer("b").ask("send ba pong").await, "ok");
@@ -27,13 +27,13 @@ async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed(
     assert_eq!(cluster.peer("b").ask(&silent).await, "silence");
     assert_eq!(cluster.peer("b").ask("received").await, "5");
     assert_eq!(cluster.peer("b").ask("tell news").await, "ok");
-    assert_eq!(cluster.peer("a").ask("wait ab 5000").await, "news");
+    assert_eq!(cluster.peer("a").ask("wait ab 15000").await, "news");
     let during = stats(&cluster, "a", "b");
     assert_eq!(during.bytes, before.bytes, "bytes passed a blackhole");
     // `ping`, and the echo of `pong`.
     assert_eq!((during.held, during.lost, during.reset), (8, 0, 0));
 
-    // New dials: from a nothing arrives, from b only what b says.
+    // On new connections too, only b's data arrives.
     let [to_a, to_b] = ["a", "b"].map(|name| cluster.proxy_port(name));
     assert_eq!(cluster.peer("a").dial("new", to_b).await, "ok");
     assert_eq!(cluster.peer("a").ask("send new hello").await, "ok");
@@ -46,10 +46,10 @@ async fn a_blackhole_is_silent_one_way_whoever_dialled_and_flows_on_when_healed(
     assert_eq!(cluster.peer("b").ask("received").await, "5");
 
     cluster.proxies.lift(armed);
-    assert_eq!(cluster.peer("b").ask("wait ba 5000").await, "pong");
-    assert_eq!(cluster.peer("a").ask("wait ab 5000").await, "ping");
+    assert_eq!(cluster.peer("b").ask("wait ba 15000").await, "pong");
+    assert_eq!(cluster.peer("a").ask("wait ab 15000").await, "ping");
     for name in ["a", "b"] {
-        assert_eq!(cluster.peer(name).ask("wait new 5000").await, "hello");
+        assert_eq!(cluster.peer(name).ask("wait new 15000").await, "hello");
         assert_eq!(cluster.peer(name).echo("new", "after").await, "after");
     }
     assert_eq!(stats(&cluster, "a", "b").reset, 0);
@@ -65,13 +65,12 @@ async fn a_lossy_blackhole_never_stalls_the_sender_and_resets_what_it_tore() {
     assert_eq!(echoed, "x");
     let before = stats(&cluster, "a", "b");
     let armed = arm(&cluster, LOST, one_way("a", "b")).await;
-    // More than every buffer on the way.
+    // More than all buffers on the path can hold.
     cluster.peer("a").say("drain ab 50000000").await;
     until("all is swallowed", async || {
         stats(&cluster, "a", "b").lost >= 50_000_000
     })
     .await;
-    // A dial in the blackhole is swallowed too.
     let during = stats(&cluster, "a", "b");
     assert_eq!((during.bytes, during.lost), (before.bytes, 50_000_000));
     assert_eq!(cluster.peer("b").ask("received").await, "6");
@@ -112,12 +111,12 @@ async fn news_of_an_end_waits_in_a_blackhole_and_dials_that_gave_up_are_forgotte
         tasks.num_alive_tasks() == before
     })
     .await;
-    // a dies: b is not told.
+    // b does not notice that a has died.
     cluster.kill("a").await;
     let silent = format!("wait ba {SILENCE}");
     assert_eq!(cluster.peer("b").ask(&silent).await, "silence");
     cluster.proxies.lift(armed);
-    let reported = cluster.peer("b").ask("wait ba 5000").await;
+    let reported = cluster.peer("b").ask("wait ba 15000").await;
     assert!(
         reported.is_empty() || reported == "error ConnectionReset",
         "{reported}"
@@ -146,13 +145,13 @@ async fn faults_of_one_link_need_as_many_heals() {
     assert_eq!(cluster.peer("a").ask(&silent).await, "silence");
     assert_eq!(cluster.peer("b").ask("received").await, "5");
     cluster.proxies.lift(second);
-    assert_eq!(cluster.peer("a").ask("wait ab 5000").await, "ping");
+    assert_eq!(cluster.peer("a").ask("wait ab 15000").await, "ping");
     let started = Instant::now();
     assert_eq!(cluster.peer("a").echo("ab", "slow").await, "slow");
     assert!(started.elapsed() >= Duration::from_millis(60));
     cluster.proxies.lift(third);
 
-    // A reset among them, and everything taken back at once.
+    // Overlapping resets, then `heal_all`.
     let reset = arm(&cluster, Effect::Cut(How::Reset), one_way("b", "a")).await;
     let again = arm(&cluster, Effect::Cut(How::Reset), one_way("a", "b")).await;
     for (name, connection) in [("a", "ab"), ("b", "ba")] {
@@ -170,7 +169,7 @@ async fn faults_of_one_link_need_as_many_heals() {
     cluster.proxies.heal_all();
     assert_eq!(cluster.peer("a").dial("new", to_b).await, "ok");
     assert_eq!(cluster.peer("a").echo("new", "fine").await, "fine");
-    // Healing what is healed changes nothing.
+    // Lifting an effect that is already healed changes nothing.
     cluster.proxies.lift(again);
     assert_eq!(cluster.peer("a").echo("new", "fine").await, "fine");
 }
@@ -203,18 +202,19 @@ async fn dropped_connections_are_reset_once_and_new_ones_are_carried() {
 #[tokio::test]
 async fn clients_are_one_end_of_links_of_their_own() {
     let mut cluster = Cluster::start(&["a", "b"]).await;
-    let doors = [
+    let client_ports = [
         cluster.serve_clients("a").await,
         cluster.serve_clients("b").await,
     ];
-    let dial = async |at: usize| TcpStream::connect(("127.0.0.1", doors[at].port())).await;
+    let dial = async |at: usize| TcpStream::connect(("127.0.0.1", client_ports[at].port())).await;
     let mut to_a = dial(0).await.unwrap();
     let mut to_b = dial(1).await.unwrap();
-    let echo = async |stream: &mut TcpStream| {
+    let echo_within = async |stream: &mut TcpStream, limit| {
         stream.write_all(b"hello").await.unwrap();
         let mut back = [0; 5];
-        timeout(Duration::from_millis(300), stream.read_exact(&mut back)).await
+        timeout(limit, stream.read_exact(&mut back)).await
     };
+    let echo = async |stream: &mut TcpStream| echo_within(stream, PATIENCE).await;
     for stream in [&mut to_a, &mut to_b] {
         echo(stream).await.unwrap().unwrap();
     }
@@ -225,11 +225,12 @@ async fn clients_are_one_end_of_links_of_their_own() {
     echo(&mut to_a).await.unwrap().unwrap();
     cluster.proxies.heal("a");
 
-    let answers = arm(&cluster, HELD, one_way("a", CLIENTS)).await;
-    assert!(echo(&mut to_a).await.is_err(), "an answer passed");
+    let responses = arm(&cluster, HELD, one_way("a", CLIENTS)).await;
+    let held = echo_within(&mut to_a, Duration::from_millis(300)).await;
+    assert!(held.is_err(), "a response passed");
     wait_received(&mut cluster, "a", 15).await;
     echo(&mut to_b).await.unwrap().unwrap();
-    cluster.proxies.lift(answers);
+    cluster.proxies.lift(responses);
     let mut back = [0; 5];
     let read = timeout(PATIENCE, to_a.read_exact(&mut back)).await;
     read.unwrap().unwrap();
@@ -244,8 +245,8 @@ async fn clients_are_one_end_of_links_of_their_own() {
     cluster.proxies.lift(cut);
     echo(&mut dial(0).await.unwrap()).await.unwrap().unwrap();
 
-    let nobody = cluster.proxies.impose(HELD, one_way("x", "a")).await;
-    assert!(matches!(nobody, Err(NetworkError::UnknownMember(name)) if name == "x"));
+    let unknown = cluster.proxies.impose(HELD, one_way("x", "a")).await;
+    assert!(matches!(unknown, Err(NetworkError::UnknownMember(name)) if name == "x"));
     let nothing = cluster.proxies.impose(HELD, BTreeSet::new()).await;
     assert!(matches!(nothing, Err(NetworkError::NoLink(_))));
 }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// One member: its process and the line to it.
+/// One member: its process and its control connection.
 pub(crate) struct Peer {
     process: Option<Process>,
     control: Option<BufReader<TcpStream>>,
@@ -46,22 +46,22 @@ impl Peer {
         self.control = Some(BufReader::new(control.await.unwrap()));
     }
 
-    pub(crate) async fn say(&mut self, order: &str) {
+    pub(crate) async fn say(&mut self, command: &str) {
         let control = self.control.as_mut().unwrap().get_mut();
-        let line = format!("{order}\n");
+        let line = format!("{command}\n");
         control.write_all(line.as_bytes()).await.unwrap();
     }
 
     pub(crate) async fn hear(&mut self) -> String {
-        let mut answer = String::new();
+        let mut response = String::new();
         let control = self.control.as_mut().unwrap();
-        let received = timeout(PATIENCE, control.read_line(&mut answer)).await;
+        let received = timeout(PATIENCE, control.read_line(&mut response)).await;
         received.expect("an answer").unwrap();
-        answer.trim_end().into()
+        response.trim_end().into()
     }
 
-    pub(crate) async fn ask(&mut self, order: &str) -> String {
-        self.say(order).await;
+    pub(crate) async fn ask(&mut self, command: &str) -> String {
+        self.say(command).await;
         self.hear().await
     }
 
@@ -135,8 +135,7 @@ impl Cluster {
         self.peers.get_mut(name).unwrap()
     }
 
-    /// Puts a proxy for clients in front of a member; gives its port.
-    #[allow(dead_code)]
+    /// Starts a client proxy in front of a member and returns its port.
     pub(crate) async fn serve_clients(&mut self, name: &str) -> PortLease {
         let lease = lease().unwrap();
         let target = self.peers[name].listen.port();

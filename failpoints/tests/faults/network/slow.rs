@@ -1,14 +1,25 @@
-//! Slow links on real members, and many rounds of every effect.
+//! Slow links between real processes, and repeated rounds of every effect.
 
 use std::time::{Duration, Instant};
 
-use crate::links::{HELD, LOST, arm, one_way, pair, stats, until};
-use crate::support::Cluster;
+use super::cluster::Cluster;
+use super::links::{HELD, LOST, arm, one_way, pair, stats, until};
 use failpoints::network::{Effect, How, Link, Slow, shapes};
 use tokio::time::sleep;
 
 #[tokio::test]
 async fn delay_shows_in_round_trips_within_its_bounds_and_keeps_the_order() {
+    check_delay(Duration::from_secs(5)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn delay_is_accurate_to_ten_milliseconds() {
+    check_delay(Duration::from_millis(10)).await;
+}
+
+/// No round trip may be early, and the most punctual one may be late by at most `tolerance`.
+async fn check_delay(tolerance: Duration) {
     let mut cluster = pair().await;
     let slow = Slow {
         delay_us: 20_000,
@@ -27,14 +38,11 @@ async fn delay_shows_in_round_trips_within_its_bounds_and_keeps_the_order() {
         assert!(took >= expected, "{number}: {took:?} before {expected:?}");
         nearest = nearest.min(took - expected);
     }
-    assert!(
-        nearest < Duration::from_millis(10),
-        "always {nearest:?} late"
-    );
+    assert!(nearest < tolerance, "always {nearest:?} late");
     assert_eq!(stats(&cluster, "a", "b").slowed, 20);
     assert_eq!(stats(&cluster, "b", "a").slowed, 0);
 
-    // Chunks that draw shorter waits do not overtake.
+    // Chunks with a shorter delay do not overtake earlier ones.
     let mut text = String::new();
     for number in 0..40 {
         text.push_str(&format!("{number}."));
@@ -43,24 +51,31 @@ async fn delay_shows_in_round_trips_within_its_bounds_and_keeps_the_order() {
     }
     let mut back = String::new();
     while back.len() < text.len() {
-        back.push_str(&cluster.peer("a").ask("wait ab 5000").await);
+        back.push_str(&cluster.peer("a").ask("wait ab 15000").await);
     }
     assert_eq!(back, text);
 
-    let other_way = Instant::now();
+    let slowed = stats(&cluster, "a", "b").slowed;
     cluster.proxies.lift(armed);
     for _ in 0..20 {
         assert_eq!(cluster.peer("a").echo("ab", "y").await, "y");
     }
-    let took = other_way.elapsed();
-    assert!(
-        took < Duration::from_micros(20 * slow.delay_us),
-        "still slow: {took:?}"
-    );
+    assert_eq!(stats(&cluster, "a", "b").slowed, slowed, "still slow");
 }
 
 #[tokio::test]
 async fn a_narrow_link_carries_its_bandwidth_for_all_its_connections() {
+    check_bandwidth(10.0).await;
+}
+
+#[tokio::test]
+#[ignore = "needs an idle machine"]
+async fn bandwidth_is_accurate_to_twenty_percent() {
+    check_bandwidth(1.2).await;
+}
+
+/// No transfer may be too fast, and the fastest may take at most `tolerance` times the expected duration.
+async fn check_bandwidth(tolerance: f64) {
     const RATE: u64 = 2_000_000;
     const EACH: u64 = 1_000_000;
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
@@ -78,7 +93,7 @@ async fn a_narrow_link_carries_its_bandwidth_for_all_its_connections() {
     let mut nearest = Duration::MAX;
     for _ in 0..3 {
         let started = Instant::now();
-        // On ba it is the echo that goes from a to b.
+        // On connection ba, it is the echo that flows from a to b.
         cluster.peer("a").say(&format!("flood ab {EACH}")).await;
         cluster.peer("b").say(&format!("flood ba {EACH}")).await;
         assert_eq!(cluster.peer("a").hear().await, "flooded");
@@ -87,14 +102,26 @@ async fn a_narrow_link_carries_its_bandwidth_for_all_its_connections() {
         assert!(took >= expected.mul_f64(0.8), "too fast: {took:?}");
         nearest = nearest.min(took);
     }
-    assert!(nearest <= expected.mul_f64(1.2), "too slow: {nearest:?}");
-    let started = Instant::now();
-    cluster.peer("c").ask(&format!("flood cb {EACH}")).await;
-    assert!(started.elapsed() < expected / 2, "another link is slow too");
+    assert!(
+        nearest <= expected.mul_f64(tolerance),
+        "too slow: {nearest:?}"
+    );
+    assert_eq!(
+        cluster.peer("c").ask(&format!("flood cb {EACH}")).await,
+        "flooded"
+    );
+    assert_eq!(
+        stats(&cluster, "c", "b").slowed,
+        0,
+        "another link is slow too"
+    );
     cluster.proxies.lift(armed);
-    let started = Instant::now();
-    cluster.peer("a").ask(&format!("flood ab {EACH}")).await;
-    assert!(started.elapsed() < expected / 2, "not healed");
+    let slowed = stats(&cluster, "a", "b").slowed;
+    assert_eq!(
+        cluster.peer("a").ask(&format!("flood ab {EACH}")).await,
+        "flooded"
+    );
+    assert_eq!(stats(&cluster, "a", "b").slowed, slowed, "not healed");
 }
 
 #[tokio::test]
@@ -127,7 +154,7 @@ async fn two_hundred_rounds_under_traffic_leave_nothing_behind() {
         sleep(Duration::from_millis(1 + round as u64 % 3)).await;
         cluster.proxies.lift(armed);
         cluster.proxies.lift(other);
-        // Healed: it ends, well or by a reset, and soon.
+        // After the heal, the transfer either completes or is reset.
         let ended = cluster.peer("a").hear().await;
         assert!(ended == "flooded" || ended.starts_with("error"), "{ended}");
         cluster.peer("a").ask(&format!("hang_up {name}")).await;

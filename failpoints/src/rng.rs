@@ -3,16 +3,16 @@
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number
-/// generators", 2014): small, and the same everywhere for ever.
+/// generators", 2014). It is small, and its output never changes between platforms or versions.
 #[derive(Clone, Debug)]
-pub(crate) struct Draw(u64);
+pub(crate) struct SplitMix64(u64);
 
-impl Draw {
+impl SplitMix64 {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The draws from the `number`-th on, from zero.
+    /// A generator that has skipped the first `number` values of `seed`'s sequence.
     pub(crate) fn after(seed: u64, number: u64) -> Self {
         Self(seed.wrapping_add(number.wrapping_mul(STEP)))
     }
@@ -25,8 +25,7 @@ impl Draw {
         z ^ (z >> 31)
     }
 
-    /// One of `0..bound`; 0 for an empty range. The bias is below 2^-32 for
-    /// bounds below 2^32.
+    /// A value in `0..bound`; 0 for an empty range. The bias is below 2^-32 for bounds below 2^32.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }

@@ -1,5 +1,4 @@
-//! Points of a process that serves them as gofail does: what they do, and
-//! that they heal.
+//! Enables and disables failpoints in a process that implements gofail's protocol.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -11,6 +10,8 @@ use failpoints::process::{ExitStatus, Process, SpawnSpec, Spawner};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+
+use crate::traced::{threads, until};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-gofail-subject");
 const LIMIT: Duration = Duration::from_secs(30);
@@ -58,8 +59,7 @@ impl Subject {
         timeout(LIMIT, ready).await.expect("it serves");
     }
 
-    /// Makes the process reach a point: what it returned there, after how long;
-    /// none if the process died of it.
+    /// Makes the process reach a failpoint. Returns the value and the time taken, or `None` if the process died.
     async fn reach(&self, point: &str) -> Option<(String, Duration)> {
         let start = Instant::now();
         let exchange = async {
@@ -94,8 +94,8 @@ async fn points_are_listed_set_counted_and_cleared() {
     let gofail = subject.gofail();
     let listed = gofail.list().await.unwrap();
     assert_eq!(listed.len(), 3);
-    assert!(listed.iter().all(|one| one.terms.is_none()));
-    for name in listed.iter().map(|one| one.name.as_str()) {
+    assert!(listed.iter().all(|point| point.terms.is_none()));
+    for name in listed.iter().map(|point| point.name.as_str()) {
         assert_eq!(gofail.count(name).await.unwrap(), None);
         gofail.set(name, &terms("2*return(7)")).await.unwrap();
         assert_eq!(subject.returned(name).await, "7");
@@ -103,8 +103,8 @@ async fn points_are_listed_set_counted_and_cleared() {
         assert_eq!(subject.returned(name).await, "7");
         assert_eq!(subject.returned(name).await, "-", "twice only");
         let listed = gofail.list().await.unwrap();
-        let one = listed.iter().find(|one| one.name == name).unwrap();
-        assert_eq!(one.terms.as_deref(), Some("2*return(7)"));
+        let point = listed.iter().find(|point| point.name == name).unwrap();
+        assert_eq!(point.terms.as_deref(), Some("2*return(7)"));
         assert!(gofail.clear(name).await.unwrap());
         assert!(!gofail.clear(name).await.unwrap(), "it was off already");
     }
@@ -151,6 +151,12 @@ async fn a_paused_process_answers_once_it_goes_on() {
     gofail.set(SAVE, &terms("return(1)")).await.unwrap();
     let process = subject.process.as_ref().unwrap().handle();
     process.pause().unwrap();
+    until("all threads stop", || {
+        threads(process.pid())
+            .iter()
+            .all(|(state, _)| *state == 'T')
+    })
+    .await;
     let clearing = tokio::spawn(async move { gofail.clear(SAVE).await });
     sleep(Duration::from_millis(200)).await;
     assert!(!clearing.is_finished());
@@ -204,7 +210,7 @@ async fn an_answer_without_end_is_cut_off() {
         sent
     });
     let error = gofail.list().await.unwrap_err();
-    assert!(error.to_string().contains("no whole HTTP"), "{error}");
+    assert!(error.to_string().contains("not complete HTTP"), "{error}");
     let sent = timeout(LIMIT, server).await.unwrap().unwrap();
     assert!(sent < 64 << 20, "{sent}");
 }

@@ -1,4 +1,4 @@
-//! Errors, quotas and delays of single operations.
+//! Errors, quotas and delays of individual file operations.
 
 use std::fs::{self, File};
 use std::io;
@@ -8,17 +8,16 @@ use std::time::{Duration, Instant};
 use failpoints::disk::{Effect, Op, Rule, probe};
 use nix::fcntl::{FallocateFlags, fallocate};
 
-use crate::bench::{Bench, SUBJECT, able};
+use super::bench::{Bench, SUBJECT};
 
 fn errno<T: std::fmt::Debug>(done: io::Result<T>) -> Option<i32> {
     done.unwrap_err().raw_os_error()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn the_nth_fsync_fails_and_leaves_the_data_unsynced() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let mut rule = Rule::new("*.wal", Effect::Eio { op: Op::Fsync });
     (rule.hit, rule.times) = (3, 1);
     let rule = bench.disk.arm(rule).await.unwrap();
@@ -42,10 +41,9 @@ async fn the_nth_fsync_fails_and_leaves_the_data_unsynced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn errors_last_until_they_are_cleared() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let file = File::create(bench.at("f")).unwrap();
     file.write_all_at(b"bytes", 0).unwrap();
     for op in [Op::Read, Op::Write, Op::Name] {
@@ -64,10 +62,9 @@ async fn errors_last_until_they_are_cleared() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn a_full_disk_refuses_until_the_quota_is_lifted() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let mib = 1 << 20;
     let wal = File::create(bench.at("wal")).unwrap();
     fallocate(&wal, FallocateFlags::empty(), 0, 2 * mib).unwrap();
@@ -80,7 +77,7 @@ async fn a_full_disk_refuses_until_the_quota_is_lifted() {
     assert_eq!(errno(db.write_all_at(&more, 1 << 20)), Some(libc::ENOSPC));
     let grown = fallocate(&wal, FallocateFlags::empty(), 0, 3 * mib);
     assert_eq!(grown, Err(nix::errno::Errno::ENOSPC));
-    // What has its space already is written all the same.
+    // Writes to allocated space still succeed.
     wal.write_all_at(&vec![2; 2 << 20], 0).unwrap();
     db.write_all_at(&more, 0).unwrap();
     db.sync_all().unwrap();
@@ -89,7 +86,7 @@ async fn a_full_disk_refuses_until_the_quota_is_lifted() {
         (free.blocks_available(), db.metadata().unwrap().len()),
         (0, 1 << 20)
     );
-    // A smaller file makes room.
+    // Truncating a file frees space.
     wal.set_len(1 << 20).unwrap();
     db.write_all_at(&more, 1 << 20).unwrap();
     assert_eq!(bench.disk.clear(rule).await.unwrap(), Some(2));
@@ -98,10 +95,9 @@ async fn a_full_disk_refuses_until_the_quota_is_lifted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn a_slow_fsync_takes_its_time_and_holds_up_nobody_else() {
-    let Some(bench) = Bench::start().await else {
-        return;
-    };
+    let bench = Bench::start().await;
     let file = File::create(bench.at("0.wal")).unwrap();
     let slow = |for_ms| Rule::new("*.wal", Effect::SlowFsync { for_ms });
     let rule = bench.disk.arm(slow(300)).await.unwrap();
@@ -110,8 +106,7 @@ async fn a_slow_fsync_takes_its_time_and_holds_up_nobody_else() {
     let taken = start.elapsed();
     assert!(taken >= Duration::from_millis(300), "{taken:?}");
     bench.disk.clear(rule).await.unwrap();
-    // Twenty at a time, of a minute each: others go on, and clearing the rule
-    // lets them go.
+    // Twenty syncs are delayed for a minute each. Other syncs proceed, and clearing the rule releases the twenty.
     let rule = bench.disk.arm(slow(60_000)).await.unwrap();
     let start = Instant::now();
     let syncs: Vec<_> = (0..20)
@@ -134,16 +129,20 @@ async fn a_slow_fsync_takes_its_time_and_holds_up_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root and FUSE"]
 async fn the_probe_says_yes_here() {
-    if !able() {
-        let refused = probe(SUBJECT.as_ref()).await.unwrap_err();
-        assert!(
-            refused.contains("root") || refused.contains("/dev/fuse"),
-            "{refused}"
-        );
-        return;
-    }
     probe(SUBJECT.as_ref()).await.unwrap();
-    let refused = probe("/bin/true".as_ref()).await.unwrap_err();
-    assert!(refused.contains("server_main"), "{refused}");
+    let reason = probe("/bin/true".as_ref()).await.unwrap_err();
+    assert!(reason.contains("server_main"), "{reason}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_probe_succeeds_as_root_or_names_the_missing_prerequisite() {
+    match probe(SUBJECT.as_ref()).await {
+        Ok(()) => assert!(nix::unistd::geteuid().is_root()),
+        Err(reason) => assert!(
+            reason.contains("root") || reason.contains("/dev/fuse"),
+            "{reason}"
+        ),
+    }
 }

@@ -1,8 +1,4 @@
-//! System calls of a real program: chosen by name and path; delayed, failed,
-//! cut short, killed in.
-
-#[path = "support/traced.rs"]
-mod traced;
+//! System calls of a real program, selected by name and path: delays, errors, short writes and kills.
 
 use std::fs;
 use std::net::TcpListener;
@@ -10,7 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use failpoints::trace::{Act, Arm, Edge, Event, Point, ReleasedBy, Returns};
-use traced::{Subject, next, next_hit, until};
+
+use crate::traced::{Subject, next, next_hit, until};
 
 use Edge::{Entry, Return};
 
@@ -63,7 +60,7 @@ async fn calls_fail_by_name_and_path() {
     subject.assert_untouched();
     assert_eq!(subject.ask(&write("a.wal")), "10");
 
-    // At exit the call was made.
+    // At return, the call has already taken effect.
     let arm = on(
         &["write"],
         "*.wal",
@@ -77,7 +74,7 @@ async fn calls_fail_by_name_and_path() {
     assert_eq!(length(&at("a.wal")), 20);
     tracer.disarm(arm).await.unwrap();
 
-    // The second only; another call; a whole path.
+    // Only the second hit, on other system calls, with a full path.
     let whole = at("a.wal");
     let pattern = whole.to_str().unwrap();
     let mut arm = on(
@@ -91,8 +88,8 @@ async fn calls_fail_by_name_and_path() {
     (arm.hit, arm.times) = (2, 1);
     let arm = tracer.arm(arm).await.unwrap();
     let sync = format!("sync {}", whole.display());
-    let answers = [(); 3].map(|()| subject.ask(&sync));
-    assert_eq!(answers, ["()", "errno 5", "()"]);
+    let results = [(); 3].map(|()| subject.ask(&sync));
+    assert_eq!(results, ["()", "errno 5", "()"]);
     tracer.disarm(arm).await.unwrap();
     subject.assert_untouched();
 }
@@ -172,9 +169,10 @@ async fn a_delayed_write_waits_while_the_rest_runs_on() {
         assert_eq!(next_hit(&mut events).await, (1, true));
         let ticks = subject.number("ticks");
         until("ticks go on", || subject.number("ticks") > ticks + 20).await;
+        let observed = (length(&path), subject.number("passed"));
+        // On a busy machine, the hold may have expired before the observation.
         if start.elapsed() < limit {
-            assert_eq!(length(&path), if at == Entry { 0 } else { 7 });
-            assert_eq!(subject.number("passed"), 0);
+            assert_eq!(observed, (if at == Entry { 0 } else { 7 }, 0));
         }
         match next(&mut events).await {
             Event::Released {
@@ -222,14 +220,14 @@ async fn a_kill_at_a_rename_is_before_it_or_after_it() {
 
 #[tokio::test]
 async fn connections_are_chosen_by_address() {
-    let [one, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let [one, other] = [&one, &other].map(|l| l.local_addr().unwrap().to_string());
+    let [blocked, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [blocked, other] = [&blocked, &other].map(|l| l.local_addr().unwrap().to_string());
     let mut subject = Subject::start();
     let tracer = subject.tracer().await;
     let arm = tracer
         .arm(on(
             &["connect"],
-            &one,
+            &blocked,
             Entry,
             Act::Fail {
                 errno: "ECONNREFUSED".into(),
@@ -237,10 +235,10 @@ async fn connections_are_chosen_by_address() {
         ))
         .await
         .unwrap();
-    assert_eq!(subject.ask(&format!("connect {one}")), "errno 111");
+    assert_eq!(subject.ask(&format!("connect {blocked}")), "errno 111");
     assert_eq!(subject.ask(&format!("connect {other}")), "()");
     tracer.disarm(arm).await.unwrap();
-    assert_eq!(subject.ask(&format!("connect {one}")), "()");
+    assert_eq!(subject.ask(&format!("connect {blocked}")), "()");
 }
 
 #[tokio::test]
@@ -301,8 +299,8 @@ async fn what_makes_no_sense_is_refused() {
         ),
         (on(&[], "*", Entry, Act::Kill), "no system calls"),
         (on(&["write"], "a[", Entry, Act::Kill), "path"),
-        (on(&["fsync"], "*", Entry, short.clone()), "cut short"),
-        (on(&["write"], "*", Return, short), "cut short"),
+        (on(&["fsync"], "*", Entry, short.clone()), "short write"),
+        (on(&["write"], "*", Return, short), "short write"),
         (
             on(
                 &["write"],

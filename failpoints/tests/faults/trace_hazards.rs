@@ -1,8 +1,4 @@
-//! Whatever happens to a traced program, its tracer or the harness: nothing
-//! stopped, traced or orphaned is left.
-
-#[path = "support/traced.rs"]
-mod traced;
+//! No stopped, traced or orphaned process remains, whatever happens to the traced program, its tracer or the harness.
 
 use std::fs;
 use std::future::Future;
@@ -19,7 +15,10 @@ use failpoints::trace::{
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::timeout;
-use traced::{PATIENCE, Subject, TRACED, addresses, next, next_hit, threads, tracer_of, until};
+
+use crate::traced::{
+    PATIENCE, Subject, TRACED, addresses, next, next_hit, threads, tracer_of, until,
+};
 
 const LONG: Act = Act::Hold { for_ms: 1_000_000 };
 
@@ -69,7 +68,7 @@ async fn a_group_stop_is_respected() {
     let arm = tracer.arm(subject.arm("point", LONG)).await.unwrap();
     send(pid, Signal::SIGSTOP);
     until("it stops", all_stopped).await;
-    // Arms come and go meanwhile, and it stays stopped.
+    // The process stays stopped while faults are armed and disarmed.
     let other = tracer.arm(subject.arm("value", LONG)).await.unwrap();
     tracer.disarm(other).await.unwrap();
     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -102,7 +101,7 @@ async fn a_tracer_that_is_killed_lets_all_go() {
     let tracer = subject.tracer().await;
     let mut events = tracer.events();
     let arm = tracer.arm(subject.arm("value", LONG)).await.unwrap();
-    // A thread held at a breakpoint would be on it again at once.
+    // Hold at a system call: a thread held at a breakpoint would hit it again immediately.
     let after = Point::Syscall {
         calls: vec!["openat".into()],
         path: Some("after".into()),
@@ -115,7 +114,7 @@ async fn a_tracer_that_is_killed_lets_all_go() {
     while next(&mut events).await != Event::TracerEnded {}
     subject.until_untouched().await;
     until("it goes on", || subject.number("passed") == 1).await;
-    // A breakpoint that is left would end it.
+    // A leftover breakpoint would crash the process.
     assert_eq!(subject.number("value"), 7);
     for error in [
         tracer.disarm(arm).await.unwrap_err(),
@@ -187,20 +186,20 @@ async fn a_wait_for_an_arm_may_be_cancelled() {
         std::future::poll_fn(|context| std::task::Poll::Ready(arming.as_mut().poll(context)));
     assert!(polled.await.is_pending());
     drop(arming);
-    // Orders are obeyed in order.
+    // The tracer handles requests in order.
     let other = tracer.arm(subject.arm("spare", Act::Report)).await.unwrap();
     assert_eq!(subject.number("value"), 7);
     tracer.disarm(other).await.unwrap();
     subject.assert_untouched();
 }
 
-/// A member that passes its points all the time.
-struct Passing {
+/// A member that calls the traceable functions continuously.
+struct LoopingMember {
     process: Process,
     dir: tempfile::TempDir,
 }
 
-impl Passing {
+impl LoopingMember {
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut spec = SpawnSpec::new(TRACED, TRACED, dir.path().join("log"));
@@ -241,7 +240,7 @@ async fn a_program_that_ends_while_held_is_reaped_by_its_parent() {
         ExitStatus::Signal(9),
         ExitStatus::Signal(15),
     ] {
-        let member = Passing::start().await;
+        let member = LoopingMember::start().await;
         let point = member.entry("point").await;
         let pid = member.process.pid();
         let tracer = Tracer::start(Path::new(TRACED), pid).await.unwrap();
@@ -278,22 +277,21 @@ async fn a_program_that_ends_while_held_is_reaped_by_its_parent() {
 
 #[tokio::test]
 async fn dropping_a_held_member_does_not_wait_for_its_tracer() {
-    let member = Passing::start().await;
+    let member = LoopingMember::start().await;
     let tracer = member.tracer().await;
     let mut events = tracer.events();
     let point = member.entry("point").await;
     tracer.arm(Arm::new("point", point, LONG)).await.unwrap();
     next_hit(&mut events).await;
-    let pid = member.process.pid();
-    let start = std::time::Instant::now();
+    let handle = member.process.handle();
     drop(member);
-    assert!(is_gone(pid));
-    assert!(start.elapsed() < Duration::from_secs(4));
+    // The drop returned because the process was reaped, not because it timed out.
+    assert_eq!(handle.exited(), Some(ExitStatus::Signal(9)));
 }
 
 #[tokio::test]
 async fn a_process_has_one_tracer_for_all_its_arms() {
-    let member = Passing::start().await;
+    let member = LoopingMember::start().await;
     let pid = member.process.pid();
     let tracers = Tracers::new(TRACED);
     let [first, second] = [
@@ -328,7 +326,7 @@ async fn a_process_has_one_tracer_for_all_its_arms() {
 #[tokio::test]
 async fn a_process_whose_tracer_was_killed_is_distinguished_from_others() {
     for killed in [true, false] {
-        let member = Passing::start().await;
+        let member = LoopingMember::start().await;
         let tracers = Tracers::new(TRACED);
         let tracer = tracers.of(&member.process).await.unwrap();
         let arm = Arm::new("point", member.entry("point").await, Act::Report);

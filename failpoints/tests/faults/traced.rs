@@ -1,7 +1,4 @@
-//! The traced subject, as the tests drive it.
-
-// Each test program uses its part.
-#![allow(dead_code)]
+//! Starts and controls the program that the tests trace.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,13 +13,13 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
 
 pub(crate) const TRACED: &str = env!("CARGO_BIN_EXE_failpoints-traced");
-/// For what takes milliseconds, on a machine that does other things too.
+/// Timeout for events that normally take milliseconds, with a margin for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Subject {
     pub(crate) child: Child,
-    orders: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    commands: ChildStdin,
+    responses: Lines<BufReader<ChildStdout>>,
     addresses: HashMap<String, u64>,
 }
 
@@ -40,12 +37,12 @@ impl Subject {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let orders = child.stdin.take().unwrap();
-        let answers = BufReader::new(child.stdout.take().unwrap()).lines();
+        let commands = child.stdin.take().unwrap();
+        let responses = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut subject = Self {
             child,
-            orders,
-            answers,
+            commands,
+            responses,
             addresses: HashMap::new(),
         };
         subject.learn_addresses();
@@ -56,26 +53,26 @@ impl Subject {
         self.addresses = addresses(&self.hear());
     }
 
-    pub(crate) fn say(&mut self, order: &str) {
-        writeln!(self.orders, "{order}").unwrap();
+    pub(crate) fn say(&mut self, command: &str) {
+        writeln!(self.commands, "{command}").unwrap();
     }
 
-    /// For one that may be dead by now.
-    pub(crate) fn try_say(&mut self, order: &str) {
-        let _ = writeln!(self.orders, "{order}");
+    /// Like `say`, for a process that may already have died.
+    pub(crate) fn try_say(&mut self, command: &str) {
+        let _ = writeln!(self.commands, "{command}");
     }
 
     pub(crate) fn hear(&mut self) -> String {
-        self.answers.next().unwrap().unwrap()
+        self.responses.next().unwrap().unwrap()
     }
 
-    pub(crate) fn ask(&mut self, order: &str) -> String {
-        self.say(order);
+    pub(crate) fn ask(&mut self, command: &str) -> String {
+        self.say(command);
         self.hear()
     }
 
-    pub(crate) fn number(&mut self, order: &str) -> u64 {
-        self.ask(order).parse().unwrap()
+    pub(crate) fn number(&mut self, command: &str) -> u64 {
+        self.ask(command).parse().unwrap()
     }
 
     pub(crate) fn pid(&self) -> i32 {
@@ -101,12 +98,12 @@ impl Subject {
         Tracer::start(Path::new(TRACED), self.pid()).await.unwrap()
     }
 
-    /// State and tracer of each thread.
+    /// The state and tracer pid of each thread.
     pub(crate) fn threads(&self) -> Vec<(char, i32)> {
         threads(self.pid())
     }
 
-    /// Nobody traces it and nothing keeps it stopped.
+    /// Asserts that no thread is traced or stopped.
     pub(crate) fn assert_untouched(&self) {
         for (state, tracer) in self.threads() {
             assert_eq!(tracer, 0);
@@ -114,7 +111,7 @@ impl Subject {
         }
     }
 
-    /// Waits until that is so.
+    /// Waits until no thread is traced or stopped.
     pub(crate) async fn until_untouched(&self) {
         until("nothing of a tracer is left", || {
             self.threads()
@@ -125,7 +122,7 @@ impl Subject {
     }
 }
 
-/// What the subject says of itself: `name=address …`.
+/// Parses the subject's first line: `name=address …`.
 pub(crate) fn addresses(line: &str) -> HashMap<String, u64> {
     let pairs = line
         .trim()
@@ -175,7 +172,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// The next event; some may have been missed in between.
+/// The next event, skipping any that were dropped.
 pub(crate) async fn next(events: &mut Receiver<Event>) -> Event {
     loop {
         match timeout(PATIENCE, events.recv()).await.expect("an event") {
@@ -185,7 +182,7 @@ pub(crate) async fn next(events: &mut Receiver<Event>) -> Event {
     }
 }
 
-/// The number of the next hit, and whether it was acted on.
+/// The number of the next hit, and whether it triggered the action.
 pub(crate) async fn next_hit(events: &mut Receiver<Event>) -> (u64, bool) {
     loop {
         if let Event::Hit { number, acted, .. } = next(events).await {

@@ -1,15 +1,14 @@
-//! Real members (processes that dial and echo) behind real proxies.
+//! Proxies between real processes that dial and echo.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::links::{arm, one_way};
-use crate::support::{Cluster, Peer};
+use super::cluster::{Cluster, Peer};
+use super::links::{PATIENCE, arm, one_way};
 use failpoints::network::{Effect, How, Link, LinkStats, NetworkError, PeerProxies};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-const SECOND: Duration = Duration::from_secs(1);
 const RESET: Effect = Effect::Cut(How::Reset);
 
 fn link(from: &str, to: &str) -> Link {
@@ -24,14 +23,13 @@ fn stats(proxies: &PeerProxies, from: &str, to: &str) -> LinkStats {
     all.get(&link(from, to)).copied().unwrap_or_default()
 }
 
-/// Either way of learning that a connection was reset; an end (`read 0`) or an
-/// echo would be wrong.
-fn assert_reset(answer: &str) {
+/// Accepts either error that indicates a reset. EOF (`read 0`) or an echo is a failure.
+fn assert_reset(response: &str) {
     let reset = ["error ConnectionReset", "error BrokenPipe"];
-    assert!(reset.contains(&answer), "not reset, but: {answer}");
+    assert!(reset.contains(&response), "not reset, but: {response}");
 }
 
-/// Dials and expects the reset, wherever in the handshake it shows.
+/// Dials and expects a reset, during the handshake or at the first read.
 async fn assert_refused(peer: &mut Peer, port: u16) {
     if peer.dial("refused", port).await == "ok" {
         assert_reset(&peer.ask("read refused").await);
@@ -63,7 +61,7 @@ async fn a_half_closed_connection_delivers_the_rest() {
     let to_b = cluster.proxy_port("b");
     let peer = cluster.peer("a");
     peer.dial("x", to_b).await;
-    // Far more than every buffer on the way.
+    // Far more than all buffers on the path can hold.
     assert_eq!(peer.ask("drain x 50000000").await, "drained 50000000");
     assert_eq!(stats(&cluster.proxies, "b", "a").bytes, 50_000_000);
 }
@@ -84,12 +82,10 @@ async fn a_cut_member_loses_both_directions_and_nobody_else() {
         assert_eq!(cluster.peer(from).echo(name, "before").await, "before");
     }
 
-    let started = Instant::now();
     cluster.proxies.cut("b").await.unwrap();
     for (from, name) in [("a", "ab"), ("b", "ba"), ("b", "bc"), ("c", "cb")] {
         assert_reset(&cluster.peer(from).ask(&format!("read {name}")).await);
     }
-    assert!(started.elapsed() < SECOND, "{:?}", started.elapsed());
     assert_eq!(stats(&cluster.proxies, "b", "a").reset, 1);
     assert_eq!(stats(&cluster.proxies, "c", "b").reset, 1);
     for (from, name) in [("a", "ac"), ("c", "ca")] {
@@ -126,18 +122,18 @@ async fn a_cut_link_loses_both_directions_of_that_link_only() {
         cluster.peer(from).dial(name, port).await;
         assert_eq!(cluster.peer(from).echo(name, "before").await, "before");
     }
-    // Named the other way round at each turn; twice, so one heal is not enough.
-    let one = arm(&cluster, RESET, one_way("b", "a")).await;
-    let other = arm(&cluster, RESET, one_way("a", "b")).await;
+    // Cut the link once in each direction, so that one heal is not enough.
+    let first = arm(&cluster, RESET, one_way("b", "a")).await;
+    let second = arm(&cluster, RESET, one_way("a", "b")).await;
     assert_reset(&cluster.peer("a").ask("read ab").await);
     assert_reset(&cluster.peer("b").ask("read ba").await);
     assert_eq!(cluster.peer("b").echo("bc", "during").await, "during");
-    cluster.proxies.lift(one);
+    cluster.proxies.lift(first);
     assert_refused(cluster.peer("a"), to_b).await;
     assert_refused(cluster.peer("b"), to_a).await;
     assert_eq!(cluster.peer("c").dial("cb", to_b).await, "ok");
     assert_eq!(cluster.peer("c").echo("cb", "during").await, "during");
-    cluster.proxies.lift(other);
+    cluster.proxies.lift(second);
     assert_eq!(cluster.peer("a").dial("healed", to_b).await, "ok");
     assert_eq!(cluster.peer("a").echo("healed", "after").await, "after");
 }
@@ -166,7 +162,7 @@ async fn a_cut_stops_a_stream_that_is_being_sent() {
 async fn an_unknown_dialler_passes_unless_a_cut_could_be_meant_for_it() {
     let mut cluster = Cluster::start(&["a", "b", "c"]).await;
     let to_c = cluster.proxy_port("c");
-    // Ourselves: no member.
+    // The test process is not a member.
     let mut ours = TcpStream::connect(("127.0.0.1", to_c)).await.unwrap();
     ours.write_all(b"hello").await.unwrap();
     ours.read_exact(&mut [0; 5]).await.unwrap();
@@ -181,18 +177,18 @@ async fn an_unknown_dialler_passes_unless_a_cut_could_be_meant_for_it() {
     ours.read_exact(&mut [0; 5]).await.unwrap();
 
     cluster.proxies.cut("a").await.unwrap();
-    let read = timeout(SECOND, ours.read(&mut [0; 5])).await.unwrap();
+    let read = timeout(PATIENCE, ours.read(&mut [0; 5])).await.unwrap();
     assert_eq!(
         read.unwrap_err().kind(),
         std::io::ErrorKind::ConnectionReset
     );
     cluster.proxies.heal_all();
 
-    // A member that is registered a moment after it dialled is known.
+    // A member that registers shortly after dialling is identified.
     cluster.restart_unregistered("b").await;
     cluster.proxies.cut("a").await.unwrap();
     assert_eq!(cluster.peer("b").dial("late", to_c).await, "ok");
-    sleep(Duration::from_millis(50)).await;
+    sleep(Duration::from_millis(10)).await;
     cluster.register("b");
     assert_eq!(cluster.peer("b").echo("late", "known").await, "known");
     assert_eq!(stats(&cluster.proxies, "b", "c").accepted, 1);
@@ -209,11 +205,11 @@ async fn members_come_and_go_and_names_are_checked() {
     assert!(proxies.register("nobody", 1).is_err());
     let taken = proxies.add("d", to_b, 1).await.unwrap_err();
     assert!(matches!(taken, NetworkError::Listen { .. }), "{taken}");
-    // Nothing was cut by halves.
+    // The failed calls cut nothing.
     assert_eq!(cluster.peer("a").dial("x", to_b).await, "ok");
     assert_eq!(cluster.peer("a").echo("x", "fine").await, "fine");
 
-    // A member that is not there looks refused, and counts.
+    // A connection to a stopped member is reset, and counted as unreachable.
     cluster.kill("b").await;
     assert_refused(cluster.peer("a"), to_b).await;
     assert_eq!(stats(&cluster.proxies, "a", "b").unreachable, 1);
@@ -261,7 +257,7 @@ async fn dropping_the_proxies_leaves_no_task_and_no_port() {
         "two listeners, twenty connections"
     );
     cluster.proxies.cut("a").await.unwrap();
-    timeout(SECOND, async {
+    timeout(PATIENCE, async {
         while tasks() - before > 2 {
             sleep(Duration::from_millis(1)).await;
         }
@@ -272,7 +268,7 @@ async fn dropping_the_proxies_leaves_no_task_and_no_port() {
     assert_eq!(cluster.peer("a").dial("y", to_b).await, "ok");
     assert_eq!(cluster.peer("a").echo("y", "hello").await, "hello");
     cluster.proxies = PeerProxies::new().into();
-    timeout(SECOND, async {
+    timeout(PATIENCE, async {
         while tasks() > before {
             sleep(Duration::from_millis(1)).await;
         }

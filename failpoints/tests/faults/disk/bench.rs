@@ -1,7 +1,6 @@
-//! A server with one disk, as the tests use it.
+//! A test fixture: a disk server with one disk.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use failpoints::disk::{Disk, DiskServer, Options, PowerLoss, Survival};
@@ -9,7 +8,7 @@ use tempfile::TempDir;
 
 pub(crate) const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 
-/// A disk over `dir/data`, seen from outside its namespace at `at`.
+/// A disk backed by `dir/data`. `at` is its mount as seen from outside the namespace.
 pub(crate) struct Bench {
     pub(crate) dir: TempDir,
     pub(crate) server: DiskServer,
@@ -17,39 +16,27 @@ pub(crate) struct Bench {
     pub(crate) at: PathBuf,
 }
 
-/// Says so and answers `false` where disks cannot work; as root they must.
-pub(crate) fn able() -> bool {
-    let root = fs::metadata("/proc/self").unwrap().uid() == 0;
-    if !root {
-        eprintln!("skipped: a mount namespace needs root");
-    }
-    root
-}
-
 impl Bench {
-    pub(crate) async fn start() -> Option<Self> {
+    pub(crate) async fn start() -> Self {
         Self::with(Options::default()).await
     }
 
-    pub(crate) async fn with(options: Options) -> Option<Self> {
-        if !able() {
-            return None;
-        }
+    pub(crate) async fn with(options: Options) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         fs::create_dir(&data).unwrap();
         let server = DiskServer::start(Path::new(SUBJECT)).await.unwrap();
         let disk = server.mount("m1", &data, &data, options).await.unwrap();
         let at = disk.outside();
-        Some(Self {
+        Self {
             dir,
             server,
             disk,
             at,
-        })
+        }
     }
 
-    /// The plain directory below.
+    /// A path in the backing directory.
     pub(crate) fn plain(&self, name: &str) -> PathBuf {
         self.dir.path().join("data").join(name)
     }

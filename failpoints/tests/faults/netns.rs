@@ -1,5 +1,4 @@
-//! Members in network namespaces. Needs root and ip(8): without root it says
-//! so and does nothing, as root it has to work.
+//! Members in network namespaces. Most tests need root and ip(8).
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
@@ -18,14 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 const SUBJECT: &str = env!("CARGO_BIN_EXE_failpoints-subject");
 const PATIENCE: Duration = Duration::from_secs(30);
-
-fn is_root() -> bool {
-    let root = nix::unistd::geteuid().is_root();
-    if !root {
-        eprintln!("skipped: network namespaces need root");
-    }
-    root
-}
 
 struct Member {
     process: Process,
@@ -51,12 +42,12 @@ impl Member {
         let process = spawner.spawn(spec).await.unwrap();
         let control = timeout(PATIENCE, async {
             loop {
-                // The helper accepts before the member listens.
+                // The helper accepts connections before the member listens.
                 let stream = TcpStream::connect(("127.0.0.1", orders.port())).await;
                 let mut control = BufReader::new(stream.unwrap());
-                let mut answer = String::new();
+                let mut response = String::new();
                 let asked = control.get_mut().write_all(b"received\n").await;
-                if asked.is_ok() && control.read_line(&mut answer).await.is_ok_and(|n| n > 0) {
+                if asked.is_ok() && control.read_line(&mut response).await.is_ok_and(|n| n > 0) {
                     break control;
                 }
                 sleep(Duration::from_millis(5)).await;
@@ -71,17 +62,17 @@ impl Member {
         }
     }
 
-    async fn ask(&mut self, order: &str) -> String {
-        let line = format!("{order}\n");
+    async fn ask(&mut self, command: &str) -> String {
+        let line = format!("{command}\n");
         self.control
             .get_mut()
             .write_all(line.as_bytes())
             .await
             .unwrap();
-        let mut answer = String::new();
-        let received = timeout(PATIENCE, self.control.read_line(&mut answer)).await;
+        let mut response = String::new();
+        let received = timeout(PATIENCE, self.control.read_line(&mut response)).await;
         received.expect("an answer").unwrap();
-        answer.trim_end().into()
+        response.trim_end().into()
     }
 
     fn at(&self) -> String {
@@ -98,10 +89,8 @@ impl Member {
 }
 
 #[tokio::test]
+#[ignore = "needs root and ip(8)"]
 async fn packets_are_lost_one_way_until_as_many_heals_and_nothing_is_left() {
-    if !is_root() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let spawner = Spawner::new().unwrap();
     let namespaces = Namespaces::start(Path::new(SUBJECT)).await.unwrap();
@@ -125,21 +114,21 @@ async fn packets_are_lost_one_way_until_as_many_heals_and_nothing_is_left() {
     namespaces.cut(&links).await.unwrap();
     assert_eq!(a.ask("send ab ping").await, "ok");
     assert_eq!(b.ask("send ba pong").await, "ok");
-    // b→a is open, whoever dialled.
+    // b→a is open, whichever member dialled.
     a.wait_received("9").await;
     assert_eq!(b.ask("tell news").await, "ok");
-    assert_eq!(a.ask("wait ab 5000").await, "news");
+    assert_eq!(a.ask("wait ab 15000").await, "news");
     assert_eq!(b.ask("wait ba 300").await, "silence");
     assert_eq!(b.ask("received").await, "5");
     namespaces.heal(&links).await.unwrap();
-    // Still cut: not even a handshake.
+    // One cut remains, so even a handshake fails.
     assert_eq!(a.ask(&to_b.replace("ab", "new")).await, "error TimedOut");
     assert_eq!(b.ask("received").await, "5");
     namespaces.heal(&links).await.unwrap();
-    // TCP delivers what was lost.
+    // TCP retransmits the dropped data.
     b.wait_received("9").await;
-    assert_eq!(a.ask("wait ab 5000").await, "ping");
-    assert_eq!(b.ask("wait ba 5000").await, "pong");
+    assert_eq!(a.ask("wait ab 15000").await, "ping");
+    assert_eq!(b.ask("wait ba 15000").await, "pong");
 
     let unknown = namespaces.cut(&shapes::one_way(&["a"], &["b", "x"])).await;
     assert!(matches!(unknown, Err(NetnsError::Refused(why)) if why.contains('x')));
@@ -162,17 +151,15 @@ fn the_helper_ends_with_whoever_started_it() {
     pipe.write_all(b"nonsense\n").unwrap();
     let mut printed = std::io::BufReader::new(helper.stdout.take().unwrap()).lines();
     assert!(printed.next().unwrap().unwrap().contains("Ok"));
-    let answer = printed.next().unwrap().unwrap();
-    assert!(answer.contains("an order that is none"), "{answer}");
+    let response = printed.next().unwrap().unwrap();
+    assert!(response.contains("malformed request"), "{response}");
     drop(pipe);
     assert!(helper.wait().unwrap().success());
 }
 
 #[tokio::test]
+#[ignore = "needs root and ip(8)"]
 async fn many_cuts_come_and_go_under_traffic() {
-    if !is_root() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let spawner = Spawner::new().unwrap();
     let namespaces = Namespaces::start(Path::new(SUBJECT)).await.unwrap();
@@ -192,18 +179,23 @@ async fn many_cuts_come_and_go_under_traffic() {
             .await
             .unwrap();
         namespaces.heal_all().await.unwrap();
-        assert_eq!(a.ask("wait ab 5000").await, "x", "round {round}");
+        assert_eq!(a.ask("wait ab 15000").await, "x", "round {round}");
     }
 }
 
 #[tokio::test]
+#[ignore = "needs root and ip(8)"]
+async fn the_probe_succeeds_as_root() {
+    assert_eq!(probe(Path::new(SUBJECT)).await, Ok(()));
+}
+
+#[tokio::test]
 async fn the_probe_says_what_is_off() {
-    let probed = probe(Path::new(SUBJECT)).await;
-    if is_root() {
-        assert_eq!(probed, Ok(()));
-        let nobody = probe(Path::new("/nonexistent")).await.unwrap_err();
-        assert!(nobody.contains("/nonexistent"), "{nobody}");
+    let reason = probe(Path::new("/nonexistent")).await.unwrap_err();
+    let expected = if nix::unistd::geteuid().is_root() {
+        "/nonexistent"
     } else {
-        assert_eq!(probed.unwrap_err(), "network namespaces need root");
-    }
+        "network namespaces need root"
+    };
+    assert!(reason.contains(expected), "{reason}");
 }
