@@ -1,4 +1,4 @@
-//! Archives, read in memory: nothing of them reaches the disk.
+//! Reads archives in memory, without extracting anything to disk.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Cursor, Read, Seek as _, SeekFrom};
@@ -9,10 +9,10 @@ use checker::history::{is_tar, open, plain};
 use tar::EntryType;
 use zip::ZipArchive;
 
-/// Bytes of what is taken from an archive, and of a name in it.
+/// Maximum bytes extracted from an archive, and maximum length of an entry's name.
 const EXTRACTED_MAX: u64 = 1 << 30;
 const NAME_MAX: u64 = 1 << 16;
-/// Bytes of a tar header.
+/// Size of a tar header, in bytes.
 const HEADER: u64 = 512;
 
 /// Files of one directory in an archive.
@@ -24,8 +24,8 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Takes the files of these names, packed by gzip or not, out of an archive: .zip, or .tar, which may be
-    /// compressed by gzip or xz. None where the file is no archive.
+    /// Reads the files with these names, with or without a `.gz` suffix, from a zip or tar archive. A tar archive may
+    /// be compressed with gzip or xz. Returns `None` if the file is not an archive.
     pub(crate) fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
         let mut found = Self::default();
         let mut file = open(path)?;
@@ -54,12 +54,12 @@ impl Archive {
         Ok(Some(found))
     }
 
-    /// Reads entries raw: the crate would take a name of any length into memory.
+    /// Reads entries in raw mode, because the tar crate would load a name of any length into memory.
     fn take_tar(&mut self, content: impl BufRead, names: &[&str]) -> anyhow::Result<()> {
         let mut archive = tar::Archive::new(content);
         let mut long = None;
         for entry in archive.entries()?.raw(true) {
-            let mut entry = entry.context("it is damaged or cut short")?;
+            let mut entry = entry.context("it is damaged or truncated")?;
             let mut name = Vec::new();
             match entry.header().entry_type() {
                 EntryType::GNULongName => {
@@ -85,7 +85,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Takes a file, if it is one of these, or there are none of these. Those of a second directory are refused.
+    /// Keeps a file if `names` contains it or is empty. Fails if matching files are in more than one directory.
     fn take(
         &mut self,
         name: &str,
@@ -100,18 +100,18 @@ impl Archive {
         let known = self.dir.get_or_insert_with(|| dir.to_owned());
         anyhow::ensure!(
             known == dir,
-            "it holds more than one run: unpack it, and give the directory of one"
+            "it contains more than one run: unpack it and pass the directory of one run"
         );
         anyhow::ensure!(
             size <= EXTRACTED_MAX - self.bytes,
-            "its records have more than {} MiB: unpack it, and give the directory",
+            "its records exceed {} MiB: unpack it and pass the directory",
             EXTRACTED_MAX >> 20
         );
         let mut bytes = Vec::with_capacity(usize::try_from(size)?);
         content.take(size).read_to_end(&mut bytes)?;
         anyhow::ensure!(
             size == bytes.len() as u64,
-            "it is cut short: {name} lacks its end"
+            "it is truncated: the end of {name} is missing"
         );
         self.bytes += size;
         self.files.insert(file.to_owned(), bytes);

@@ -10,13 +10,13 @@ use scenarios::plan::{Action, Binding, Network, Place, Plan, PlantedBy};
 /// A kind of fault that some machines do not allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Capability {
-    /// Breakpoints in members: ptrace.
+    /// Breakpoints in member processes. Needs ptrace.
     Symbols,
-    /// Stops at members' system calls: ptrace.
+    /// Stopping members at system calls. Needs ptrace.
     Syscalls,
-    /// Members in network namespaces: root, and ip(8).
+    /// Running members in network namespaces. Needs root and ip(8).
     Namespaces,
-    /// Disks of our own below members' data: FUSE and mount namespaces.
+    /// Simulated disks for members' data directories. Needs FUSE and mount namespaces.
     Disk,
 }
 
@@ -24,7 +24,7 @@ impl Capability {
     /// All of them, in the order of `gauntlet doctor`.
     pub const ALL: [Self; 4] = [Self::Symbols, Self::Syscalls, Self::Disk, Self::Namespaces];
 
-    /// The name, as in messages and the doctor's list.
+    /// The name used in messages and by `gauntlet doctor`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Symbols => "faults at functions",
@@ -34,7 +34,7 @@ impl Capability {
         }
     }
 
-    /// What to do where it is off.
+    /// Advice on how to enable it.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Symbols | Self::Syscalls => {
@@ -49,15 +49,15 @@ impl Capability {
         }
     }
 
-    /// Tries it, for real. Gives what was seen.
+    /// Tests the capability by using it, and describes what the test did.
     pub fn probe(self, launcher: &Path) -> Result<String, String> {
         let launcher = launcher.to_owned();
         let seen = match self {
-            Self::Namespaces => "packets between two of them were dropped",
+            Self::Namespaces => "packets between two namespaces were dropped",
             Self::Symbols | Self::Syscalls => "armed, hit and detached",
             Self::Disk => "mounted, written, lost and checked",
         };
-        alone(async move {
+        block_on_new_thread(async move {
             match self {
                 Self::Namespaces => failpoints::netns::probe(&launcher).await,
                 Self::Symbols => failpoints::trace::probe_code(&launcher).await,
@@ -69,8 +69,8 @@ impl Capability {
     }
 }
 
-/// Runs to its end on a thread and a runtime of its own: the caller may be inside a runtime.
-fn alone<T: Send + 'static>(
+/// Runs a future to completion on its own thread and runtime, since the caller may be inside a runtime.
+fn block_on_new_thread<T: Send + 'static>(
     tried: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> Result<T, String> {
     let thread = std::thread::spawn(move || {
@@ -104,20 +104,20 @@ pub fn needed(plan: &Plan) -> BTreeSet<Capability> {
     needed
 }
 
-/// Open files of a run without its clients: five members of etcd behind proxies took 211.
-const FILES: u64 = 300;
+/// File descriptors that a run needs apart from its clients. Five etcd members behind proxies used 211.
+const BASE_FILES: u64 = 300;
 
-/// Open files that runs side by side share, where the machine allows so many.
-const FILES_MOST: u64 = 1 << 16;
+/// The open-file limit to request, if the machine allows it. Concurrent runs share it.
+const FILES_TARGET: u64 = 1 << 16;
 
-/// Raises the limit of open files, and says if a run may need more than is allowed: clients without a
-/// socket would ask nothing.
+/// Raises the open-file limit, and returns an error message if the run may still exceed it. Clients that cannot open
+/// a socket would send no requests.
 fn too_few_files(plan: &Plan) -> Option<String> {
-    // A client's connection takes two more in a proxy.
+    // Each client connection uses two more descriptors in a proxy.
     let clients = plan.traffic.clients.len() + plan.traffic.watchers.len();
-    let needed = FILES + 3 * clients as u64;
+    let needed = BASE_FILES + 3 * clients as u64;
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
-    let most = hard.min(FILES_MOST);
+    let most = hard.min(FILES_TARGET);
     let raised = soft >= most || setrlimit(Resource::RLIMIT_NOFILE, most, hard).is_ok();
     let allowed = if raised { soft.max(most) } else { soft };
     (allowed < needed).then(|| {
@@ -125,12 +125,13 @@ fn too_few_files(plan: &Plan) -> Option<String> {
     })
 }
 
-/// Why a plan cannot be run on this machine, if it cannot: one line for each thing that is off. Each is
-/// tried once per process, when the first plan needs it.
+/// Returns one line for each thing that this machine lacks to run the plan. Each capability is probed once per
+/// process, when a plan first needs it.
 pub fn missing(plan: &Plan, launcher: &Path) -> Vec<String> {
-    static TRIED: Mutex<BTreeMap<Capability, Result<String, String>>> = Mutex::new(BTreeMap::new());
+    static PROBE_RESULTS: Mutex<BTreeMap<Capability, Result<String, String>>> =
+        Mutex::new(BTreeMap::new());
     let mut missing = Vec::from_iter(too_few_files(plan));
-    let mut tried = TRIED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut tried = PROBE_RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
     for capability in needed(plan) {
         let tried = tried.entry(capability);
         if let Err(why) = tried.or_insert_with(|| capability.probe(launcher)) {

@@ -1,4 +1,4 @@
-//! The run's one clock.
+//! The clock that all records of a run share.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -27,7 +27,7 @@ impl RunClock {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The same, of another moment; 0 before the start.
+    /// Nanoseconds from the start to `moment`, or 0 if it is before the start.
     pub fn at(&self, moment: Instant) -> u64 {
         let since = moment.saturating_duration_since(self.start);
         u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
@@ -38,7 +38,7 @@ impl RunClock {
         self.wall_unix_ns
     }
 
-    /// Both clocks, now.
+    /// Reads the monotonic clock and the wall clock together.
     pub fn pair(&self) -> ClockPair {
         let wall = SystemTime::now()
             .duration_since(UNIX_EPOCH)

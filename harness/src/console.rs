@@ -1,12 +1,10 @@
 //! Prints without panicking on write errors, and escapes control characters in data.
 //!
-//! `println!` and `eprintln!` panic where nobody reads any more. After
-//! `gauntlet run steady 2>&1 | head` the run would end in its middle, without a
-//! verdict; here the rest is not shown, and the run goes on to its end.
+//! `println!` and `eprintln!` panic on a closed pipe, so `gauntlet run steady 2>&1 | head` would abort the run
+//! without a verdict. These functions drop the remaining output and let the run finish.
 //!
-//! Much of the text comes from stores, their logs and other people's run
-//! directories. A control character in it could move the cursor over what was
-//! printed, or make the terminal type.
+//! Much of the text comes from stores, their logs and untrusted run directories. Control characters in it could
+//! overwrite earlier output or inject terminal input.
 
 use std::borrow::Cow;
 use std::fmt::{Arguments, Write as _};
@@ -15,24 +13,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use reports::Text;
 
-/// As `println!`.
+/// Like `println!`.
 macro_rules! outln {
     () => { $crate::console::out(format_args!("\n")) };
     ($($text:tt)*) => { $crate::console::out(format_args!("{}\n", format_args!($($text)*))) };
 }
 
-/// As `eprintln!`.
+/// Like `eprintln!`.
 macro_rules! errln {
     ($($text:tt)*) => { $crate::console::err(format_args!("{}\n", format_args!($($text)*))) };
 }
 
 pub(crate) use {errln, outln};
 
-/// Set once standard output could not be written to for another reason than that nobody reads it.
-static LOST: AtomicBool = AtomicBool::new(false);
+/// Set after the first error on standard output, other than a broken pipe.
+static STDOUT_FAILED: AtomicBool = AtomicBool::new(false);
 
-/// To standard output. What cannot be written there, on a full disk for example, is reported once on
-/// standard error.
+/// Writes to standard output. A write error, such as a full disk, is reported once on standard error.
 pub(crate) fn out(text: Arguments<'_>) {
     write_out(&plain(&text.to_string()));
 }
@@ -40,18 +37,18 @@ pub(crate) fn out(text: Arguments<'_>) {
 fn write_out(text: &str) {
     if let Err(error) = io::stdout().write_all(text.as_bytes())
         && error.kind() != ErrorKind::BrokenPipe
-        && !LOST.swap(true, Ordering::Relaxed)
+        && !STDOUT_FAILED.swap(true, Ordering::Relaxed)
     {
-        errln!("gauntlet: standard output: {error}; not all is shown");
+        errln!("gauntlet: standard output: {error}; the output is incomplete");
     }
 }
 
 pub(crate) fn err(text: Arguments<'_>) {
-    // Nowhere is left to say that it failed.
+    // There is nowhere to report this error.
     let _ = io::stderr().write_all(plain(&text.to_string()).as_bytes());
 }
 
-/// An error with its causes, each once: many say the next one in their own words.
+/// Formats an error with its causes, skipping any cause that the message already includes.
 pub(crate) fn causes(error: &anyhow::Error) -> String {
     let mut message = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -64,7 +61,7 @@ pub(crate) fn causes(error: &anyhow::Error) -> String {
     message
 }
 
-/// To standard output, with colours on a terminal unless `NO_COLOR` is set.
+/// Writes to standard output, with colours if it is a terminal and `NO_COLOR` is not set.
 pub(crate) fn out_painted(text: &Text<'_>) {
     let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
@@ -72,24 +69,23 @@ pub(crate) fn out_painted(text: &Text<'_>) {
     write_out(&text.text(codes));
 }
 
-/// The text with its control characters, and those that turn the direction of writing, as JSON
-/// escapes them: what was JSON before still is, and says the same.
+/// Escapes control characters and bidirectional formatting characters as JSON does, so JSON output stays valid and
+/// keeps its meaning.
 fn plain(text: &str) -> Cow<'_, str> {
-    let acts = |char: char| match char {
+    let needs_escape = |char: char| match char {
         '\n' | '\t' => false,
         '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => true,
         _ => char.is_control(),
     };
-    if !text.contains(acts) {
+    if !text.contains(needs_escape) {
         return text.into();
     }
     let mut plain = String::with_capacity(text.len() + 16);
     for char in text.chars() {
-        match acts(char) {
-            true => {
-                let _ = write!(plain, "\\u{:04x}", u32::from(char));
-            }
-            false => plain.push(char),
+        if needs_escape(char) {
+            let _ = write!(plain, "\\u{:04x}", u32::from(char));
+        } else {
+            plain.push(char)
         }
     }
     plain.into()

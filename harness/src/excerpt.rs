@@ -1,4 +1,4 @@
-//! Cuts the lines out of a member's log that are near a moment of the run.
+//! Extracts the lines of a member's log around a point in time.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,19 +10,19 @@ use checker::history::LogLine;
 
 use crate::log_time;
 
-/// Lines before the moment, and after it.
+/// Number of lines to keep before and after that time.
 const BEFORE: usize = 24;
 const AFTER: usize = 8;
-/// Lines farther from it than this explain nothing.
+/// Lines further from that time than this are omitted.
 const WITHIN: Duration = Duration::from_secs(2);
 /// Longest line that is kept, in bytes.
 const LINE_BYTES_MAX: usize = 2_000;
 
-/// The lines of the member's log around `at`, for a run that began at this wall time. Nothing where there
-/// is no log, or none with times.
+/// Returns the lines of the member's log around `at`, given the run's start time. Empty if the log is missing or has
+/// no timestamps.
 pub(crate) fn around(dir: &Path, member: &str, started_unix_ns: u64, at: u64) -> Vec<LogLine> {
     let path = dir.join("members").join(member).join("log");
-    // The directory may be a stranger's: a pipe or a device would never end.
+    // The directory may be untrusted, and reading a pipe or a device might never finish.
     if !path.symlink_metadata().is_ok_and(|file| file.is_file()) {
         return Vec::new();
     }

@@ -6,11 +6,11 @@ use scenarios::plan::Plan;
 use crate::admin::Admin;
 use crate::judging::quota;
 
-/// What one write may add to a database.
+/// The bytes that one write may add to the database.
 const PAGE: i64 = 4096;
 
-/// Traffic may have filled the store, to its last request: what an operator would do is done once, as
-/// etcd's guide says. Compact, defragment each member, take the alarms back.
+/// Recovers from an exceeded quota as etcd's maintenance guide describes: compacts, defragments each member and
+/// clears the alarms. Traffic may have filled the store with its very last request.
 pub(crate) async fn make_room(admin: &Admin, voter: &str) -> anyhow::Result<()> {
     let ask = async |member: &str, request| admin.ask(Purpose::WindDown, 0, member, request).await;
     if let Some(status) = admin.status(Purpose::WindDown, 0, voter).await? {
@@ -34,7 +34,7 @@ pub(crate) async fn make_room(admin: &Admin, voter: &str) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Whether the quota is smaller than what a member holds: it has to refuse, however long it is asked.
+/// Whether a member's database has no room within the quota, so that retrying a write cannot succeed.
 pub(crate) async fn is_over_quota(
     admin: &Admin,
     plan: &Plan,

@@ -1,12 +1,12 @@
-//! Reads the time of a line of a member's log.
+//! Parses the timestamp of a line in a member's log.
 
 use std::time::UNIX_EPOCH;
 
-/// A time at the beginning of a line, in nanoseconds since the Unix epoch.
+/// A log line's timestamp, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) unix_ns: u64,
-    /// Its time zone is unknown: it was taken for UTC.
+    /// The time zone is unknown, so UTC was assumed.
     pub(crate) local: bool,
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn of(line: &str) -> Option<Stamp> {
     };
     let zoned = [5, 6].into_iter().find_map(|length| {
         let at = text.len().checked_sub(length)?;
-        // Before the time of day a minus is part of the date.
+        // A minus sign before the time of day is part of the date.
         (at > 15).then(|| zone(at)).flatten()
     });
     let (text, minutes) = zoned.filter(|_| !local).unwrap_or((text, 0));
@@ -49,7 +49,7 @@ pub(crate) fn of(line: &str) -> Option<Stamp> {
     })
 }
 
-/// Seconds since the Unix epoch with their fraction, in nanoseconds.
+/// Parses a `ts` field of fractional seconds since the Unix epoch into nanoseconds.
 fn number(line: &str) -> Option<u64> {
     let (_, rest) = line.split_once(r#""ts":"#)?;
     let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;

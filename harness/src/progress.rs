@@ -1,4 +1,4 @@
-//! Prints progress during a run: one line on a terminal, which goes away; elsewhere a line now and then.
+//! Prints progress during a run: a transient status line on a terminal, and periodic lines otherwise.
 
 use std::io::IsTerminal as _;
 use std::sync::atomic::Ordering;
@@ -13,42 +13,45 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use crate::console::errln;
 use crate::traffic::Counters;
 
-/// Between two lines into a pipe; the second in runs that have gone on for [`LONG`].
-const EVERY: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
+/// Interval between lines when not on a terminal. The second value applies once a run has lasted [`LONG`].
+const LINE_INTERVALS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
 const LONG: Duration = Duration::from_secs(300);
 
 /// The progress of one run, on standard error.
 pub struct Progress {
     bar: Option<ProgressBar>,
-    live: Arc<Live>,
-    /// Ends the thread that writes lines, when it is dropped.
+    live: Arc<ProgressStatus>,
+    /// Dropping this stops the thread that prints periodic lines.
     _lines: Option<Sender<()>>,
 }
 
-struct Live {
+struct ProgressStatus {
     label: String,
     start: Instant,
     counters: Arc<Counters>,
     now: Mutex<String>,
 }
 
-impl Live {
-    /// `2.76 s  kill   863 requests`.
+impl ProgressStatus {
+    /// Formats the status, for example `2.76 s  kill   863 requests`.
     fn line(&self) -> String {
         let now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
-        let answered = self.counters.ok.load(Ordering::Relaxed);
+        let succeeded = self.counters.ok.load(Ordering::Relaxed);
         let errors = self.counters.errors.load(Ordering::Relaxed);
         let at = self.start.elapsed().as_secs_f64();
         let Self { label, .. } = self;
-        format!("  {at:.2} s  {label}{now}   {} requests", answered + errors)
+        format!(
+            "  {at:.2} s  {label}{now}   {} requests",
+            succeeded + errors
+        )
     }
 }
 
 impl Progress {
-    /// Progress under this label, which may be empty; `quiet` shows nothing.
+    /// Starts showing progress with this label, which may be empty. Shows nothing if `quiet`.
     pub fn new(label: &str, quiet: bool) -> Self {
         let between = if label.is_empty() { "" } else { ": " };
-        let live = Arc::new(Live {
+        let live = Arc::new(ProgressStatus {
             label: format!("{label}{between}"),
             start: Instant::now(),
             counters: Arc::default(),
@@ -72,7 +75,7 @@ impl Progress {
         self.live.counters.clone()
     }
 
-    /// This begins: a phase, or a step of the nemesis.
+    /// Sets the current activity: a phase or a nemesis step.
     pub fn now(&self, what: &str) {
         let mut now = self.live.now.lock().unwrap_or_else(PoisonError::into_inner);
         what.clone_into(&mut now);
@@ -85,10 +88,10 @@ impl Progress {
     }
 }
 
-/// Writes a line now and then, until the run is over.
-fn lines(live: &Live, ended: &Receiver<()>) {
+/// Prints a line periodically until the run ends.
+fn lines(live: &ProgressStatus, ended: &Receiver<()>) {
     loop {
-        let every = EVERY[usize::from(live.start.elapsed() >= LONG)];
+        let every = LINE_INTERVALS[usize::from(live.start.elapsed() >= LONG)];
         match ended.recv_timeout(every) {
             Err(RecvTimeoutError::Timeout) => errln!("{}", live.line()),
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return,
@@ -96,7 +99,7 @@ fn lines(live: &Live, ended: &Receiver<()>) {
     }
 }
 
-fn bar(live: Arc<Live>) -> ProgressBar {
+fn bar(live: Arc<ProgressStatus>) -> ProgressBar {
     let line = move |_: &ProgressState, out: &mut dyn std::fmt::Write| {
         let _ = out.write_str(&live.line());
     };
@@ -104,7 +107,7 @@ fn bar(live: Arc<Live>) -> ProgressBar {
     spinner(style.map(|style| style.with_key("live", line)))
 }
 
-/// A line that is shown on standard error where that is a terminal.
+/// Creates a status line that is shown if standard error is a terminal.
 pub(crate) fn spinner(style: Result<ProgressStyle, TemplateError>) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     if let Ok(style) = style {

@@ -1,11 +1,9 @@
-//! The one first-in-first-out recorder: every record of the run's three streams goes through one
-//! bounded queue to one writer thread.
+//! Records a run's history, faults and observations through one bounded FIFO queue and one writer thread.
 //!
-//! An invocation is queued before its request is sent, so a prefix of the file is a legal history. The
-//! same is true of what the harness asks: the writer knows which answers are still to come, and says so
-//! in the [marks](Mark) that history and observations get while the run goes on. So a run that is killed
-//! is judged up to its last mark. Memory is bounded by the queue; a disk that cannot keep up slows the
-//! clients, and a disk that fails ends the run.
+//! An invocation is queued before its request is sent, so every prefix of the file is a valid history. The same holds
+//! for the harness's own requests: the writer tracks those in flight, and lists them in the [marks](Mark)
+//! (checkpoints) that it periodically writes to the history and the observations. A killed run is therefore checked
+//! up to its last mark. The queue bounds memory use: a slow disk slows the clients, and a disk error aborts the run.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -29,21 +27,21 @@ use tracing::{debug, trace};
 use crate::clock::RunClock;
 use crate::secrets::Secrets;
 
-/// Records that may wait for the disk.
+/// Maximum number of records waiting to be written.
 const QUEUE_RECORDS_MAX: usize = 16_384;
 
-/// Time between two marks: a run that is killed loses no more than this.
+/// Interval between marks, which is the most that a killed run loses.
 const MARK_EVERY_NS: u64 = 100_000_000;
 
-/// Time between two looks at the queue, which has room for what is recorded meanwhile.
-const PAUSE: Duration = Duration::from_millis(2);
+/// Interval at which the writer polls the queue. The queue is large enough for the records of one interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-enum Line {
+enum QueueEntry {
     History(Record),
     Fault(FaultRecord),
     Observation(ObservationRecord),
-    /// A request of the harness's own that is about to be sent. Its record is written with its answer.
-    Asking(Asked),
+    /// A harness request that is about to be sent. Its record is written when the response arrives.
+    RequestStarted(Asked),
 }
 
 impl Line {
@@ -65,8 +63,8 @@ impl Line {
 /// A handle on the recorder; clones share it.
 #[derive(Clone)]
 pub struct Recorder {
-    /// Each line goes with a time before which it was not queued.
-    queue: mpsc::Sender<(u64, Line)>,
+    /// Each line carries a timestamp taken just before it was queued.
+    queue: mpsc::Sender<(u64, QueueEntry)>,
     clock: RunClock,
     operations: Arc<AtomicU64>,
     observations: Arc<AtomicU64>,
@@ -75,12 +73,12 @@ pub struct Recorder {
     secrets: Arc<OnceLock<Arc<Secrets>>>,
 }
 
-/// The writer's end: [`Writer::finish`] writes the footers.
+/// A handle on the writer thread. [`Writer::finish`] writes the footers.
 pub struct Writer {
     thread: std::thread::JoinHandle<anyhow::Result<()>>,
 }
 
-/// The recorder is gone: its disk failed. The run cannot go on.
+/// The recorder has stopped, for example after a disk error. The run cannot continue.
 #[derive(Debug, thiserror::Error)]
 #[error("the run can no longer be recorded: {0}")]
 pub struct RecorderGone(String);
@@ -89,10 +87,10 @@ impl Recorder {
     /// Creates the three files in `dir` with their headers, and starts the writer.
     /// Fails when a file cannot be created.
     pub fn create(dir: &Path, clock: RunClock, build: &str) -> anyhow::Result<(Self, Writer)> {
-        Self::start(Files::create(dir, clock, build)?, clock)
+        Self::start(StreamFiles::create(dir, clock, build)?, clock)
     }
 
-    fn start(files: Files, clock: RunClock) -> anyhow::Result<(Self, Writer)> {
+    fn start(files: StreamFiles, clock: RunClock) -> anyhow::Result<(Self, Writer)> {
         let (queue, mut lines) = mpsc::channel(QUEUE_RECORDS_MAX);
         let failure = watch::Sender::new(None);
         let failed = failure.clone();
@@ -123,13 +121,12 @@ impl Recorder {
         self.clock
     }
 
-    /// Leaves the streams without footers: the run did not end in order, and what is on disk is to
-    /// be judged as a prefix.
+    /// Omits the footers, to show that the run was aborted and its files must be checked as a prefix.
     pub fn abandon(&self) {
         self.abandoned.store(true, Ordering::SeqCst);
     }
 
-    /// From now on what the harness asks and gets is recorded without secrets.
+    /// Redacts secrets from the harness's own requests and responses from now on.
     pub(crate) fn hide(&self, secrets: Arc<Secrets>) {
         let _ = self.secrets.set(secrets);
     }
@@ -138,13 +135,12 @@ impl Recorder {
         self.operations.load(Ordering::Relaxed)
     }
 
-    /// Ends the run, since the harness itself failed: what it would record from now on says nothing
-    /// about the store.
+    /// Aborts the run because the harness itself failed. Later records would say nothing about the store.
     pub fn fail(&self, why: String) {
         self.failure.send_replace(Some(why));
     }
 
-    /// Waits until the writer or another part of the harness has failed, and says how.
+    /// Waits until the writer or another part of the harness fails, and returns the reason.
     pub async fn failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         match failure.wait_for(Option::is_some).await {
@@ -153,20 +149,21 @@ impl Recorder {
         }
     }
 
-    /// Refuses from the moment a failure is reported: the writer's end of the queue closes a little later.
-    async fn queue(&self, line: Line) -> Result<(), RecorderGone> {
+    /// Queues a line. Fails as soon as a failure is reported, since the writer closes the queue slightly later.
+    async fn queue(&self, line: QueueEntry) -> Result<(), RecorderGone> {
         let failure = || self.failure.borrow().clone();
         if let Some(reason) = failure() {
             return Err(RecorderGone(reason));
         }
         line.log();
         let sent = self.queue.send((self.clock.now(), line)).await;
-        sent.map_err(|_| RecorderGone(failure().unwrap_or_else(|| "it has ended".into())))
+        sent.map_err(|_| {
+            RecorderGone(failure().unwrap_or_else(|| "the recorder has stopped".into()))
+        })
     }
 
-    /// Records an invocation, then its answer once `call` has it. The operation's number goes to
-    /// `call`, and comes back with the outcome.
-    /// Fails when the recorder is gone; the request is then not sent.
+    /// Records an invocation, runs `call`, and records its outcome. If the recorder has stopped, fails without
+    /// sending the request.
     pub async fn operation<F>(
         &self,
         client: u32,
@@ -184,7 +181,7 @@ impl Recorder {
         Ok(outcome)
     }
 
-    /// Records an invocation and gives its number.
+    /// Records an invocation and returns its operation ID.
     pub async fn invoke(
         &self,
         client: u32,
@@ -201,20 +198,24 @@ impl Recorder {
             user: user.map(str::to_owned),
             request,
         });
-        self.queue(Line::History(record)).await?;
+        self.queue(QueueEntry::History(record)).await?;
         Ok(id)
     }
 
     /// Records the end of an operation.
     pub async fn returned(&self, id: u64, outcome: Outcome) -> Result<(), RecorderGone> {
         let at = self.clock.now();
-        self.queue(Line::History(Record::Return(Return { id, at, outcome })))
-            .await
+        self.queue(QueueEntry::History(Record::Return(Return {
+            id,
+            at,
+            outcome,
+        })))
+        .await
     }
 
     pub async fn delivered(&self, id: u64, response: WatchResponse) -> Result<(), RecorderGone> {
         let at = self.clock.now();
-        self.queue(Line::History(Record::Watch(WatchDelivery {
+        self.queue(QueueEntry::History(Record::Watch(WatchDelivery {
             id,
             at,
             response,
@@ -222,7 +223,7 @@ impl Recorder {
         .await
     }
 
-    /// Records what became of a step of the plan.
+    /// Records a phase of a fault step of the plan.
     pub async fn fault(
         &self,
         step: usize,
@@ -239,12 +240,12 @@ impl Recorder {
             phase,
             detail: detail.into(),
         };
-        self.queue(Line::Fault(record)).await
+        self.queue(QueueEntry::Fault(record)).await
     }
 
     /// Records an observation that is not a request.
     pub async fn observe(&self, record: ObservationRecord) -> Result<(), RecorderGone> {
-        self.queue(Line::Observation(record)).await
+        self.queue(QueueEntry::Observation(record)).await
     }
 
     pub async fn note(&self, text: impl Into<String>) -> Result<(), RecorderGone> {
@@ -255,7 +256,7 @@ impl Recorder {
         .await
     }
 
-    /// Makes a request of the harness's own through `call`, and records it with its answer.
+    /// Sends one of the harness's own requests through `call`, and records it with its response.
     pub async fn ask<F>(
         &self,
         purpose: Purpose,
@@ -270,10 +271,10 @@ impl Recorder {
     {
         let id = self.observations.fetch_add(1, Ordering::Relaxed);
         let at = self.clock.now();
-        let mut shown = request.clone();
+        let mut redacted = request.clone();
         if let Some(secrets) = self.secrets.get() {
-            // Nothing that the harness asks depends on the order of values.
-            let _ = secrets.hide(&mut shown);
+            // No harness request depends on the order of values.
+            let _ = secrets.hide(&mut redacted);
         }
         let mut asked = Asked {
             id,
@@ -283,20 +284,21 @@ impl Recorder {
             round,
             member: member.to_owned(),
             user: user.map(str::to_owned),
-            request: shown,
+            request: redacted,
             outcome: Outcome::Error {
                 code: 4,
                 message: "not answered when this was written".to_owned(),
                 origin: ErrorOrigin::Deadline,
             },
         };
-        self.queue(Line::Asking(asked.clone())).await?;
+        self.queue(QueueEntry::RequestStarted(asked.clone()))
+            .await?;
         let outcome = call(&request).await;
         asked.until = self.clock.now();
         asked.outcome = outcome.clone();
         if let (Some(secrets), Outcome::Ok { response }) = (self.secrets.get(), &mut asked.outcome)
         {
-            secrets.hide_answer(response);
+            secrets.hide_response(response);
         }
         self.observe(ObservationRecord::Asked(asked)).await?;
         Ok(outcome)
@@ -312,18 +314,18 @@ impl Writer {
     }
 }
 
-struct Files {
-    /// The first line of each, but for the stream's name.
+struct StreamFiles {
+    /// The header that all streams share, except for the stream name.
     header: Header,
-    history: Lines,
-    faults: Lines,
-    observations: Lines,
-    /// What the harness has asked and has no answer to.
+    history: LineWriter,
+    faults: LineWriter,
+    observations: LineWriter,
+    /// Harness requests that have no response yet.
     in_flight: BTreeMap<u64, Asked>,
     marked_at: u64,
 }
 
-impl Files {
+impl StreamFiles {
     fn create(dir: &Path, clock: RunClock, build: &str) -> anyhow::Result<Self> {
         let mut files = Self {
             header: Header {
@@ -334,9 +336,9 @@ impl Files {
                 clock: clock.pair(),
                 mark: None,
             },
-            history: Lines::compressed(dir.join("history.jsonl.gz"))?,
-            faults: Lines::create(dir.join("faults.jsonl"))?,
-            observations: Lines::create(dir.join("observations.jsonl"))?,
+            history: LineWriter::compressed(dir.join("history.jsonl.gz"))?,
+            faults: LineWriter::create(dir.join("faults.jsonl"))?,
+            observations: LineWriter::create(dir.join("observations.jsonl"))?,
             in_flight: BTreeMap::new(),
             marked_at: 0,
         };
@@ -361,7 +363,7 @@ impl Files {
 
     fn drain(
         mut self,
-        lines: &mut mpsc::Receiver<(u64, Line)>,
+        lines: &mut mpsc::Receiver<(u64, QueueEntry)>,
         clock: RunClock,
         abandoned: &AtomicBool,
     ) -> anyhow::Result<()> {
@@ -371,15 +373,15 @@ impl Files {
                 self.write(more)?;
             }
             self.flush()?;
-            // Woken for every record, this thread would cost clients more than writing does.
-            std::thread::sleep(PAUSE);
+            // Waking this thread for every record would cost the clients more than the writing does.
+            std::thread::sleep(POLL_INTERVAL);
         }
         if abandoned.load(Ordering::SeqCst) {
             return self.mark(clock.now());
         }
-        let footer = |of: &Lines| Footer {
+        let footer = |of: &LineWriter| Footer {
             clock: clock.pair(),
-            records: of.below_header(),
+            records: of.records_after_header(),
         };
         let of_history = Record::Footer(footer(&self.history));
         let of_faults = FaultRecord::Footer(footer(&self.faults));
@@ -391,17 +393,17 @@ impl Files {
         self.flush()
     }
 
-    fn write(&mut self, (at, line): (u64, Line)) -> anyhow::Result<()> {
+    fn write(&mut self, (at, line): (u64, QueueEntry)) -> anyhow::Result<()> {
         match line {
-            Line::History(record) => self.history.write(&record)?,
-            Line::Fault(record) => self.faults.write(&record)?,
-            Line::Observation(record) => {
+            QueueEntry::History(record) => self.history.write(&record)?,
+            QueueEntry::Fault(record) => self.faults.write(&record)?,
+            QueueEntry::Observation(record) => {
                 if let ObservationRecord::Asked(asked) = &record {
                     self.in_flight.remove(&asked.id);
                 }
                 self.observations.write(&record)?;
             }
-            Line::Asking(asked) => {
+            QueueEntry::RequestStarted(asked) => {
                 self.in_flight.insert(asked.id, asked);
             }
         }
@@ -411,12 +413,12 @@ impl Files {
         Ok(())
     }
 
-    /// Marks a time: whatever was queued by then is written, or in flight. Since a request is queued
-    /// before it is sent, nothing else can have had an effect by then.
+    /// Writes a mark: everything queued before `at` is either written or listed as in flight. Requests are queued
+    /// before they are sent, so no other request can have taken effect by then.
     fn mark(&mut self, at: u64) -> anyhow::Result<()> {
         self.marked_at = at;
-        let mark = |of: &Lines, in_flight| {
-            let records = of.below_header();
+        let mark = |of: &LineWriter, in_flight| {
+            let records = of.records_after_header();
             Some(Mark {
                 at,
                 records,
@@ -435,20 +437,20 @@ impl Files {
         self.flush()
     }
 
-    /// Hands on what is not compressed. The history is at each mark: a flush costs its compression.
+    /// Flushes the uncompressed streams. The history is flushed only at marks, because flushing hurts compression.
     fn flush(&mut self) -> anyhow::Result<()> {
         self.faults.flush()?;
         self.observations.flush()
     }
 }
 
-struct Lines {
+struct LineWriter {
     path: PathBuf,
     file: Box<dyn Write + Send>,
     count: u64,
 }
 
-impl Lines {
+impl LineWriter {
     fn create(path: PathBuf) -> anyhow::Result<Self> {
         let file =
             File::create_new(&path).with_context(|| format!("cannot create {}", path.display()))?;
@@ -459,7 +461,7 @@ impl Lines {
         })
     }
 
-    /// Compressed by gzip. What was flushed can be read whatever becomes of the rest.
+    /// Creates a gzip file. Flushed data stays readable even if the rest is lost.
     fn compressed(path: PathBuf) -> anyhow::Result<Self> {
         let plain = Self::create(path)?;
         Ok(Self {
@@ -468,7 +470,7 @@ impl Lines {
         })
     }
 
-    fn below_header(&self) -> u64 {
+    fn records_after_header(&self) -> u64 {
         self.count - 1
     }
 
@@ -589,12 +591,12 @@ mod tests {
     async fn a_full_disk_ends_the_recording_and_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let clock = RunClock::start();
-        let mut files = Files::create(dir.path(), clock, "test").unwrap();
+        let mut files = StreamFiles::create(dir.path(), clock, "test").unwrap();
         let full = File::options().write(true).open("/dev/full").unwrap();
         files.history.file = Box::new(BufWriter::new(full));
         let (recorder, writer) = Recorder::start(files, clock).unwrap();
         let request = Request::Range(RangeRequest::default());
-        // The second is due for a mark, which reaches the disk.
+        // The second record triggers a mark, which flushes to disk.
         for _ in 0..2 {
             let invoked = recorder.invoke(1, "m1", None, request.clone());
             invoked.await.unwrap();

@@ -1,4 +1,4 @@
-//! Replaces values and passwords by hashes, which are equal where those are.
+//! Redacts values and passwords by replacing them with hashes, which preserves equality.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -8,30 +8,30 @@ use checker::history::{
 };
 use sha2::{Digest as _, Sha256};
 
-/// Hashes do not preserve the order of values.
+/// Error for a request that depends on the order of values, which hashes do not preserve.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Ordered;
+pub(crate) struct DependsOnOrder;
 
 pub(crate) struct Secrets {
-    /// Of this run alone, or short values could be guessed by their hashes.
+    /// Unique to this run, so that short values cannot be guessed from their hashes.
     salt: u64,
-    /// Values are recorded as they are; passwords are not.
-    values: bool,
+    /// If true, only passwords are redacted.
+    keep_values: bool,
 }
 
 impl Secrets {
-    pub(crate) fn new(values: bool) -> Self {
+    pub(crate) fn new(keep_values: bool) -> Self {
         Self {
             salt: RandomState::new().hash_one("salt"),
-            values,
+            keep_values,
         }
     }
 
     fn hash(&self, secret: &[u8]) -> String {
         let hash = Sha256::new()
             .chain_update(self.salt.to_be_bytes())
-            .chain_update(secret);
-        let hash = hash.finalize();
+            .chain_update(secret)
+            .finalize();
         let hex: String = hash
             .iter()
             .take(8)
@@ -41,7 +41,7 @@ impl Secrets {
     }
 
     fn value(&self, value: &mut Bytes) {
-        if !self.values && !value.is_empty() {
+        if !self.keep_values && !value.is_empty() {
             *value = Bytes::from(self.hash(value.as_slice()));
         }
     }
@@ -50,12 +50,12 @@ impl Secrets {
         kvs.into_iter().for_each(|kv| self.value(&mut kv.value));
     }
 
-    /// Fails where the answer depends on the order of values.
-    pub(crate) fn hide(&self, request: &mut Request) -> Result<(), Ordered> {
+    /// Redacts a request. Fails if its response depends on the order of values.
+    pub(crate) fn hide(&self, request: &mut Request) -> Result<(), DependsOnOrder> {
         match request {
             Request::Put(put) => self.value(&mut put.value),
             Request::Range(range) if self.sorts(range.sort_target, range.sort_order) => {
-                return Err(Ordered);
+                return Err(DependsOnOrder);
             }
             Request::Txn(txn) => self.txn(txn)?,
             Request::Authenticate { password, .. }
@@ -69,17 +69,19 @@ impl Secrets {
     }
 
     fn sorts(&self, by: SortTarget, order: SortOrder) -> bool {
-        !self.values && by == SortTarget::Value && order != SortOrder::None
+        !self.keep_values && by == SortTarget::Value && order != SortOrder::None
     }
 
-    fn txn(&self, txn: &mut TxnRequest) -> Result<(), Ordered> {
+    fn txn(&self, txn: &mut TxnRequest) -> Result<(), DependsOnOrder> {
         for compare in &mut txn.compare {
             let is_equality = matches!(
                 compare.result,
                 CompareResult::Equal | CompareResult::NotEqual
             );
             match &mut compare.target {
-                CompareTarget::Value(_) if !self.values && !is_equality => return Err(Ordered),
+                CompareTarget::Value(_) if !self.keep_values && !is_equality => {
+                    return Err(DependsOnOrder);
+                }
                 CompareTarget::Value(value) => self.value(value),
                 _ => {}
             }
@@ -89,7 +91,7 @@ impl Secrets {
                 TxnOp::Put(put) => self.value(&mut put.value),
                 TxnOp::Txn(inner) => self.txn(inner)?,
                 TxnOp::Range(range) if self.sorts(range.sort_target, range.sort_order) => {
-                    return Err(Ordered);
+                    return Err(DependsOnOrder);
                 }
                 TxnOp::Range(_) | TxnOp::Delete(_) => {}
             }
@@ -97,23 +99,23 @@ impl Secrets {
         Ok(())
     }
 
-    pub(crate) fn hide_answer(&self, answer: &mut Response) {
-        match answer {
+    pub(crate) fn hide_response(&self, response: &mut Response) {
+        match response {
             Response::Range(range) => self.kvs(&mut range.kvs),
             Response::Put(put) => self.kvs(&mut put.prev_kv),
             Response::Delete(delete) => self.kvs(&mut delete.prev_kvs),
-            Response::Txn(txn) => self.answers(txn),
+            Response::Txn(txn) => self.txn_response(txn),
             _ => {}
         }
     }
 
-    fn answers(&self, txn: &mut TxnResponse) {
-        for answer in &mut txn.responses {
-            match answer {
+    fn txn_response(&self, txn: &mut TxnResponse) {
+        for response in &mut txn.responses {
+            match response {
                 TxnOpResponse::Range(range) => self.kvs(&mut range.kvs),
                 TxnOpResponse::Put(put) => self.kvs(&mut put.prev_kv),
                 TxnOpResponse::Delete(delete) => self.kvs(&mut delete.prev_kvs),
-                TxnOpResponse::Txn(inner) => self.answers(inner),
+                TxnOpResponse::Txn(inner) => self.txn_response(inner),
             }
         }
     }
@@ -165,7 +167,7 @@ mod tests {
         assert_eq!(secrets.hide(&mut compare(CompareResult::Equal)), Ok(()));
         assert_eq!(
             secrets.hide(&mut compare(CompareResult::Less)),
-            Err(Ordered)
+            Err(DependsOnOrder)
         );
     }
 }

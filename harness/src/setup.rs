@@ -12,7 +12,7 @@ use scenarios::stores::{Feature, lacks};
 use crate::admin::Admin;
 use crate::rpc::Credentials;
 
-/// Keys that are written at the same time before traffic.
+/// Number of concurrent puts when preloading keys.
 const PRELOADED_AT_ONCE: usize = 64;
 
 /// How long members may take to serve for the first time.
@@ -21,14 +21,14 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// How often starting members are checked for an exit.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits for every member, makes the keys, users, roles and permissions that the plan wants.
-/// Fails when the cluster does not come up, or refuses any of it.
+/// Waits for every member, then creates the plan's keys, users, roles and permissions. Fails if the cluster does not
+/// start or rejects a request.
 pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     wait_for_members(admin).await?;
     if !lacks(plan, Feature::Membership) {
         admin.learn_members(START_LIMIT).await?;
     }
-    // Who leads is known from here on, also to a plan that begins by taking the majority away.
+    // Learn the leader now, in case the plan's first step takes away the quorum.
     for member in admin.cluster().names().await.iter().take(1) {
         admin.status(Purpose::Setup, 0, member).await?;
     }
@@ -98,7 +98,7 @@ async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
     }
 }
 
-/// The change that lets a role use a prefix so.
+/// The request that grants a role `access` to a prefix.
 pub fn grant(role: &str, prefix: &str, access: Access) -> AuthRequest {
     let key = Bytes::from(prefix);
     let range_end = key.prefix_end();
@@ -110,13 +110,15 @@ pub fn grant(role: &str, prefix: &str, access: Access) -> AuthRequest {
     }
 }
 
-/// Each voter takes its share.
+/// Writes the plan's initial keys, spreading the puts over the voters.
 async fn preload(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let voters = admin.cluster().voters().await;
     let numbers: Vec<u32> = (0..plan.traffic.preload_keys).collect();
     for some in numbers.chunks(PRELOADED_AT_ONCE) {
-        let puts = some.iter().zip(voters.iter().cycle());
-        let puts = puts.map(|(number, member)| preload_one(admin, plan, member, *number));
+        let puts = some
+            .iter()
+            .zip(voters.iter().cycle())
+            .map(|(number, member)| preload_one(admin, plan, member, *number));
         try_join_all(puts).await?;
     }
     Ok(())
@@ -131,7 +133,7 @@ async fn preload_one(admin: &Admin, plan: &Plan, member: &str, number: u32) -> a
         value: Bytes::from(format!("p{number}{padding}")),
         ..Default::default()
     };
-    // A put whose answer is lost is not sent again: the history then holds one unknown put.
+    // A put without a response is not retried. It stays in the history with an unknown outcome.
     let put = admin.ask(Purpose::Setup, 0, member, Request::Put(put));
     if let Outcome::Error { code, message, .. } = put.await? {
         let note = format!("preload {number}: code {code}: {message}");
@@ -140,17 +142,20 @@ async fn preload_one(admin: &Admin, plan: &Plan, member: &str, number: u32) -> a
     Ok(())
 }
 
-/// A read of all keys; of those around traffic's, where the store cannot be asked for all.
+/// A read of all keys or, if the store does not support that, of the range that spans the traffic's prefixes.
 pub(crate) fn content(plan: &Plan) -> RangeRequest {
-    let prefixes = plan.traffic.profile.prefixes.iter();
-    let prefixes = prefixes.map(|prefix| Bytes::from(prefix.as_str()));
+    let prefixes = plan
+        .traffic
+        .profile
+        .prefixes
+        .iter()
+        .map(|prefix| Bytes::from(prefix.as_str()));
     let all = || (Bytes::from([0]), Bytes::from([0]));
-    let (key, range_end) = match lacks(plan, Feature::AllKeys) {
-        true => {
-            let ends = prefixes.clone().map(|prefix| prefix.prefix_end());
-            prefixes.min().zip(ends.max()).unwrap_or_else(all)
-        }
-        false => all(),
+    let (key, range_end) = if lacks(plan, Feature::AllKeys) {
+        let ends = prefixes.clone().map(|prefix| prefix.prefix_end());
+        prefixes.min().zip(ends.max()).unwrap_or_else(all)
+    } else {
+        all()
     };
     RangeRequest {
         key,

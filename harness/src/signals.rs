@@ -1,5 +1,5 @@
-//! Handles Ctrl-C and SIGTERM. They end runs cleanly; where no run is under way they end the process, and what
-//! it started ends with it. So does a second one.
+//! Handles Ctrl-C and SIGTERM. A signal stops active runs cleanly. If no run is active, or on a second signal, the
+//! process exits and its children are killed.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,13 +12,13 @@ use tokio::sync::watch;
 
 use crate::console::errln;
 
-/// Notifies the runs under way. Once it is used, signals do nothing by themselves any more.
+/// Notifies active runs of a signal. The first use replaces the default signal handlers.
 static SIGNALS: LazyLock<watch::Sender<&str>> = LazyLock::new(|| {
     thread::spawn(listen);
     watch::Sender::new("")
 });
 
-/// Waits for a signal, unless there was one already, and gives its name. The caller must shut down.
+/// Waits for a signal, unless one has already arrived, and returns its name. The caller must shut down.
 pub(crate) async fn ended() -> &'static str {
     if INTERCEPTED.load(Ordering::Relaxed) {
         return std::future::pending().await;
@@ -31,10 +31,10 @@ pub(crate) async fn ended() -> &'static str {
     }
 }
 
-/// Set where one part sees to signals, and runs go on.
+/// Set if one caller handles signals itself, so that runs are not interrupted.
 static INTERCEPTED: AtomicBool = AtomicBool::new(false);
 
-/// From now on signals end no run: the caller of [`own`] handles them.
+/// Stops signals from interrupting runs. The caller of [`own`] handles them instead.
 pub(crate) fn intercept() {
     INTERCEPTED.store(true, Ordering::Relaxed);
     heed();
@@ -45,13 +45,13 @@ pub(crate) async fn own() {
     let _ = SIGNALS.subscribe().wait_for(|name| !name.is_empty()).await;
 }
 
-/// From now on a signal ends the process with the exit code of what was cut short, unless somebody waits.
+/// Installs the handlers. From now on, a signal that no task is waiting for exits the process as inconclusive.
 pub(crate) fn heed() {
     LazyLock::force(&SIGNALS);
 }
 
-/// While this lives a signal ends nothing by itself: its owner asks whether one [came], and writes down
-/// what there is.
+/// While the returned guard exists, a signal does not exit the process. Its owner checks [`received`] and saves its
+/// results.
 pub(crate) fn held() -> watch::Receiver<&'static str> {
     SIGNALS.subscribe()
 }
@@ -61,8 +61,8 @@ pub(crate) fn received() -> Option<&'static str> {
     Some(*SIGNALS.borrow()).filter(|name| !name.is_empty())
 }
 
-/// `timeout` sends its signal twice, to the process and to its group.
-const ONE_SIGNAL: Duration = Duration::from_millis(500);
+/// Signals within this time count as one, because `timeout` signals both the process and its group.
+const DEBOUNCE: Duration = Duration::from_millis(500);
 
 fn listen() {
     let runtime = tokio::runtime::Builder::new_current_thread();
@@ -80,7 +80,7 @@ fn listen() {
                 _ = interrupt.recv() => "Ctrl-C",
                 _ = terminate.recv() => "SIGTERM",
             };
-            let again = first.is_some_and(|first| first.elapsed() > ONE_SIGNAL);
+            let again = first.is_some_and(|first| first.elapsed() > DEBOUNCE);
             first.get_or_insert_with(Instant::now);
             if again || SIGNALS.send(name).is_err() {
                 errln!("gauntlet: ended by {name}");

@@ -1,8 +1,7 @@
 //! Stores members' data as sparse files.
 //!
-//! etcd allocates WAL files of 64 MiB each and bbolt grows in steps, so that the data of three
-//! members takes hundreds of megabytes of which a run fills a few. Blocks of zeros are given back to
-//! the file system; every byte reads as before.
+//! etcd preallocates 64 MiB WAL files and bbolt grows in steps, so three members occupy hundreds of megabytes
+//! although a run writes only a few. Punching holes frees the blocks of zeros without changing the files' contents.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -14,11 +13,10 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::unistd::{Whence, lseek};
 
-/// Zeros are looked for in blocks of this size, in bytes.
+/// The block size for detecting zeros, in bytes.
 const BLOCK: usize = 64 << 10;
 
-/// Makes every file below `dir` sparse. A file system that knows no holes is left as it is.
-/// Fails when a file cannot be read.
+/// Makes every file below `dir` sparse. Does nothing on a file system without holes. Fails if a file cannot be read.
 pub fn make_sparse(dir: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let path = entry?.path();
@@ -32,7 +30,7 @@ pub fn make_sparse(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Punches one hole for each run of zero blocks: a call for every block costs seconds.
+/// Punches one hole per sequence of zero blocks, because a call per block would take seconds.
 fn punch(path: &Path) -> anyhow::Result<()> {
     let mut file = File::options().read(true).write(true).open(path)?;
     let zeros = vec![0; BLOCK];
@@ -40,7 +38,7 @@ fn punch(path: &Path) -> anyhow::Result<()> {
     let (mut at, mut run) = (0_i64, None);
     let length = file.metadata()?.len().cast_signed();
     loop {
-        // What was allocated and never written is not read: that is nearly all of a WAL file.
+        // Skip space that was allocated but never written, which is nearly all of a WAL file.
         let data = match lseek(&file, at, Whence::SeekData) {
             Ok(data) => data,
             Err(Errno::ENXIO) => length,

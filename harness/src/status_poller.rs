@@ -1,5 +1,5 @@
-//! Polls each member's Status during traffic, for the leader and each member's progress. What
-//! clients are answered shows that only where they ask.
+//! Polls each member's Status during traffic, to record the leader and each member's progress. Client responses show
+//! this only for the members and times that clients happen to query.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -11,34 +11,34 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::admin::Admin;
 
-/// Between two questions to a member.
-const EVERY: Duration = Duration::from_millis(100);
+/// Interval between Status requests to a member.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// More questions than this to a member show nothing more: longer runs have them less often.
-const TIMES_MAX: u32 = 3_000;
+/// Maximum number of polls per member. Longer runs poll less often.
+const MAX_POLLS: u32 = 3_000;
 
-/// Asks until it is dropped. A member that does not answer is not asked again before it does or the
-/// request is given up, and nobody waits for it.
+/// Polls until the future is dropped. Each member has at most one request in flight, and a slow member does not delay
+/// the others.
 pub(crate) async fn watch(admin: &Admin, traffic: Duration) -> Infallible {
     let admin = admin.apart();
-    let mut ticks = interval(EVERY.max(traffic / TIMES_MAX));
+    let mut ticks = interval(POLL_INTERVAL.max(traffic / MAX_POLLS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut asked = BTreeSet::new();
-    let mut asking = JoinSet::new();
+    let mut in_flight = BTreeSet::new();
+    let mut tasks = JoinSet::new();
     let mut round = 0;
     loop {
         ticks.tick().await;
-        while let Some(answered) = asking.try_join_next() {
-            asked.remove(&answered.unwrap_or_default());
+        while let Some(finished) = tasks.try_join_next() {
+            in_flight.remove(&finished.unwrap_or_default());
         }
         for member in admin.cluster().names().await {
-            if asked.contains(&member) || !admin.cluster().is_running(&member).await {
+            if in_flight.contains(&member) || !admin.cluster().is_running(&member).await {
                 continue;
             }
-            asked.insert(member.clone());
+            in_flight.insert(member.clone());
             let admin = admin.clone();
-            asking.spawn(async move {
-                // It fails where the member has just been removed: then there is nothing to see.
+            tasks.spawn(async move {
+                // This fails if the member has just been removed, which is harmless.
                 let _ = admin.status(Purpose::Watchdog, round, &member).await;
                 member
             });

@@ -138,7 +138,7 @@ fn a_binary_that_changed_is_replaced() {
     let mut reported = String::new();
     install(&wanted, &options, &mut |line| reported += line).unwrap();
     assert!(
-        reported.contains("no longer the file that was installed"),
+        reported.contains("has changed since it was installed"),
         "{reported}"
     );
     assert_eq!(fs::read_to_string(&binary).unwrap(), etcd_script("3.9.1"));
@@ -180,14 +180,17 @@ fn what_a_release_server_lacks_or_spoils_is_not_installed() {
     let other = format!("{}  etcd-v3.9.1-plan9.tar.gz\n", "0".repeat(64));
     for (server, reason) in [
         (Server::start(HashMap::new()), "HTTP 404"),
-        (Server::with("3.9.1", &script, Reply::Cut), "broke off"),
+        (
+            Server::with("3.9.1", &script, Reply::Cut),
+            "was interrupted",
+        ),
         (
             Server::start(release("3.9.1", whole(), other)),
             "does not list",
         ),
         (
             Server::with("3.9.1", &etcd_script("3.9.2"), Reply::Whole),
-            "holds etcd 3.9.2, not the version asked for",
+            "contains etcd 3.9.2, not the requested version",
         ),
         (
             Server::with(
@@ -224,7 +227,7 @@ fn a_busy_server_is_asked_again() {
     })
     .unwrap();
     assert!(
-        reported.contains("503") && reported.contains("asking again"),
+        reported.contains("503") && reported.contains("retrying"),
         "{reported}"
     );
     assert_eq!(server.archives_served(), 2);

@@ -140,7 +140,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
     };
     let list = get("/");
     assert!(
-        list.contains("5 runs") && !list.contains("cut short"),
+        list.contains("5 runs") && !list.contains("was interrupted"),
         "{list}"
     );
     assert!(list.contains("The embedded store passed tiny."), "{list}");

@@ -1,5 +1,5 @@
-//! Cleans up what the harness itself may have left in the store. A request that it gave up on may take effect at any
-//! later time: who takes things back has to think of those as well.
+//! Undoes changes that the harness itself may have left in the store. This includes requests that timed out, since
+//! those may take effect at any later time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,27 +13,28 @@ use checker::run::{Class, class_of};
 
 use super::Admin;
 
-/// How long one thing may take to be taken back.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Time limit for undoing one change.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Changes of the nemesis that last.
+/// Lasting changes that the nemesis made to the store.
 #[derive(Clone, Default)]
-pub(crate) struct Left(Arc<Mutex<State>>);
+pub(crate) struct Leftovers(Arc<Mutex<LeftoverState>>);
 
 #[derive(Default)]
-struct State {
-    /// By member and kind: whether a request without an answer may yet raise it.
+struct LeftoverState {
+    /// Alarms by member ID and kind. The value is true if a request with an unknown outcome may still raise the
+    /// alarm.
     alarms: BTreeMap<(u64, bool), bool>,
-    /// The older release that members may run.
+    /// The target version of an enabled downgrade.
     downgrade: Option<String>,
-    /// A change of auth had no answer.
+    /// Whether a request to enable or disable auth has an unknown outcome.
     auth: bool,
 }
 
-impl Left {
-    /// Notes what a request of the nemesis leaves behind.
+impl Leftovers {
+    /// Records the lasting effect of a nemesis request.
     pub(crate) fn note(&self, request: &Request, outcome: &Outcome) {
         let class = class_of(request, outcome);
         if class == Class::Definite {
@@ -60,14 +61,14 @@ impl Left {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, LeftoverState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Admin {
-    /// Takes back every alarm that the nemesis raised, or may have raised.
-    /// Fails when the recorder is gone. What the store does not take back, it is asked again the next time.
+    /// Clears every alarm that the nemesis raised or may have raised. An alarm that cannot be cleared is retried on
+    /// the next call. Fails if the recorder has stopped.
     pub async fn take_back_alarms(&self) -> anyhow::Result<()> {
         let alarms: Vec<_> = self.left().lock().alarms.keys().copied().collect();
         for (member, corrupt) in &alarms {
@@ -75,38 +76,39 @@ impl Admin {
                 member: *member,
                 corrupt: *corrupt,
             });
-            self.try_for(LIMIT, clear).await?;
+            self.try_for(CLEANUP_TIMEOUT, clear).await?;
         }
         Ok(())
     }
 
-    /// Brings the rest of the store's state to what the harness takes it for: auth as on or off as the last
-    /// answered change left it, and no downgrade that no member goes on with.
+    /// Restores the remaining state that the harness expects: sets auth to match the last acknowledged change, and
+    /// cancels a downgrade that the members have not carried out.
     pub async fn take_back_rest(&self) -> anyhow::Result<()> {
         let (auth, downgrade) = {
             let state = self.left().lock();
             (state.auth, state.downgrade.clone())
         };
         if auth {
-            self.settle_auth(LIMIT).await?;
+            self.settle_auth(CLEANUP_TIMEOUT).await?;
         }
         if let Some(to) = downgrade
             && let Ok(release) = self.cluster().release().await
             && to != format!("{}.{}", release.major, release.minor)
         {
-            self.try_for(LIMIT, Request::Maintenance(DowngradeCancel))
+            self.try_for(CLEANUP_TIMEOUT, Request::Maintenance(DowngradeCancel))
                 .await?;
         }
         Ok(())
     }
 
-    /// Has auth on or off as the last answered change left it: one without an answer may have come later.
-    /// Asks as root first, and as nobody, who alone may where it is off.
+    /// Enables or disables auth to match the last acknowledged change, since a change with an unknown outcome may
+    /// have been applied later. Tries as root first, then without a user, which is required when auth is off.
     async fn settle_auth(&self, limit: Duration) -> anyhow::Result<()> {
         let start = Instant::now();
-        let change = match self.auth_is_on() {
-            true => AuthRequest::Enable,
-            false => AuthRequest::Disable,
+        let change = if self.auth_is_on() {
+            AuthRequest::Enable
+        } else {
+            AuthRequest::Disable
         };
         for round in 0.. {
             for member in self.cluster().serving().await {
@@ -121,15 +123,15 @@ impl Admin {
             if start.elapsed() > limit {
                 break;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         Ok(())
     }
 
-    /// Insists on a request for a while, and leaves a note where that was in vain.
+    /// Retries a request for up to `limit`, and records a note if it never succeeds.
     async fn try_for(&self, limit: Duration, request: Request) -> anyhow::Result<()> {
         if let Err(error) = self.insist(Purpose::WindDown, request, limit).await {
-            let note = format!("not taken back: {error:#}");
+            let note = format!("cleanup failed: {error:#}");
             self.recorder().note(note).await?;
         }
         Ok(())
@@ -175,7 +177,7 @@ mod tests {
     }
 
     fn left(asked: &[(Request, Outcome)]) -> usize {
-        let left = Left::default();
+        let left = Leftovers::default();
         for (request, outcome) in asked {
             left.note(request, outcome);
         }

@@ -1,5 +1,5 @@
-//! The harness's own requests: set-up, the nemesis, and everything asked when judging. They are
-//! observations, not traffic, and each is recorded with its answer.
+//! Sends the harness's own requests: for setup, for the nemesis and for the final checks. They are recorded with
+//! their responses as observations, not as client traffic.
 
 mod leftovers;
 
@@ -19,30 +19,30 @@ use tokio::sync::Mutex;
 use crate::cluster::Cluster;
 use crate::recorder::Recorder;
 use crate::rpc::{Credentials, Session};
-use leftovers::Left;
+use leftovers::Leftovers;
 
 /// Time limit of one of the harness's own requests.
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// Time limit of what goes through a member's whole database: a defragmentation, which stops its world, and a
-/// snapshot.
-const WHOLE_LIMIT: Duration = Duration::from_secs(30);
+/// Time limit of requests that process a member's whole database: defragmentation, which blocks the member, and
+/// snapshots.
+const FULL_SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(50);
 
 /// One session for each member and user.
 type Sessions = Arc<Mutex<HashMap<(String, String), Arc<Mutex<Session>>>>>;
 
-/// Asks members, as root where auth is on. Clones share sessions.
+/// Sends the harness's requests to members, as root if auth is enabled. Clones share sessions.
 #[derive(Clone)]
 pub struct Admin {
     cluster: Cluster,
     recorder: Recorder,
     auth_on: Arc<AtomicBool>,
     sessions: Sessions,
-    left: Left,
-    /// The id of the last leader that a member named.
-    led: Arc<AtomicU64>,
+    left: Leftovers,
+    /// The ID of the leader that a member last reported.
+    last_leader: Arc<AtomicU64>,
 }
 
 impl Admin {
@@ -52,12 +52,12 @@ impl Admin {
             recorder,
             auth_on: Arc::default(),
             sessions: Arc::default(),
-            left: Left::default(),
-            led: Arc::default(),
+            left: Leftovers::default(),
+            last_leader: Arc::default(),
         }
     }
 
-    /// The same, with connections of its own: nobody waits for what it asks.
+    /// Returns a clone with its own connections, so that its requests do not block others.
     pub fn apart(&self) -> Self {
         Self {
             sessions: Arc::default(),
@@ -73,8 +73,8 @@ impl Admin {
         &self.recorder
     }
 
-    /// What steps may have left in the store.
-    pub(crate) fn left(&self) -> &Left {
+    /// The lasting changes that fault steps may have made to the store.
+    pub(crate) fn left(&self) -> &Leftovers {
         &self.left
     }
 
@@ -95,8 +95,8 @@ impl Admin {
         Ok(session)
     }
 
-    /// Asks a member, as root where auth is on.
-    /// Fails when the recorder is gone or there is no such member. An error from the member is an [`Outcome`].
+    /// Sends a request to a member, as root if auth is enabled. Fails if the recorder has stopped or the member does
+    /// not exist. An error response is returned as an [`Outcome`].
     pub async fn ask(
         &self,
         purpose: Purpose,
@@ -108,9 +108,8 @@ impl Admin {
         self.ask_as(purpose, round, member, user, request).await
     }
 
-    /// Asks a member as a user: with the token at hand, after a log-in where there is none. A
-    /// token that the member refuses as invalid is renewed once (members forget tokens when they
-    /// restart); both attempts are recorded.
+    /// Sends a request as `user`, authenticating first if there is no cached token. If the member rejects the token
+    /// as invalid, it is renewed once, since members lose tokens on restart. Both attempts are recorded.
     pub async fn ask_as(
         &self,
         purpose: Purpose,
@@ -121,7 +120,7 @@ impl Admin {
     ) -> anyhow::Result<Outcome> {
         let session = self.session(member, user.unwrap_or_default()).await?;
         let Some(user) = user else {
-            // Without a token there is nothing to keep: others need not wait for the answer.
+            // Without a token there is no session state to update, so the lock need not be held during the request.
             let mut own = session.lock().await.clone();
             return self
                 .send(&mut own, purpose, round, member, None, request)
@@ -166,8 +165,8 @@ impl Admin {
         unreachable!("the second attempt returns")
     }
 
-    /// A fresh log-in as `user` with the password that the harness gives to `owner`, recorded under
-    /// `purpose`; the token is cached for later asks.
+    /// Authenticates as `user` with the password that the harness assigns to `owner`, and caches the token for later
+    /// requests.
     pub async fn log_in(
         &self,
         purpose: Purpose,
@@ -187,7 +186,7 @@ impl Admin {
             .await
     }
 
-    /// Asks a member as a user with the token at hand, however old it is; does nothing without one.
+    /// Sends a request with `user`'s cached token, however old it is. Does nothing if there is no token.
     pub async fn ask_with_old_token(
         &self,
         member: &str,
@@ -204,7 +203,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Asks a member with a token that no member gave to anybody.
+    /// Sends a request with a token that no member issued.
     pub async fn ask_with_forged_token(
         &self,
         member: &str,
@@ -230,7 +229,7 @@ impl Admin {
     ) -> anyhow::Result<Outcome> {
         let limit = match request {
             Request::Maintenance(MaintenanceRequest::Defragment | MaintenanceRequest::Snapshot) => {
-                WHOLE_LIMIT
+                FULL_SCAN_LIMIT
             }
             _ => ASK_LIMIT,
         };
@@ -247,24 +246,23 @@ impl Admin {
         Ok(outcome)
     }
 
-    /// Asks until the answer is no error, through one serving voter after the other, at most
-    /// `limit`.
-    /// Fails when no voter answers in time, and at once when the answer would be the same again.
+    /// Retries a request on each serving voter in turn until it succeeds. Fails after `limit`, or immediately on an
+    /// error that a retry would not change.
     pub async fn insist(
         &self,
         purpose: Purpose,
         request: Request,
         limit: Duration,
     ) -> anyhow::Result<Response> {
-        let answer = self
+        let response = self
             .insist_or_find_done(purpose, request, limit, None, |_, _| false)
             .await?;
-        answer.ok_or_else(|| anyhow!("nothing counts as done already"))
+        response.ok_or_else(|| anyhow!("the request was unexpectedly reported as already applied"))
     }
 
-    /// As [`Admin::insist`], but for requests that cannot be made twice: an error that `done`
-    /// knows, after an attempt whose result is unknown, means that this attempt took effect; the
-    /// answer is then `None`. The member `avoid` is not asked.
+    /// Like [`Admin::insist`], for requests that are not idempotent. If an attempt has an unknown outcome and a later
+    /// attempt fails with an error that `done` accepts, the earlier attempt took effect and the result is `None`. The
+    /// member `avoid` is skipped.
     pub async fn insist_or_find_done(
         &self,
         purpose: Purpose,
@@ -274,7 +272,7 @@ impl Admin {
         done: fn(i32, &str) -> bool,
     ) -> anyhow::Result<Option<Response>> {
         let start = Instant::now();
-        let mut last = String::from("every voter is down, paused or behind a cut: heal one first");
+        let mut last = String::from("every voter is down, paused or partitioned: heal one first");
         let mut unknown = false;
         for round in 0.. {
             for member in self.cluster.serving().await {
@@ -286,8 +284,8 @@ impl Admin {
                     Outcome::Error { code, message, .. } if unknown && done(code, &message) => {
                         return Ok(None);
                     }
-                    refused if is_last_word(&request, &refused) => {
-                        bail!("{member} refused: {}", error_text(&refused));
+                    rejected if is_last_word(&request, &rejected) => {
+                        bail!("{member} rejected the request: {}", error_text(&rejected));
                     }
                     failed => {
                         unknown |= class_of(&request, &failed) == Class::Unknown;
@@ -303,9 +301,8 @@ impl Admin {
         bail!("failed for {} s; last: {last}", limit.as_secs())
     }
 
-    /// Waits until a member serves: a voter answers a linearizable read (or refuses it for auth's
-    /// sake, which it does after the read index), a learner answers Status.
-    /// Fails when it does not in time.
+    /// Waits up to `limit` until a member serves requests. A voter must respond to a linearizable read, or reject it
+    /// with an auth error, which happens after the read index is confirmed. A learner must respond to Status.
     pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
         self.poll_until_ready(member, limit).await?;
         self.cluster.mark_served(member).await;
@@ -369,7 +366,7 @@ impl Admin {
                 response: Response::Status(status),
             } => {
                 if status.leader != 0 {
-                    self.led.store(status.leader, Ordering::Relaxed);
+                    self.last_leader.store(status.leader, Ordering::Relaxed);
                 }
                 Some(*status)
             }
@@ -377,8 +374,8 @@ impl Admin {
         })
     }
 
-    /// The leader's name, as the first voter sees it that knows one.
-    /// Fails as [`Admin::ask`]; when nobody knows a leader within `limit`.
+    /// Returns the leader's name according to the first voter that knows a leader. Fails like [`Admin::ask`], or if
+    /// no voter knows a leader within `limit`.
     pub async fn leader(&self, limit: Duration) -> anyhow::Result<String> {
         let start = Instant::now();
         for round in 0.. {
@@ -397,19 +394,19 @@ impl Admin {
         bail!("no leader within {} s", limit.as_secs())
     }
 
-    /// Whom a step means by the leader: where faults leave no majority, which can elect nobody, the last leader.
+    /// Resolves a step's `leader` target. If faults leave no quorum to elect a leader, returns the last known leader.
     pub async fn leader_or_last(&self, limit: Duration) -> anyhow::Result<String> {
         let (serving, voters) = (self.cluster.serving().await, self.cluster.voters().await);
         if 2 * serving.len() <= voters.len() {
-            let led = self.led.load(Ordering::Relaxed);
-            if let Some(name) = self.cluster.name_of(led).await {
+            let last_leader = self.last_leader.load(Ordering::Relaxed);
+            if let Some(name) = self.cluster.name_of(last_leader).await {
                 return Ok(name);
             }
         }
         self.leader(limit).await
     }
 
-    /// Waits until a member's applied index has reached what the furthest voter's was.
+    /// Waits until a member's applied index reaches the highest that another voter had when the wait began.
     pub async fn wait_caught_up(
         &self,
         purpose: Purpose,
@@ -443,17 +440,16 @@ impl Admin {
         unreachable!("the loop ends by return")
     }
 
-    /// Learns member ids from the cluster's own list.
-    /// Fails when no voter lists them in time.
+    /// Learns the member IDs from MemberList. Fails if no voter responds in time.
     pub async fn learn_members(&self, limit: Duration) -> anyhow::Result<()> {
         let request = Request::Cluster(ClusterRequest::List { linearizable: true });
         match self.insist(Purpose::Setup, request, limit).await? {
             Response::Cluster { members, .. } => self.cluster.learn_ids(&members).await,
-            other => bail!("MemberList answered {other:?}"),
+            other => bail!("MemberList returned {other:?}"),
         }
     }
 
-    /// An auth change through any voter.
+    /// Applies an auth change through any voter.
     pub async fn change_auth(
         &self,
         purpose: Purpose,

@@ -74,7 +74,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     output::check(&path, OutputKind::LedgerJournal)?;
     output::check(&args.page, OutputKind::LedgerPage)?;
     let mut journal = Journal::open(path, |outcome| note(&mut runs, outcome))?;
-    let mut shelf = Shelf::new()?;
+    let mut shelf = RunIndex::new()?;
     let mut rows = Vec::new();
     for bug in chosen {
         let Some(scenario) = bug.shown_by() else {
@@ -173,14 +173,14 @@ enum Place {
 }
 
 /// Releases that are installed when they are first asked for.
-struct Shelf {
+struct RunIndex {
     /// What sources may have, oldest first.
     known: Vec<Version>,
     /// None where it could not be installed.
     tried: BTreeMap<Version, Option<Subject>>,
 }
 
-impl Shelf {
+impl RunIndex {
     fn new() -> anyhow::Result<Self> {
         let listing = install::list(&install::Options::from_env()?)?;
         let listed = listing.installable.into_iter().map(|one| one.version);
@@ -362,7 +362,7 @@ mod tests {
             let there = *one != version("3.5.7");
             (one.clone(), there.then(|| subject.clone()))
         });
-        let mut shelf = Shelf {
+        let mut shelf = RunIndex {
             tried: tried.collect(),
             known: known.to_vec(),
         };

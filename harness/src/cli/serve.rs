@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::{runtime, usage};
 use crate::conclusion::Conclusion;
 use crate::console::outln;
-use crate::serve::{Shelf, serve};
+use crate::serve::{RunIndex, serve};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -41,7 +41,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             "{dir} is one run: open its report.html, or name the directory that it lies in"
         )));
     }
-    let shelf = Shelf::new(&args.dir)?;
+    let shelf = RunIndex::new(&args.dir)?;
     runtime()?.block_on(async {
         let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = bound.map_err(|error| match error.kind() {

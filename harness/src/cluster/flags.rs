@@ -7,42 +7,41 @@ use scenarios::plan::ClusterPlan;
 
 use super::tls::MemberFiles;
 
-/// What the harness has chosen for one member.
+/// The values that the harness has chosen for one member.
 pub(super) struct Flags<'a> {
     pub(super) name: &'a str,
     pub(super) data_dir: &'a Path,
     pub(super) client_port: u16,
-    /// The client address that is advertised: the proxy's, where there is one.
+    /// The advertised client port: the proxy's, if there is one.
     pub(super) advertised_client_port: u16,
-    /// Where peers dial: loopback, or its address in a namespace.
+    /// The address that peers dial: loopback, or the member's address in its namespace.
     pub(super) address: Ipv4Addr,
-    /// Where the member really listens for peers.
+    /// The port on which the member actually listens for peers.
     pub(super) peer_port: u16,
     /// `name=url` of every member, this one included.
     pub(super) initial_cluster: &'a str,
-    /// The peer address that is advertised: the proxy's, where there is one.
+    /// The advertised peer port: the proxy's, if there is one.
     pub(super) advertised_peer_port: u16,
     pub(super) existing: bool,
     pub(super) token: &'a str,
     pub(super) tls: Option<&'a MemberFiles>,
     pub(super) auth: bool,
     pub(super) plan: &'a ClusterPlan,
-    /// Flags beside the plan's: of a planted bug, and of this start alone.
+    /// Flags in addition to the plan's: for a planted bug, or for this start only.
     pub(super) further: Vec<&'a str>,
 }
 
-/// Where members listen for clients.
+/// The address on which members listen for clients.
 const CLIENT_HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-/// Makes the list of places that a command may have, and what each is filled with.
+/// Defines the placeholders that a command may use, and the value of each.
 macro_rules! places {
     ($flags:ident; $($name:literal: $value:expr,)*) => {
-        /// Places of a command that are filled for each member; docs/stores.md explains them.
+        /// The placeholders that are filled in for each member. See docs/stores.md.
         pub(super) const PLACEHOLDERS: &[&str] = &[$($name),*];
 
         impl Flags<'_> {
-            /// What a place stands for; nothing where there is none, as the files of TLS where it
-            /// is off.
+            /// Returns a placeholder's value. Empty if it has none, like the TLS files when TLS is off.
             pub(super) fn place(&$flags, name: &str) -> String {
                 match name {
                     $($name => $value.to_string(),)*

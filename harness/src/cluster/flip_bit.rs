@@ -1,4 +1,4 @@
-//! Bits of a member's log that are not what was written, and writes to it that were cut short.
+//! Injects bit flips and torn writes into a member's WAL.
 
 use std::fs;
 use std::ops::Range;
@@ -10,23 +10,26 @@ use scenarios::plan::RecordPart;
 
 use super::{Cluster, find_mut};
 
-/// etcd writes the length of a record before it, in so many bytes. The highest one says how many bytes of padding
-/// come after it.
+/// Size of the length field that precedes each WAL record. Its highest byte encodes the amount of padding after the
+/// record.
 const FRAME: usize = 8;
 
 impl Cluster {
-    /// Flips one bit of a record in the log of a member that is down. Where one bit was flipped before and the
-    /// member has started on that, nothing is flipped back.
+    /// Flips one bit of a WAL record of a member that is down. If the member has since started successfully with a
+    /// flipped bit, that bit is not flipped back.
     pub async fn flip_bit(&self, name: &str, part: RecordPart) -> anyhow::Result<String> {
         let runs = self.runs_on(name).await?;
         let log = {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
             if runs {
-                ensure!(member.damaged, "{name} runs: no bit of its log is flipped");
+                ensure!(
+                    member.damaged,
+                    "{name} is running, so no bit of its WAL can be flipped"
+                );
                 return Ok(format!("{name} runs, and keeps its log"));
             }
-            newest(&member.data_dir().join("member/wal"))?
+            newest_wal(&member.data_dir().join("member/wal"))?
         };
         let file = log.clone();
         let flipped = tokio::task::spawn_blocking(move || flip(&file, part));
@@ -40,16 +43,16 @@ impl Cluster {
     }
 }
 
-/// How much of a file a disk writes at least.
+/// The smallest unit that a disk writes, in bytes.
 const SECTOR: usize = 512;
 
-/// How a log of etcd's begins: with a record that holds a checksum alone.
-const FIRST: [u8; 2] = [8, 4];
+/// The first bytes of a WAL's first record, which is a CRC record.
+const CRC_RECORD_PREFIX: [u8; 2] = [8, 4];
 
-/// A disk writes whole sectors, and etcd distinguishes a torn record from a damaged one by that (`isTornEntry` in its
-/// decoder). So of a write that was cut off within a sector, what that sector got is taken back.
+/// Zeroes the partly written last sector of a torn write. Real disks write whole sectors, and etcd relies on that to
+/// tell a torn record from a corrupt one (`isTornEntry` in its decoder).
 pub(super) fn tear_at_sector(data: &Path) -> anyhow::Result<()> {
-    let Ok(log) = newest(&data.join("member/wal")) else {
+    let Ok(log) = newest_wal(&data.join("member/wal")) else {
         return Ok(());
     };
     if let Some(part) = within_sector(&fs::read(&log)?) {
@@ -59,9 +62,9 @@ pub(super) fn tear_at_sector(data: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the last sector got of a record at the end that was cut off in there.
+/// If the last record is cut off in the middle of its final sector, returns the bytes written to that sector.
 fn within_sector(log: &[u8]) -> Option<Range<usize>> {
-    if log.get(FRAME..FRAME + FIRST.len()) != Some(&FIRST) {
+    if log.get(FRAME..FRAME + CRC_RECORD_PREFIX.len()) != Some(&CRC_RECORD_PREFIX) {
         return None;
     }
     let (start, length) = *records(log).last()?;
@@ -72,24 +75,25 @@ fn within_sector(log: &[u8]) -> Option<Range<usize>> {
     torn.then_some(sector.max(start)..written)
 }
 
-fn newest(dir: &Path) -> anyhow::Result<PathBuf> {
-    let files = fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))?;
-    let files = files.filter_map(|file| Some(file.ok()?.path()));
+fn newest_wal(dir: &Path) -> anyhow::Result<PathBuf> {
+    let files = fs::read_dir(dir)
+        .with_context(|| format!("cannot read {}", dir.display()))?
+        .filter_map(|file| Some(file.ok()?.path()));
     let logs = files.filter(|file| file.extension().is_some_and(|end| end == "wal"));
     logs.max()
-        .with_context(|| format!("there is no log in {}", dir.display()))
+        .with_context(|| format!("there is no WAL file in {}", dir.display()))
 }
 
-/// Flips a bit of the record that a third of all come before: which that was, how many there are, and where in the
-/// file the bit is.
+/// Flips a bit in the record one third of the way into the WAL. Returns the record's index, the number of records and
+/// the bit's byte offset.
 fn flip(log: &Path, part: RecordPart) -> anyhow::Result<(usize, usize, usize)> {
     let mut bytes = fs::read(log)?;
     let records = records(&bytes);
     let record = records.len() / 3;
-    let (start, length) = *records.get(record).context("the log is empty")?;
+    let (start, length) = *records.get(record).context("the WAL is empty")?;
     let at = match part {
         RecordPart::Data => start + FRAME + length / 2,
-        // Four gigabytes more.
+        // Adds 4 GiB to the length.
         RecordPart::Length => start + 4,
     };
     bytes[at] ^= 1;
@@ -97,8 +101,8 @@ fn flip(log: &Path, part: RecordPart) -> anyhow::Result<(usize, usize, usize)> {
     Ok((record, records.len(), at))
 }
 
-/// Where each record begins, and how long it is. Behind them the file is zeros; with a wrong length in it, it is
-/// read as if that were right.
+/// Returns the offset and length of each record, up to the zeros at the end of the file. A corrupted length is taken
+/// at face value.
 fn records(bytes: &[u8]) -> Vec<(usize, usize)> {
     let mut records = Vec::new();
     let mut at = 0;
@@ -125,13 +129,13 @@ mod tests {
     fn a_bit_is_flipped_back_by_the_same_again() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("0-0.wal");
-        // Three records of 5 bytes with 3 of padding, and the zeros that the file was made of.
+        // Three records of 5 bytes with 3 bytes of padding, then preallocated zeros.
         let record = [5, 0, 0, 0, 0, 0, 0, 0x83, 1, 2, 3, 4, 5, 0, 0, 0];
         let whole = [record.repeat(3), vec![0; 100]].concat();
         fs::write(&log, &whole).unwrap();
         for (part, at) in [(RecordPart::Data, 26), (RecordPart::Length, 20)] {
             assert_eq!(
-                flip(&newest(dir.path()).unwrap(), part).unwrap(),
+                flip(&newest_wal(dir.path()).unwrap(), part).unwrap(),
                 (1, 3, at)
             );
             let mut other = whole.clone();
@@ -144,18 +148,18 @@ mod tests {
 
     #[test]
     fn a_record_is_torn_between_sectors_or_not_at_all() {
-        // A checksum, a record of 600 bytes from the 16th on, and zeros.
+        // A CRC record, a 600-byte record at offset 16, and zeros.
         let head = [8, 0, 0, 0, 0, 0, 0, 0, 8, 4, 16, 1, 1, 1, 1, 1];
         let frame = [88, 2, 0, 0, 0, 0, 0, 0];
         let log =
             |data: usize, rest: usize| [&head[..], &frame, &vec![7; data], &vec![0; rest]].concat();
         assert_eq!(within_sector(&log(600, 400)), None, "whole");
-        // Its first sector has 488 bytes of it.
+        // The first sector contains 488 bytes of the record.
         assert_eq!(within_sector(&log(500, 500)), Some(512..524));
         assert_eq!(within_sector(&log(488, 512)), None, "a sector of zeros");
         assert_eq!(within_sector(&log(9, 991)), None, "and again");
         let short = [&head[..], &[9, 0, 0, 0, 0, 0, 0, 0, 7], &[0; 99]].concat();
         assert_eq!(within_sector(&short), Some(16..25));
-        assert_eq!(within_sector(&short[16..]), None, "no log of etcd's");
+        assert_eq!(within_sector(&short[16..]), None, "not an etcd WAL");
     }
 }

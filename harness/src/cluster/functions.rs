@@ -1,4 +1,4 @@
-//! Functions of members' binaries, read once for a check before the run and for the run itself.
+//! Caches the symbol tables of members' binaries, and checks before a run that a plan's faults can be armed.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use failpoints::symbol::{Function, SymbolError, Symbols};
 use scenarios::plan::{Action, Arm, Binding, Edge, Place, Plan};
 
-/// Binaries that are kept: each takes as much memory as the file is large.
+/// Maximum number of cached binaries. Each uses as much memory as the file's size.
 const CACHE_MAX: usize = 2;
 
 struct Cached {
@@ -18,27 +18,27 @@ struct Cached {
 
 static CACHE: Mutex<Vec<Cached>> = Mutex::new(Vec::new());
 
-/// The functions of a binary.
+/// Returns a binary's symbol table.
 pub(super) fn of(binary: &Path) -> Result<Arc<Symbols>, SymbolError> {
     let metadata = std::fs::metadata(binary);
     let modified = metadata.and_then(|metadata| metadata.modified()).ok();
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-    cache.retain(|one| one.path != binary || one.modified == modified);
-    if let Some(one) = cache.iter().find(|one| one.path == binary) {
-        return Ok(one.symbols.clone());
+    cache.retain(|cached| cached.path != binary || cached.modified == modified);
+    if let Some(cached) = cache.iter().find(|cached| cached.path == binary) {
+        return Ok(cached.symbols.clone());
     }
     let symbols = Arc::new(Symbols::open(binary)?);
     cache.truncate(CACHE_MAX - 1);
-    let one = Cached {
+    let cached = Cached {
         path: binary.to_owned(),
         modified,
         symbols: symbols.clone(),
     };
-    cache.insert(0, one);
+    cache.insert(0, cached);
     Ok(symbols)
 }
 
-/// The first of these functions that a binary has.
+/// Finds the first of these functions that the binary contains.
 pub(super) fn first<'s>(
     symbols: &'s Symbols,
     patterns: &[String],
@@ -47,16 +47,16 @@ pub(super) fn first<'s>(
     symbols.find_first(&patterns)
 }
 
-/// Why a step about an armed fault cannot be done.
+/// Why a step that arms or releases a fault cannot be executed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// This store has not got what it takes.
+    /// The store lacks the required function or failpoint.
     Store(String),
-    /// The step, counted from 0, asks for what cannot be.
+    /// The step with this zero-based index is impossible.
     Step(usize, String),
 }
 
-/// Whether a store has a place for every fault that a plan arms, and can let go whom it holds.
+/// Checks that the store supports every fault that the plan arms, and can release every hold that the plan releases.
 pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     let steps = plan.steps.iter().enumerate();
     let arms = || {
@@ -79,7 +79,7 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
                 let armed = arms().filter(|arm| arm.fault == *fault);
                 if let Some(point) = armed.filter_map(at_point).next() {
                     return Err(Unfit::Store(format!(
-                        "{fault:?} holds at the failpoint {point}, which lets nobody go before the time is over"
+                        "{fault:?} sleeps at the failpoint {point}, and a failpoint sleep cannot be released early"
                     )));
                 }
             }
@@ -89,7 +89,7 @@ pub fn check_faults(plan: &Plan, binary: &Path) -> Result<(), Unfit> {
     Ok(())
 }
 
-/// Whether a function has an end to arm a fault at.
+/// Checks that a function armed at its return has a return instruction.
 fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     let Ok(Binding::Place(Place::Symbol {
         symbol,
@@ -110,10 +110,10 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
         Some((function, ends)) if ends.at.is_empty() => {
             let how = match ends.tail_jumps.is_empty() {
                 true => "it never returns",
-                false => "it ends in a jump to another, as wrappers do",
+                false => "it ends in a tail call, as wrappers do",
             };
             Err(format!(
-                "{:?} cannot be armed at the end of {}: {how}; arm it at the entry, or name the function behind it (see gauntlet symbols)",
+                "{:?} cannot be armed at the end of {}: {how}; arm it at the entry, or name the function that it calls (see gauntlet symbols)",
                 arm.fault, function.name
             ))
         }
@@ -125,7 +125,7 @@ fn check_fault(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     let Binding::Place(Place::Symbol { symbol, .. }) = arm.binding(&plan.store)? else {
         return Ok(());
     };
-    // Members may run another binary by then.
+    // After a swap, members may run a different binary.
     if !plan.swaps.is_empty() {
         return Ok(());
     }

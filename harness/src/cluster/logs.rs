@@ -1,4 +1,4 @@
-//! Members' logs: lines that say the member gave up, and the last lines before an end.
+//! Reads members' logs: fatal lines, and the last lines before an exit.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,23 +10,23 @@ use checker::history::LogLine;
 use crate::failure_cause::{UsageText, failure_cause};
 use crate::log_time;
 
-/// Longest line looked at, in bytes.
+/// Longer lines are truncated to this many bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Lines of a process's log in which it says that it refuses a flag.
-const REFUSED_WITHIN: usize = 20;
+/// A process reports a rejected flag within this many lines of its log.
+const FLAG_ERROR_LINES: usize = 20;
 
-/// Fatal lines kept of a process, and of all of a member.
+/// Maximum number of fatal lines kept per process, and per member.
 const FATAL_LINES_MAX: usize = 20;
 const ALL_FATAL_LINES_MAX: usize = 200;
 
-/// How Go's race detector begins.
+/// The first line of a report by Go's race detector.
 const RACE: &str = "WARNING: DATA RACE";
 
-/// A log that is being written, read from some place on.
+/// Follows a growing log file from a given offset.
 pub struct LogTail {
     file: File,
-    /// The line that is not whole yet.
+    /// The incomplete last line.
     partial: Vec<u8>,
 }
 
@@ -40,7 +40,7 @@ impl LogTail {
         })
     }
 
-    /// Looks at every line that has been finished since the last look.
+    /// Calls `look` for each line that was completed since the last call.
     pub fn each_line(&mut self, mut look: impl FnMut(&str)) -> anyhow::Result<()> {
         let mut chunk = [0; 16 << 10];
         loop {
@@ -60,7 +60,7 @@ impl LogTail {
         }
     }
 
-    /// Whether one of those lines contains this text.
+    /// Whether any new line contains `text`.
     pub fn finds(&mut self, text: &str) -> anyhow::Result<bool> {
         let mut found = false;
         self.each_line(|line| found |= line.contains(text))?;
@@ -68,9 +68,8 @@ impl LogTail {
     }
 }
 
-/// Whether a line of a log says fatal or panic, or that Go's race detector found something. Both of
-/// etcd's loggers and Go's own runtime are known: `"level":"fatal"`, `F | …`, `panic: …`,
-/// `fatal error: …`.
+/// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
+/// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
 pub(super) fn is_fatal(line: &str) -> bool {
     line.starts_with("panic:")
         || line.starts_with("fatal error:")
@@ -84,61 +83,64 @@ pub(super) fn is_fatal(line: &str) -> bool {
 }
 
 /// The part of a log that one process wrote.
-pub(super) struct Life {
-    /// Where it begins, in bytes; it goes on to that of the next.
+pub(super) struct LogSegment {
+    /// The byte offset at which it starts. It ends where the next process's part starts.
     pub(super) from: u64,
     pub(super) pid: u32,
     pub(super) started: u64,
     pub(super) ended: u64,
 }
 
-/// The fatal lines of a member's log, of a run that began at this wall time. A line without a time was written after
-/// the one before that has one, and before the next.
+/// Returns the fatal lines of a member's log, given the run's start time. A line without a timestamp is bounded by
+/// the timestamps before and after it.
 pub(super) fn fatal_lines(
     path: &Path,
     member: &str,
     started_unix_ns: u64,
-    lives: &[Life],
+    segments: &[LogSegment],
 ) -> std::io::Result<Vec<LogLine>> {
     let mut found: Vec<LogLine> = Vec::new();
-    let mut lives = lives.iter().peekable();
-    let Some(mut life) = lives.next() else {
+    let mut segments = segments.iter().peekable();
+    let Some(mut segment) = segments.next() else {
         return Ok(found);
     };
-    let (mut of_life, mut untimed) = (0, 0);
-    let (mut before, mut zone) = (life.started, None);
+    let (mut segment_start, mut untimed) = (0, 0);
+    let (mut before, mut zone) = (segment.started, None);
     let mut at = 0;
     for line in BufReader::new(File::open(path)?).split(b'\n') {
         let line = line?;
-        while let Some(next) = lives.next_if(|next| next.from <= at) {
-            life = next;
-            (of_life, untimed) = (found.len(), found.len());
-            (before, zone) = (life.started, None);
+        while let Some(next) = segments.next_if(|next| next.from <= at) {
+            segment = next;
+            (segment_start, untimed) = (found.len(), found.len());
+            (before, zone) = (segment.started, None);
         }
         at += line.len() as u64 + 1;
         let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned();
         let then = log_time::of(&line).map(|stamp| {
-            let start = started_unix_ns + life.started;
-            let zone = match stamp.local {
-                true => *zone.get_or_insert_with(|| zone_of(stamp.unix_ns, start)),
-                false => 0,
+            let start = started_unix_ns + segment.started;
+            let zone = if stamp.local {
+                *zone.get_or_insert_with(|| zone_of(stamp.unix_ns, start))
+            } else {
+                0
             };
-            let then = stamp.unix_ns.saturating_add_signed(-zone);
-            let then = then.saturating_sub(started_unix_ns);
-            then.clamp(life.started, life.ended.max(life.started))
+            let then = stamp
+                .unix_ns
+                .saturating_add_signed(-zone)
+                .saturating_sub(started_unix_ns);
+            then.clamp(segment.started, segment.ended.max(segment.started))
         });
         if let Some(then) = then {
             let later = found[untimed..].iter_mut();
             later
-                .filter(|one| one.since.is_some())
-                .for_each(|one| one.at = then);
+                .filter(|fatal| fatal.since.is_some())
+                .for_each(|fatal| fatal.at = then);
             (before, untimed) = (then, found.len());
         }
-        if is_fatal(&line) && found.len() < of_life + FATAL_LINES_MAX {
+        if is_fatal(&line) && found.len() < segment_start + FATAL_LINES_MAX {
             found.push(LogLine {
-                at: then.unwrap_or(life.ended),
+                at: then.unwrap_or(segment.ended),
                 since: then.is_none().then_some(before),
-                pid: Some(life.pid),
+                pid: Some(segment.pid),
                 member: member.to_owned(),
                 line,
             });
@@ -150,7 +152,7 @@ pub(super) fn fatal_lines(
     Ok(found)
 }
 
-/// By how much local time is ahead where something was written at `local` just after `start`: quarters of an hour.
+/// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.
 fn zone_of(local: u64, start: u64) -> i64 {
     const QUARTER_NS: i64 = 900_000_000_000;
     let ahead = i64::try_from(i128::from(local) - i128::from(start)).unwrap_or(0);
@@ -164,16 +166,16 @@ pub(super) fn last_words(path: &Path, from: u64, max: usize) -> Vec<String> {
         let mut log = File::open(path)?;
         log.seek(SeekFrom::Start(from))?;
         let (mut fatal, mut last) = (Vec::new(), VecDeque::new());
-        let mut goes_on = false;
+        let mut in_fatal_block = false;
         let mut usage = UsageText::default();
         for line in BufReader::new(log).split(b'\n') {
             let line = line?;
             let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]);
             let is_last = is_fatal(&line) && !line.starts_with(RACE);
-            if is_last && !goes_on {
+            if is_last && !in_fatal_block {
                 fatal.clear();
             }
-            goes_on = is_last;
+            in_fatal_block = is_last;
             if (is_last || !fatal.is_empty()) && fatal.len() < max {
                 fatal.push(line.clone().into_owned());
             }
@@ -202,13 +204,13 @@ pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
     read().unwrap_or_default()
 }
 
-/// What a process whose log begins at `from` says of one of these flags, if it ended because of it. etcd
-/// writes that first, or as its last line, by its logger.
+/// Returns the error message if the process whose log starts at `from` exited because of one of `flags`. etcd prints
+/// it either first, or last through its logger.
 pub(super) fn refused_flag(path: &Path, from: u64, flags: &[String]) -> Option<String> {
     let mut log = File::open(path).ok()?;
     log.seek(SeekFrom::Start(from)).ok()?;
     let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
-    let refused = lines.take(REFUSED_WITHIN).find_map(|line| {
+    let rejected = lines.take(FLAG_ERROR_LINES).find_map(|line| {
         let line = String::from_utf8_lossy(&line).into_owned();
         if line.starts_with("flag provided but") || line.starts_with("invalid value ") {
             return Some(line);
@@ -216,9 +218,13 @@ pub(super) fn refused_flag(path: &Path, from: u64, flags: &[String]) -> Option<S
         let (_, why) = line.split_once(r#""msg":"failed to verify flags","error":""#)?;
         Some(why.trim_end_matches("\"}").replace("\\\"", "\""))
     })?;
-    let names = flags.iter().filter_map(|flag| flag.split('=').next());
-    let mut names = names.map(|name| name.trim_start_matches('-'));
-    names.any(|name| refused.contains(name)).then_some(refused)
+    let mut names = flags
+        .iter()
+        .filter_map(|flag| flag.split('=').next())
+        .map(|name| name.trim_start_matches('-'));
+    names
+        .any(|name| rejected.contains(name))
+        .then_some(rejected)
 }
 
 #[cfg(test)]
@@ -264,14 +270,17 @@ mod tests {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         log.write_all(b"of before\nflag provided but not defined: -foo\nUsage:\n")
             .unwrap();
-        let refused = |from, flags: &[&str]| {
+        let rejected = |from, flags: &[&str]| {
             let flags: Vec<_> = flags.iter().map(|flag| (*flag).to_owned()).collect();
             refused_flag(log.path(), from, &flags)
         };
         let refusal = "flag provided but not defined: -foo";
-        assert_eq!(refused(10, &["--bar", "--foo=1"]).as_deref(), Some(refusal));
-        assert_eq!(refused(10, &["--bar"]), None);
-        assert_eq!(refused(46, &["--foo=1"]), None);
+        assert_eq!(
+            rejected(10, &["--bar", "--foo=1"]).as_deref(),
+            Some(refusal)
+        );
+        assert_eq!(rejected(10, &["--bar"]), None);
+        assert_eq!(rejected(46, &["--foo=1"]), None);
         log.write_all(
             br#"{"level":"warn","msg":"failed to verify flags","error":"unknown mode \"x\" of foo"}"#,
         )
@@ -291,15 +300,15 @@ mod tests {
                       panic: four\n\
                       {\"level\":\"fatal\",\"ts\":\"1970-01-01T00:00:23.000Z\"}\n";
         std::fs::write(&path, [first, second].concat()).unwrap();
-        let life = |from: &str, pid, started: u64, ended: u64| Life {
+        let segment = |from: &str, pid, started: u64, ended: u64| LogSegment {
             from: from.len() as u64,
             pid,
             started: started * 1_000_000_000,
             ended: ended * 1_000_000_000,
         };
-        // The run began 10 s into 1970, two hours west of its log.
-        let lives = [life("", 1, 0, 5), life(first, 2, 10, 15)];
-        let found = fatal_lines(&path, "m1", 10_000_000_000, &lives).unwrap();
+        // The run began 10 s after the epoch, and the log's local time is UTC+2.
+        let segments = [segment("", 1, 0, 5), segment(first, 2, 10, 15)];
+        let found = fatal_lines(&path, "m1", 10_000_000_000, &segments).unwrap();
         let seconds = |ns| ns / 1_000_000_000;
         let found: Vec<_> = found
             .iter()
@@ -325,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn last_words_begin_with_why() {
+    fn the_last_lines_start_with_the_cause() {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         let panic = "panic: runtime error: index out of range\n\ngoroutine 1 [running]:\n";
         let text = format!("panic: of before\nfine\n{{\"level\":\"panic\"}}\n{panic}a\nb\nc\nd\n");

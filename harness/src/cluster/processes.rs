@@ -302,7 +302,7 @@ impl Cluster {
         };
         let clock = self.inner.recorder.clock();
         for (member, log, processes) in logs {
-            let lives = processes.iter().map(|(from, doings)| logs::Life {
+            let lives = processes.iter().map(|(from, doings)| logs::LogSegment {
                 from: *from,
                 pid: doings.pid,
                 started: clock.at(doings.started),

@@ -1,4 +1,4 @@
-//! Members' binaries: which release each runs, and runs next.
+//! Tracks which binary each member runs, and swaps it for the next start.
 
 use anyhow::Context as _;
 use semver::Version;
@@ -6,7 +6,7 @@ use semver::Version;
 use super::{Cluster, Program, find_mut};
 
 impl Cluster {
-    /// The member's next start uses this binary.
+    /// Makes the member use this store's binary from its next start.
     pub async fn swap(&self, name: &str, store: &str) -> anyhow::Result<String> {
         let program = self.program(store)?;
         let mut members = self.inner.members.lock().await;
@@ -19,12 +19,12 @@ impl Cluster {
         program.with_context(|| format!("{store} is not among the plan's swaps"))
     }
 
-    /// The release of a store that members are swapped to.
+    /// The release of a store that members can be swapped to.
     pub fn release_of(&self, store: &str) -> anyhow::Result<Version> {
         self.program(store)?.release()
     }
 
-    /// The oldest release that members are to run from their next start on.
+    /// The oldest release that any member will run after its next start.
     pub async fn release(&self) -> anyhow::Result<Version> {
         let members = self.inner.members.lock().await;
         let present = members.values().filter(|m| m.is_present());
@@ -36,6 +36,6 @@ impl Cluster {
 impl Program {
     fn release(&self) -> anyhow::Result<Version> {
         let release = self.version.parse();
-        release.with_context(|| format!("{} is of no known release", self.binary.display()))
+        release.with_context(|| format!("the etcd version of {} is unknown", self.binary.display()))
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the members that the machine gives too little processor time: their slowness proves nothing.
+//! Detects members that are starved of CPU time, whose slowness therefore proves nothing.
 
 use std::time::{Duration, Instant};
 
@@ -6,11 +6,11 @@ use failpoints::process::Handle;
 
 use super::Cluster;
 
-/// The share of the time that the threads of a starved member wait for a processor, in sum. At ten runnable threads
-/// for each core, an idle etcd waits for 0.35 to 0.6 of it, and one that has work for more than 0.9.
+/// A member is starved if its threads, in total, wait for a CPU for more than this fraction of the time. With ten
+/// runnable threads per core, the fraction is 0.35 to 0.6 for an idle etcd and above 0.9 for a busy one.
 const STARVED: f64 = 0.75;
 
-/// How long each member had waited for a processor at one moment.
+/// A snapshot of each member's total time spent waiting for a CPU.
 pub(crate) struct Waits {
     at: Instant,
     members: Vec<(String, Handle, Duration)>,
@@ -33,7 +33,7 @@ impl Cluster {
 }
 
 impl Waits {
-    /// The members that have been starved since.
+    /// The members that have been starved since this snapshot.
     pub(crate) fn starved(&self) -> Vec<String> {
         let most = self.at.elapsed().mul_f64(STARVED);
         let starved = self.members.iter().filter(|(_, process, before)| {

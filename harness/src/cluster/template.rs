@@ -7,48 +7,48 @@ use semver::Version;
 use super::flags::{Flags, PLACEHOLDERS};
 use crate::install::{FlagSet, Spelling};
 
-/// The place that stands for all flags that an etcd would get.
+/// The placeholder for all the flags that etcd would be passed.
 const ETCD_FLAGS: &str = "{etcd_flags}";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
-    /// The executable, by an absolute path.
+    /// The absolute path of the executable.
     pub binary: PathBuf,
-    /// How it gets to know what it is.
+    /// The template of its command-line arguments.
     pub arguments: Template,
-    /// The version of etcd that it states, or behaves as; empty where that is not known.
+    /// The etcd version that it reports or imitates. Empty if unknown.
     pub version: String,
 }
 
-/// A command's arguments. Text in braces is a place that is filled for each member; `{{` and `}}` are
-/// braces.
+/// A command's arguments. A name in braces is a placeholder that is filled in for each member. `{{` and `}}` are
+/// literal braces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template(Vec<Word>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Word {
-    /// A word of the user's.
+    /// An argument that the user wrote.
     Own(Vec<Piece>),
-    /// One of etcd's flags, left out where nothing fills it.
+    /// An etcd flag, omitted if its value is empty.
     Flag(Vec<Piece>),
-    /// The plan's flags as the store spells them, and those of a single start.
-    Given(FlagSet),
+    /// The plan's flags as the store spells them, followed by the flags for this start only.
+    PlanFlags(FlagSet),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    Place(&'static str),
+    Placeholder(&'static str),
 }
 
-/// Why a command is no template.
+/// Why a command is not a valid template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// It names a place that there is not.
+    /// It uses an unknown placeholder.
     #[error("unknown placeholder {{{name}}}; allowed: {}", allowed())]
     Unknown { name: String },
-    /// It does not use what every store has to be given.
-    #[error("the command has no {0}: every member has its own, so it must be given")]
+    /// It lacks a required placeholder.
+    #[error("the command has no {0}: it is required, because each member has its own")]
     Missing(&'static str),
     /// Braces or quotes do not match.
     #[error("{0}")]
@@ -56,22 +56,25 @@ pub enum TemplateError {
 }
 
 fn allowed() -> String {
-    let places = PLACEHOLDERS.iter().map(|name| format!("{{{name}}}"));
-    let places: Vec<_> = places.chain([ETCD_FLAGS.to_owned()]).collect();
+    let places: Vec<_> = PLACEHOLDERS
+        .iter()
+        .map(|name| format!("{{{name}}}"))
+        .chain([ETCD_FLAGS.to_owned()])
+        .collect();
     places.join(", ")
 }
 
 impl Template {
-    /// Reads a command as a shell would split it, and gives its program and its arguments. Where it
-    /// asks for etcd's flags it gets those of this release.
+    /// Splits a command as a shell would, and returns its program and arguments. `{etcd_flags}` expands to the flags
+    /// of `release`.
     pub fn parse(command: &str, release: &Version) -> Result<(String, Self), TemplateError> {
         Self::with_flags(command, &FlagSet::of_release(release))
     }
 
-    /// As [`Template::parse`], for a store with these flags.
+    /// Like [`Template::parse`], for a store with these flags.
     pub fn with_flags(command: &str, flags: &FlagSet) -> Result<(String, Self), TemplateError> {
         let words = shlex::split(command)
-            .ok_or_else(|| TemplateError::Syntax("a quote of the command is not closed".into()))?;
+            .ok_or_else(|| TemplateError::Syntax("the command has an unclosed quote".into()))?;
         let (program, words) = words
             .split_first()
             .ok_or_else(|| TemplateError::Syntax("the command is empty".into()))?;
@@ -81,7 +84,7 @@ impl Template {
                 for flag in flags.harness_flags() {
                     template.0.push(Word::Flag(pieces(flag)?));
                 }
-                template.0.push(Word::Given(flags.clone()));
+                template.0.push(Word::PlanFlags(flags.clone()));
             } else {
                 template.0.push(Word::Own(pieces(word)?));
             }
@@ -95,25 +98,25 @@ impl Template {
         Ok((program.clone(), template))
     }
 
-    /// Whether it asks for this.
+    /// Whether the template uses this placeholder.
     pub fn uses(&self, place: &str) -> bool {
         self.0.iter().any(|word| match word {
             Word::Own(pieces) | Word::Flag(pieces) => pieces
                 .iter()
-                .any(|piece| matches!(piece, Piece::Place(name) if *name == place)),
-            Word::Given(_) => false,
+                .any(|piece| matches!(piece, Piece::Placeholder(name) if *name == place)),
+            Word::PlanFlags(_) => false,
         })
     }
 
-    /// Whether a member can be given any flag of etcd's.
+    /// Whether arbitrary etcd flags can be passed to a member.
     pub fn takes_etcd_flags(&self) -> bool {
         self.flag_set().is_some()
     }
 
-    /// The store's flags, if it takes those of etcd.
+    /// The store's flags, if it accepts etcd's flags.
     pub fn flag_set(&self) -> Option<&FlagSet> {
         self.0.iter().find_map(|word| match word {
-            Word::Given(flags) => Some(flags),
+            Word::PlanFlags(flags) => Some(flags),
             Word::Own(_) | Word::Flag(_) => None,
         })
     }
@@ -122,7 +125,7 @@ impl Template {
         let fill = |pieces: &[Piece]| {
             let filled = pieces.iter().map(|piece| match piece {
                 Piece::Text(text) => text.clone(),
-                Piece::Place(name) => member.place(name),
+                Piece::Placeholder(name) => member.place(name),
             });
             filled.collect::<String>()
         };
@@ -134,7 +137,7 @@ impl Template {
                     let flag = fill(pieces);
                     args.extend((!flag.ends_with('=')).then_some(flag));
                 }
-                Word::Given(flags) => {
+                Word::PlanFlags(flags) => {
                     for flag in &member.plan.flags {
                         match flags.spell(flag) {
                             Spelling::Accepted(spelling) => args.push(spelling),
@@ -168,13 +171,13 @@ fn pieces(word: &str) -> Result<Vec<Piece>, TemplateError> {
             Some(parts) if brace == "{" => parts,
             _ => {
                 let what = format!(
-                    "a {brace} of {word:?} is alone; write {brace}{brace} for the character"
+                    "unmatched {brace} in {word:?}; write {brace}{brace} for a literal brace"
                 );
                 return Err(TemplateError::Syntax(what));
             }
         };
         if word.contains(ETCD_FLAGS) {
-            let what = format!("{ETCD_FLAGS} is a word of its own, not a part of {word:?}");
+            let what = format!("{ETCD_FLAGS} must be a separate argument, not part of {word:?}");
             return Err(TemplateError::Syntax(what));
         }
         let known = PLACEHOLDERS.iter().find(|known| **known == name);
@@ -184,7 +187,7 @@ fn pieces(word: &str) -> Result<Vec<Piece>, TemplateError> {
         if !text.is_empty() {
             pieces.push(Piece::Text(std::mem::take(&mut text)));
         }
-        pieces.push(Piece::Place(known));
+        pieces.push(Piece::Placeholder(known));
         rest = after;
     }
     text.push_str(rest);
@@ -290,7 +293,7 @@ mod tests {
         ));
         assert!(has(&args, "--max-snapshots"));
         assert!(!has(&args, "--bcrypt-cost") && !has(&args, "--cert-file"));
-        // What the user gives comes last, and so counts.
+        // The user's flags come last, so they take precedence.
         assert_eq!(
             args.last().unwrap(),
             "--experimental-compaction-batch-limit=1"
@@ -315,10 +318,10 @@ mod tests {
         assert!(refusal("foo {data}").contains("{data}; allowed: {name}, {data_dir}"));
         assert!(refusal("foo {client_url}").contains("no {data_dir}"));
         assert!(refusal("foo {data_dir}").contains("no {client_url} or {client_port}"));
-        assert!(refusal("foo {data_dir").contains("alone"));
-        assert!(refusal("foo data_dir}").contains("alone"));
+        assert!(refusal("foo {data_dir").contains("unmatched"));
+        assert!(refusal("foo data_dir}").contains("unmatched"));
         assert!(refusal("foo 'x").contains("quote"));
         assert!(refusal("").contains("empty"));
-        assert!(refusal("foo --all={etcd_flags}").contains("word of its own"));
+        assert!(refusal("foo --all={etcd_flags}").contains("separate argument"));
     }
 }

@@ -1,4 +1,4 @@
-//! Certificates of one run: an authority of its own, one certificate for all members.
+//! Generates a run's certificates: a private CA, and one certificate shared by all members.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,12 +17,12 @@ pub(super) struct MemberFiles {
     pub(super) cert: PathBuf,
     pub(super) key: PathBuf,
     pub(super) ca_pem: String,
-    /// What clients show, where members ask for it.
+    /// Client certificates, if members require them.
     pub(super) identities: Arc<Identities>,
 }
 
-/// What flags of a scenario call the authority's certificate and the members' keys: members find them where they
-/// are started. The second and third pair are there for tokens alone.
+/// The file names by which a scenario's flags refer to the CA certificate and the members' keys, relative to a
+/// member's working directory. The Ed25519 and RSA pairs are only for signing auth tokens.
 const AUTHORITY: &str = "authority";
 const KEYS: [&str; 6] = [
     "key",
@@ -33,29 +33,30 @@ const KEYS: [&str; 6] = [
     "rsa-public-key",
 ];
 
-/// The same in every run, and known to all: nothing here makes such keys.
+/// A fixed, publicly known key pair, because gauntlet cannot generate RSA keys.
 const RSA: [&str; 2] = [
     include_str!("known-to-all/rsa-key"),
     include_str!("known-to-all/rsa-public-key"),
 ];
 
 impl MemberFiles {
-    /// Puts them into a member's directory, if they are not there.
+    /// Links the files into a member's directory, unless they are already there.
     pub(super) fn show(&self, member: &Path) -> anyhow::Result<()> {
         let keys = KEYS.map(|name| (name, self.key.with_file_name(name)));
         for (name, file) in [(AUTHORITY, self.ca.clone())].into_iter().chain(keys) {
             let link = member.join(name);
             if !link.exists() {
                 std::os::unix::fs::symlink(&file, &link)
-                    .with_context(|| format!("cannot make {}", link.display()))?;
+                    .with_context(|| format!("cannot create {}", link.display()))?;
             }
         }
         Ok(())
     }
 }
 
-/// Makes an authority and a certificate for `localhost`, `127.0.0.1` and these addresses, good for server and client
-/// use (peers are both), and writes them to `dir`. Each of these users gets a certificate with the user's name.
+/// Generates a CA and a certificate for `localhost`, `127.0.0.1` and `addresses`, and writes them to `dir`. The
+/// certificate is valid for both server and client use, since peers are both. Each of `users` gets a client
+/// certificate with the user's name.
 pub(super) fn make(
     dir: &Path,
     addresses: &[String],

@@ -1,4 +1,4 @@
-//! Compares members of one cluster: row by row, and each with the log.
+//! Compares the members of one cluster with each other, row by row, and with a replay of the WAL.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,23 @@ use reports::inspection::{Inspection, Key, Since, Verdict, Wrong};
 use super::known::branch;
 use super::replay::{self, Replay};
 
-/// Keys that are listed.
+/// Maximum number of differing keys that are listed.
 pub(super) const KEYS_MAX: usize = 100_000;
-/// Rows of a member that are held in memory to compare its keys; larger ones are compared row by row.
+/// Maximum number of a member's rows to load for a comparison by key. Larger databases are only compared row by row.
 const ROWS_MAX: usize = 4_000_000;
-/// Characters of a value that are shown.
+/// Maximum number of characters shown of a value.
 const VALUE_MAX: usize = 200;
 
-/// A member's newest keys.
+/// The latest version of each of a member's keys.
 #[derive(Clone)]
-struct Content {
+struct MemberContents {
     revision: i64,
-    /// What it holds, or will hold once it was started.
+    /// The member's keys now or, after a replay, once it has been started.
     store: Store,
 }
 
-impl Content {
-    /// None where there is too much to hold.
+impl MemberContents {
+    /// Returns `None` if the database is too large to load.
     fn of(member: &Member) -> Result<Option<Self>, Error> {
         let mut live: BTreeMap<Bytes, KeyValue> = BTreeMap::new();
         let mut revision = 1;
@@ -60,7 +60,7 @@ impl Content {
     }
 }
 
-/// Compares members that can be read, and says of each what is wrong with it.
+/// Compares the readable members, and records in `found` what is wrong with each.
 pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> Result<(), Error> {
     let rows = datadir::compare(members.iter().map(|(_, member)| *member))?;
     for ((at, _), revision) in members.iter().zip(&rows.revisions) {
@@ -71,17 +71,17 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
     if let Some(index) = diverged_at {
         found.split = true;
         found.missing.push(format!(
-            "Their logs have different entries at {index}, though both were agreed on: acknowledged writes were replaced, and some are on one side alone."
+            "Their WALs have different committed entries at index {index}: acknowledged writes were overwritten, and some exist on only one side."
         ));
     }
     // etcd #18667
     let branches = members.iter().filter_map(|(_, member)| branch(member));
-    let minds_reads = branches.min().is_some_and(|branch| branch >= (3, 7));
-    // One log for all, or each by its own where those are of different histories.
+    let checks_reads = branches.min().is_some_and(|branch| branch >= (3, 7));
+    // Replay one WAL for all members or, if their WALs diverge, each member's own.
     let replays: Vec<_> = match diverged_at {
-        None => vec![Replay::of(logs().flatten(), minds_reads)],
+        None => vec![Replay::of(logs().flatten(), checks_reads)],
         Some(_) => {
-            let own = logs().map(|log| Replay::of(log.into_iter(), minds_reads));
+            let own = logs().map(|log| Replay::of(log.into_iter(), checks_reads));
             own.collect()
         }
     };
@@ -89,7 +89,7 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
     let mut contents = vec![None; members.len()];
     if replays.iter().any(Result::is_ok) || rows.differ() {
         for (content, (_, member)) in contents.iter_mut().zip(members) {
-            *content = Content::of(member)?;
+            *content = MemberContents::of(member)?;
         }
     }
     found.verdict = Verdict::Same;
@@ -102,7 +102,7 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
         }
     }
     found.replayed = wrong.len();
-    // Where all are wrong alike, it is the model.
+    // If all members differ from the replay in the same way, the model is at fault.
     let alike = wrong.iter().all(|(_, wrong)| wrong.is_some()) && !rows.differ();
     if alike && members.len() > 1 {
         return Ok(());
@@ -113,7 +113,7 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
     }
     if let (Err(why), true) = (replay_of(0), rows.differ()) {
         let majority = match contents.iter().flatten().collect::<Vec<_>>() {
-            // What they hold now counts for more than what they held once.
+            // Current contents matter more than old revisions.
             all if all.len() == members.len() => majority(&all),
             _ => rows.majority(),
         };
@@ -132,24 +132,27 @@ pub(super) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> R
             None => replay_of(0).ok().map(Replay::truth),
             Some(_) => None,
         };
-        let stores = contents.iter().map(|one| Some(&one.as_ref()?.store));
+        let stores = contents
+            .iter()
+            .map(|content| Some(&content.as_ref()?.store));
         list_keys(found, members, &stores.collect::<Vec<_>>(), truth);
     }
     Ok(())
 }
 
-/// The places of those that hold the same, if they are most.
-fn majority(contents: &[&Content]) -> Option<Vec<usize>> {
+/// Returns the indexes of the members that form a majority with equal contents, if there is one.
+fn majority(contents: &[&MemberContents]) -> Option<Vec<usize>> {
     let places = 0..contents.len();
-    let like = |one: usize| {
-        let alike = |place: &usize| replay::same(&contents[*place].store, &contents[one].store);
+    let like = |candidate: usize| {
+        let alike =
+            |place: &usize| replay::same(&contents[*place].store, &contents[candidate].store);
         places.clone().filter(alike).collect::<Vec<_>>()
     };
     let mut groups = places.clone().map(like);
     groups.find(|group| 2 * group.len() > contents.len())
 }
 
-/// Where no log can say who is right, those are that agree, if they are most.
+/// Marks the members outside the majority as faulty. Used when the WAL cannot decide.
 fn by_majority(
     found: &mut Inspection,
     members: &[(usize, &Member)],
@@ -157,7 +160,7 @@ fn by_majority(
     why: &str,
 ) {
     let Some(majority) = majority else {
-        let why = format!("No two members agree, and the log cannot decide: {why}.");
+        let why = format!("No two members agree, and the WAL cannot decide: {why}.");
         return found.missing.push(why);
     };
     for (place, (at, _)) in members.iter().enumerate() {
@@ -168,7 +171,7 @@ fn by_majority(
     }
 }
 
-/// Lists the keys whose values differ, as members will have them.
+/// Lists the keys that will differ between members after they are started.
 fn list_keys(
     found: &mut Inspection,
     members: &[(usize, &Member)],
@@ -188,7 +191,7 @@ fn list_keys(
             .iter()
             .map(|store| store.as_ref().and_then(of))
             .collect();
-        if held.iter().all(|one| *one == held[0]) {
+        if held.iter().all(|kv| *kv == held[0]) {
             continue;
         }
         found.keys_differ += 1;
@@ -207,7 +210,7 @@ fn list_keys(
             values,
         });
     }
-    // What differs in value says more than what differs in its revision.
+    // List differences in value before differences only in revision.
     found.keys.sort_by_key(|key| {
         key.values
             .iter()
@@ -216,7 +219,7 @@ fn list_keys(
     });
 }
 
-/// A value as it is shown beside others: where all are equal, their revisions say what differs.
+/// Formats a value for comparison. If all members have the same value, adds the revision and version.
 pub(super) fn shown_value<'v>(
     value: &Bytes,
     revision: i64,
@@ -224,13 +227,14 @@ pub(super) fn shown_value<'v>(
     mut others: impl Iterator<Item = &'v [u8]>,
 ) -> String {
     let text: String = value.to_string().chars().take(VALUE_MAX).collect();
-    match others.all(|other| other == value.as_slice()) {
-        true => format!("{text} (revision {revision}, version {version})"),
-        false => text,
+    if others.all(|other| other == value.as_slice()) {
+        format!("{text} (revision {revision}, version {version})")
+    } else {
+        text
     }
 }
 
-/// The first entry that was agreed on and that two logs have otherwise.
+/// Returns the index of the first committed entry that differs between two WALs.
 fn split(members: &[(usize, &Member)]) -> Option<u64> {
     let logs: Vec<&Log> = members
         .iter()
@@ -239,10 +243,10 @@ fn split(members: &[(usize, &Member)]) -> Option<u64> {
     let pairs = logs
         .iter()
         .enumerate()
-        .flat_map(|(n, one)| logs[n + 1..].iter().map(move |other| (*one, *other)));
-    let differ = |(one, other): (&Log, &Log)| {
-        let agreed = one.commit.min(other.commit);
-        let mut common = one.entries.range(..=agreed);
+        .flat_map(|(n, log)| logs[n + 1..].iter().map(move |other| (*log, *other)));
+    let differ = |(log, other): (&Log, &Log)| {
+        let committed = log.commit.min(other.commit);
+        let mut common = log.entries.range(..=committed);
         common.find_map(|(index, entry)| {
             let beside = other.entries.get(index)?;
             (beside != entry).then_some(*index)

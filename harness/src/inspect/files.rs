@@ -8,25 +8,25 @@ use checker::history::{is_tar, plain};
 use datadir::{Database, Error};
 use tempfile::TempDir;
 
-/// How deep members are looked for below a directory.
-const DEPTH: usize = 8;
+/// Maximum depth at which members are searched for below a directory.
+const MAX_DEPTH: usize = 8;
 
-/// A member's files.
+/// The location of one member's files.
 #[derive(Clone, Debug)]
-pub(super) struct Given {
-    /// What the user calls it: its path, or the archive's with the path in it.
+pub(super) struct MemberPath {
+    /// The path shown to the user. For an archive, the archive's path joined with the path inside it.
     pub(super) shown: PathBuf,
     pub(super) path: PathBuf,
 }
 
-/// Members' files, and where archives were unpacked for as long as they are read.
+/// The members' files. Also keeps unpacked archives alive while they are read.
 pub(super) struct Files {
-    pub(super) members: Vec<Given>,
+    pub(super) members: Vec<MemberPath>,
     _unpacked: Vec<TempDir>,
 }
 
 impl Files {
-    /// Fails where something is neither a file of etcd's nor an archive or a directory with some.
+    /// Fails if a path is not an etcd file, or an archive or directory that contains some.
     pub(super) fn find(paths: &[PathBuf]) -> Result<Self, Error> {
         let mut found = Self {
             members: Vec::new(),
@@ -34,13 +34,13 @@ impl Files {
         };
         for path in paths {
             if path.is_dir() {
-                found.below(path, path)?;
+                found.add_dir(path, path)?;
             } else if is_archive(path) {
                 let dir = unpack(path)?;
-                found.below(dir.path(), path)?;
+                found.add_dir(dir.path(), path)?;
                 found._unpacked.push(dir);
             } else {
-                found.members.push(Given {
+                found.members.push(MemberPath {
                     shown: path.clone(),
                     path: path.clone(),
                 });
@@ -49,30 +49,31 @@ impl Files {
         Ok(found)
     }
 
-    /// Takes a directory as it is where it is a member's, and else all members below it.
-    fn below(&mut self, dir: &Path, shown: &Path) -> Result<(), Error> {
+    /// Adds `dir` if it is a member's data directory, and otherwise all members below it.
+    fn add_dir(&mut self, dir: &Path, shown: &Path) -> Result<(), Error> {
         let mut databases = Vec::new();
         if !datadir::is_member(dir) {
-            search(dir, DEPTH, &mut databases)?;
+            search(dir, MAX_DEPTH, &mut databases)?;
             databases.sort();
         }
         if databases.is_empty() {
-            // Opening it says why it is none.
+            // Opening it later reports why it is not a data directory.
             databases.push(dir.to_owned());
         }
         self.members.extend(databases.into_iter().map(|path| {
             let inner = path.strip_prefix(dir).unwrap_or(&path);
-            let shown = match inner.as_os_str().is_empty() {
-                true => shown.to_owned(),
-                false => shown.join(inner),
+            let shown = if inner.as_os_str().is_empty() {
+                shown.to_owned()
+            } else {
+                shown.join(inner)
             };
-            Given { shown, path }
+            MemberPath { shown, path }
         }));
         Ok(())
     }
 }
 
-/// Adds each member's directory, and each database or snapshot that lies elsewhere.
+/// Adds each data directory, and each database or snapshot file outside of one.
 fn search(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Error> {
     let io = |source| Error::Io {
         path: dir.to_owned(),
@@ -116,7 +117,7 @@ fn unpack(path: &Path) -> Result<TempDir, Error> {
     let mut archive = tar::Archive::new(content);
     for entry in archive.entries().map_err(io)? {
         let mut entry = entry.map_err(io)?;
-        // Links could lead out of the directory, and no member has any.
+        // Skip links: they could point outside the directory, and data directories contain none.
         let kind = entry.header().entry_type();
         if kind.is_file() || kind.is_gnu_sparse() {
             entry.unpack_in(dir.path()).map_err(io)?;

@@ -1,9 +1,9 @@
-//! Compares members' files: which is the odd one, since when, and by which entry of the log.
+//! Compares members' files to find which member diverged, at which revision, and at which WAL entry.
 //!
-//! Three ways, the cheapest first. [`datadir::compare`] goes revision by revision, and needs no model. What a database holds
-//! against the entry that it notes says what its next start will do. Where a log begins with the first entry, [`replay`]
-//! applies it in the checker's model, which says who is right without a majority; if that disagrees with all members
-//! alike, the model is wrong, and says nothing.
+//! There are three methods, cheapest first. [`datadir::compare`] compares revision by revision and needs no model.
+//! Comparing a database's contents with its consistent index predicts what the next start will do. If a WAL goes back
+//! to the first entry, [`replay`] applies it to the checker's model, which identifies the faulty member without a
+//! majority. If all members differ from the replay in the same way, the model is at fault and is ignored.
 
 mod compare;
 mod files;
@@ -22,15 +22,14 @@ use self::files::Files;
 pub(crate) use self::running::{Access, inspect as inspect_running};
 use crate::BUILD;
 
-/// A member that could be opened, or why not.
-struct Opened {
+/// The result of opening a member's files.
+struct OpenedMember {
     name: String,
     member: Result<Member, Error>,
 }
 
-/// Inspects what is at these paths. `hashes`: also says what each member answers to HashKV, which takes another pass
-/// over its database.
-/// Fails where something is no file of etcd's at all.
+/// Inspects the files at `paths`. With `hashes`, also computes each member's HashKV result, which takes another pass
+/// over its database. Fails if a path is not an etcd file at all.
 pub(crate) fn inspect(
     paths: &[PathBuf],
     release: Option<&Version>,
@@ -38,36 +37,40 @@ pub(crate) fn inspect(
 ) -> Result<Inspection, Error> {
     let mut opened = Vec::new();
     let files = Files::find(paths)?;
-    let shown: Vec<_> = files.members.iter().map(|one| one.shown.clone()).collect();
+    let shown: Vec<_> = files
+        .members
+        .iter()
+        .map(|member| member.shown.clone())
+        .collect();
     for (name, given) in names(&shown).into_iter().zip(&files.members) {
         let member = match Member::open(&given.path) {
             Err(error @ (Error::NotEtcd { .. } | Error::Io { .. })) => return Err(error),
             member => member,
         };
-        opened.push(Opened { name, member });
+        opened.push(OpenedMember { name, member });
     }
     let mut found = Inspection {
         build: BUILD.into(),
-        members: opened.iter().map(described).collect(),
+        members: opened.iter().map(description).collect(),
         ..Inspection::default()
     };
     let mut members: Vec<(usize, &Member)> = opened
         .iter()
         .enumerate()
-        .filter_map(|(at, one)| Some((at, one.member.as_ref().ok()?)))
+        .filter_map(|(at, opened)| Some((at, opened.member.as_ref().ok()?)))
         .collect();
     if hashes {
         for (at, member) in &members {
-            // What is wrong with one that cannot be read is found below.
+            // An unreadable database is diagnosed below.
             found.members[*at].hash = member.hash().ok().flatten();
         }
     }
-    if let Some(why) = strangers(&members) {
+    if let Some(why) = mixed_clusters(&members) {
         found.missing.push(why);
         return Ok(found);
     }
     while let Err(error) = compare::compare(&mut found, &members) {
-        // The others can still be compared.
+        // Drop the damaged member, since the others can still be compared.
         let of = |(_, member): &(usize, &Member)| matches!(&error, Error::Damaged { path, .. } if path == member.database.path());
         let Some(place) = members.iter().position(of) else {
             return Err(error);
@@ -83,9 +86,9 @@ pub(crate) fn inspect(
         let mut members = found.members.iter();
         members.any(|member| member.wrong.as_ref().is_some_and(wrong))
     };
-    let differs = wrong(|one| {
+    let differs = wrong(|kind| {
         matches!(
-            one,
+            kind,
             Wrong::Twice { .. }
                 | Wrong::Again { .. }
                 | Wrong::Behind { .. }
@@ -101,18 +104,21 @@ pub(crate) fn inspect(
     Ok(found)
 }
 
-/// What the files of a run's members say; nothing where there are not several.
+/// Inspects the data directories of a run. Returns `None` if it has fewer than two.
 pub(crate) fn of_run(dir: &Path, release: &str) -> Option<Inspection> {
-    let members = std::fs::read_dir(dir.join("members")).into_iter().flatten();
-    let members = members.filter_map(|member| Some(member.ok()?.path().join("data")));
-    let mut members: Vec<PathBuf> = members.filter(|data| datadir::is_member(data)).collect();
+    let mut members: Vec<PathBuf> = std::fs::read_dir(dir.join("members"))
+        .into_iter()
+        .flatten()
+        .filter_map(|member| Some(member.ok()?.path().join("data")))
+        .filter(|data| datadir::is_member(data))
+        .collect();
     members.sort();
     let release = Version::parse(release).ok();
     let several = members.len() > 1;
     several.then(|| inspect(&members, release.as_ref(), false).ok())?
 }
 
-/// An entry of a log in words, by the first of these that has it.
+/// Describes a WAL entry, using the first member that has it.
 pub(crate) fn entry(paths: &[PathBuf], index: u64) -> Result<String, Error> {
     for given in &Files::find(paths)?.members {
         let member = Member::open(&given.path)?;
@@ -124,10 +130,10 @@ pub(crate) fn entry(paths: &[PathBuf], index: u64) -> Result<String, Error> {
             return Ok(format!("entry {index}: {text}"));
         }
     }
-    Ok(format!("no log here has an entry {index}"))
+    Ok(format!("none of these WALs has entry {index}"))
 }
 
-/// The parts of paths in which they differ.
+/// Names each path by the components that distinguish it from the others.
 fn names(paths: &[PathBuf]) -> Vec<String> {
     let parts = |path: &PathBuf| -> Vec<String> {
         let parts = path.components();
@@ -139,77 +145,78 @@ fn names(paths: &[PathBuf]) -> Vec<String> {
     let shortest = all.iter().map(Vec::len).min().unwrap_or(0);
     let same = |at: &dyn Fn(&Vec<String>) -> Option<String>| {
         let first = all.first().and_then(at);
-        all.len() > 1 && first.is_some() && all.iter().all(|one| at(one) == first)
+        all.len() > 1 && first.is_some() && all.iter().all(|path| at(path) == first)
     };
     let start = (0..shortest)
-        .take_while(|n| same(&|one| one.get(*n).cloned()))
+        .take_while(|n| same(&|path| path.get(*n).cloned()))
         .count();
-    let from_end =
-        |n: usize| move |one: &Vec<String>| one.len().checked_sub(n + 1).map(|at| one[at].clone());
+    let from_end = |n: usize| {
+        move |path: &Vec<String>| path.len().checked_sub(n + 1).map(|at| path[at].clone())
+    };
     let end = (0..shortest - start)
         .take_while(|n| same(&from_end(*n)))
         .count();
     let joined = |parts: &[String]| parts.iter().collect::<PathBuf>().display().to_string();
-    let name = |one: &Vec<String>| match one.get(start..one.len() - end) {
+    let name = |path: &Vec<String>| match path.get(start..path.len() - end) {
         Some(own) if !own.is_empty() => joined(own),
-        _ => joined(one),
+        _ => joined(path),
     };
     all.iter().map(name).collect()
 }
 
-fn described(one: &Opened) -> inspection::Member {
-    let mut described = inspection::Member {
-        name: one.name.clone(),
+fn description(opened: &OpenedMember) -> inspection::Member {
+    let mut description = inspection::Member {
+        name: opened.name.clone(),
         ..inspection::Member::default()
     };
-    let member = match &one.member {
+    let member = match &opened.member {
         Ok(member) => member,
         Err(error) => {
-            described.wrong = Some(Wrong::Damaged {
+            description.wrong = Some(Wrong::Damaged {
                 why: error.to_string(),
             });
-            return described;
+            return description;
         }
     };
-    described.release = match member.meta.storage_version.as_str() {
+    description.release = match member.meta.storage_version.as_str() {
         "" => member.meta.cluster_version.clone(),
         version => version.to_owned(),
     };
-    described.noted = member.meta.consistent_index;
+    description.noted = member.meta.consistent_index;
     if member.database.torn {
-        let note = "it was copied while it was written to; the older of its two beginnings is read";
-        described.notes.push(note.into());
+        let note =
+            "the database was copied during a write, so the older of its two meta pages is used";
+        description.notes.push(note.into());
     }
     if member.database.checksum == Some(false) {
-        let why = "the snapshot is not as it was saved: its checksum is wrong, so it was cut short or damaged on its way";
-        described.wrong = Some(Wrong::Damaged { why: why.into() });
+        let why = "the snapshot's checksum is wrong: the file was truncated or damaged after it was saved";
+        description.wrong = Some(Wrong::Damaged { why: why.into() });
     }
     let Some(log) = &member.log else {
-        return described;
+        return description;
     };
-    described.last_entry = log.last();
+    description.last_entry = log.last();
     if log.torn {
-        let note =
-            "the last record of its log was not written to its end; the next start cuts it off";
-        described.notes.push(note.into());
+        let note = "the last record of its WAL is incomplete; the next start will truncate it";
+        description.notes.push(note.into());
     }
     if let Some(damage) = &log.damage {
         let why = format!(
-            "{damage}. A start may cut off all entries after {}, though they were acknowledged: do not start it while another member is away",
+            "{damage}. Starting it may discard all entries after {}, though they were acknowledged: do not start it while another member is down",
             log.last()
         );
-        described.wrong = Some(Wrong::Damaged { why });
+        description.wrong = Some(Wrong::Damaged { why });
     } else if log.snapshot > member.meta.consistent_index && !has_snapshot(member, log.snapshot) {
         let why = format!(
-            "its log goes on from a snapshot at entry {}, and its database notes entry {}; the snapshot's database is missing. Nothing is lost that other members have",
+            "its WAL continues from a snapshot at entry {}, but its consistent index is {} and the snapshot's database is missing. Data that other members have is not lost",
             log.snapshot, member.meta.consistent_index
         );
-        described.wrong = Some(Wrong::Stuck { why });
+        description.wrong = Some(Wrong::Stuck { why });
     }
-    described
+    description
 }
 
-/// What the cluster can begin anew with, where those that are here are no majority.
+/// If the inspected members are not a quorum, finds the best member to rebuild the cluster from.
 fn left(found: &Inspection, members: &[(usize, &Member)]) -> Result<Option<Left>, Error> {
     let newest = members.iter().filter_map(|(at, member)| {
         let log = member.log.as_ref()?;
@@ -220,37 +227,39 @@ fn left(found: &Inspection, members: &[(usize, &Member)]) -> Result<Option<Left>
         return Ok(None);
     };
     let voters = member.voters()?;
-    let agreed = log.commit.max(member.meta.consistent_index);
+    let committed = log.commit.max(member.meta.consistent_index);
     let left = Left {
         of: voters,
         newest: found.members[at].name.clone(),
         term,
         entry,
-        drops: (agreed < entry).then_some(agreed + 1),
+        drops: (committed < entry).then_some(committed + 1),
     };
     Ok((2 * found.members.len() <= voters).then_some(left))
 }
 
-/// Whether the database that a snapshot brought is still beside the other.
+/// Whether the database file of the Raft snapshot at `index` is still in the snapshot directory.
 fn has_snapshot(member: &Member, index: u64) -> bool {
     let name = format!("{index:016x}.snap.db");
     let beside = member.database.path().with_file_name(name);
     beside.is_file()
 }
 
-/// Why these cannot be compared, if they are of different clusters.
-fn strangers(members: &[(usize, &Member)]) -> Option<String> {
-    let ids = members.iter().filter_map(|(_, member)| {
-        let id = member.log.as_ref()?.cluster_id;
-        (id != 0).then_some(id)
-    });
-    let mut ids: Vec<u64> = ids.collect();
+/// Returns an error message if the members belong to different clusters.
+fn mixed_clusters(members: &[(usize, &Member)]) -> Option<String> {
+    let mut ids: Vec<u64> = members
+        .iter()
+        .filter_map(|(_, member)| {
+            let id = member.log.as_ref()?.cluster_id;
+            (id != 0).then_some(id)
+        })
+        .collect();
     ids.sort_unstable();
     ids.dedup();
     (ids.len() > 1).then(|| {
         let ids: Vec<_> = ids.iter().map(|id| format!("{id:x}")).collect();
         format!(
-            "They are members of {} clusters ({}): compare those of one.",
+            "They are members of {} clusters ({}): compare members of the same cluster.",
             ids.len(),
             ids.join(", ")
         )

@@ -1,4 +1,4 @@
-//! Applies a log in the checker's model: what every member should hold, and what each will.
+//! Replays a WAL in the checker's model to compute what each member should contain, and what it will contain.
 
 use std::collections::BTreeSet;
 
@@ -17,19 +17,18 @@ pub(super) struct Replay<'l> {
     log: &'l Log,
     /// The revision after each entry, from the first on.
     revisions: Vec<i64>,
-    /// Entries that users' rights did not let through.
-    refused: BTreeSet<u64>,
-    /// The store after the last.
+    /// Entries that were rejected for lack of permission.
+    rejected: BTreeSet<u64>,
+    /// The store after the last entry.
     truth: Store,
 }
 
 impl<'l> Replay<'l> {
-    /// Replays the longest of these logs.
-    /// Fails, and says why, where that proves nothing: it does not begin with the first entry, or alarms or what
-    /// releases do differently decided what was applied.
+    /// Replays the longest of these WALs. Fails with a reason if a replay would prove nothing: the WAL does not start
+    /// at the first entry, or the outcome depends on alarms or on behaviour that differs between releases.
     pub(super) fn of(
         logs: impl Iterator<Item = &'l Log>,
-        minds_reads: bool,
+        checks_reads: bool,
     ) -> Result<Self, &'static str> {
         let whole = logs.filter(|log| log.damage.is_none());
         let longest =
@@ -44,22 +43,24 @@ impl<'l> Replay<'l> {
         let mut truth = Store::new();
         let mut revisions = Vec::with_capacity(log.entries.len());
         let mut rights = None;
-        let mut refused = BTreeSet::new();
+        let mut rejected = BTreeSet::new();
         for entry in log.entries.values() {
             if let Some(request) = entry.request() {
-                // Nothing else has an effect before there is a user or a role.
+                // Other auth requests have no effect until a user or a role exists.
                 if rights.is_none()
                     && (request.auth_user_add.is_some() || request.auth_role_add.is_some())
                 {
-                    let new = Rights::new(minds_reads);
-                    rights = Some(new.ok_or("there is no room for users and roles")?);
+                    let new = Rights::new(checks_reads);
+                    rights = Some(
+                        new.ok_or("a temporary store for users and roles could not be created")?,
+                    );
                 }
                 if request
                     .alarm
                     .as_ref()
                     .is_some_and(|alarm| alarm.action != 0)
                 {
-                    return Err("an alarm decided what was applied");
+                    return Err("an alarm affected which entries were applied");
                 }
                 let applied = rights.as_ref().map(|rights| {
                     rights.change(&request);
@@ -67,9 +68,9 @@ impl<'l> Replay<'l> {
                 });
                 match applied.unwrap_or(Applied::Yes) {
                     Applied::Yes => apply(&mut truth, request),
-                    Applied::No => drop(refused.insert(entry.index)),
+                    Applied::No => drop(rejected.insert(entry.index)),
                     Applied::Unsure => {
-                        return Err("releases differ in what they let users do in it");
+                        return Err("releases differ in whether they permit one of its requests");
                     }
                 }
             }
@@ -79,7 +80,7 @@ impl<'l> Replay<'l> {
         Ok(Self {
             log,
             revisions,
-            refused,
+            rejected,
             truth,
         })
     }
@@ -99,19 +100,19 @@ impl<'l> Replay<'l> {
         }
     }
 
-    /// What a member will hold once it was started and has caught up: what it has, and the entries after the one that it
-    /// notes.
+    /// Predicts a member's contents after it starts and catches up: its current contents plus the entries after its
+    /// consistent index.
     pub(super) fn after_start(&self, member: &Member, has: &Store) -> Store {
         let mut store = has.clone();
         for (index, entry) in self.log.entries.range(member.meta.consistent_index + 1..) {
-            if let Some(request) = entry.request().filter(|_| !self.refused.contains(index)) {
+            if let Some(request) = entry.request().filter(|_| !self.rejected.contains(index)) {
                 apply(&mut store, request);
             }
         }
         store
     }
 
-    /// What is wrong with a member that has this revision, and will have `after`.
+    /// Diagnoses a member that is at revision `has` and will contain `after` once it has caught up.
     pub(super) fn judge(
         &self,
         member: &Member,
@@ -121,42 +122,42 @@ impl<'l> Replay<'l> {
         if same(after, &self.truth) {
             return Ok(None);
         }
-        let noted = member.meta.consistent_index;
-        let noted_revision = self.revision_after(noted);
+        let consistent_index = member.meta.consistent_index;
+        let expected_revision = self.revision_after(consistent_index);
         let holds = self.revisions.partition_point(|revision| *revision < has);
-        if has > noted_revision && self.revisions.get(holds) == Some(&has) {
+        if has > expected_revision && self.revisions.get(holds) == Some(&has) {
             return Ok(Some(Wrong::Twice {
-                from: noted + 1,
+                from: consistent_index + 1,
                 to: holds as u64 + 1,
                 becomes: after.revision(),
                 instead: self.truth.revision(),
             }));
         }
         let instead = Some(self.truth.revision());
-        let wrong = self.otherwise(member, has)?;
+        let wrong = self.find_skip_or_repeat(member, has)?;
         Ok(Some(wrong.unwrap_or(Wrong::Otherwise { instead })))
     }
 }
 
 /// Whether two stores hold the same keys, each at the same revision.
-pub(super) fn same(one: &Store, other: &Store) -> bool {
-    one.revision() == other.revision()
-        && one.key_values().len() == other.key_values().len()
-        && one.key_values().eq(other.key_values())
+pub(super) fn same(store: &Store, other: &Store) -> bool {
+    store.revision() == other.revision()
+        && store.key_values().len() == other.key_values().len()
+        && store.key_values().eq(other.key_values())
 }
 
-/// What one revision wrote: keys with their values.
+/// A revision with the keys and values that it wrote.
 type Written = (i64, Vec<(Vec<u8>, Vec<u8>)>);
 
-/// Revisions that have to fit before a member is reported to have applied entries again, or to lack one.
-const FIT: usize = 5;
-/// Entries in a row that may have written nothing, or may be missing.
-const GAP: usize = 50;
+/// Number of revisions that must match before a member is reported to have reapplied or skipped entries.
+const MIN_MATCHES: usize = 5;
+/// Maximum number of consecutive entries that may have written nothing or may be missing.
+const MAX_GAP: usize = 50;
 
 impl Replay<'_> {
-    /// What a member did instead of applying the log as it stands: it lacks an entry, or applied earlier ones again.
-    /// Nothing where it is neither, or where a compaction has taken the place away.
-    fn otherwise(&self, member: &Member, has: i64) -> Result<Option<Wrong>, Error> {
+    /// Determines whether a member skipped an entry or reapplied earlier entries. Returns `None` if it did neither,
+    /// or if the point of divergence has been compacted.
+    fn find_skip_or_repeat(&self, member: &Member, has: i64) -> Result<Option<Wrong>, Error> {
         let meta = &member.meta;
         let compacted = meta.scheduled_compaction.max(meta.finished_compaction);
         let place_of = |revision: i64| self.revisions.partition_point(|after| *after < revision);
@@ -183,7 +184,7 @@ impl Replay<'_> {
                 continue;
             }
             diverged.push((row.main, written));
-            if diverged.len() == FIT {
+            if diverged.len() == MIN_MATCHES {
                 break;
             }
         }
@@ -191,21 +192,21 @@ impl Replay<'_> {
             entry: place_of(revision) as u64 + 1,
         };
         let Some((revision, _)) = diverged.first() else {
-            // It has nothing that is wrong, so what is missing was the last.
+            // All its revisions are correct, so the missing entry is the last one.
             return Ok((fits && has < self.truth.revision()).then(|| lost(has + 1)));
         };
         let at = place_of(*revision);
         let follows = |from: &usize| {
             let mut next = *from;
             diverged.iter().enumerate().all(|(number, (_, written))| {
-                let gap = if number == 0 { 1 } else { GAP };
+                let gap = if number == 0 { 1 } else { MAX_GAP };
                 let place = (next..next + gap).find(|place| self.wrote(*place, written));
                 next = place.map_or(next, |place| place + 1);
                 place.is_some()
             })
         };
-        // The log may go on after what could be replayed.
-        let end = (at + 1 + GAP).min(self.revisions.len());
+        // The WAL may extend beyond the replayed entries.
+        let end = (at + 1 + MAX_GAP).min(self.revisions.len());
         if let Some(place) = (at + 1..end).find(follows) {
             return Ok(Some(match fits {
                 true => lost(*revision),
@@ -215,7 +216,7 @@ impl Replay<'_> {
                 },
             }));
         }
-        if diverged.len() < FIT || !fits {
+        if diverged.len() < MIN_MATCHES || !fits {
             return Ok(None);
         }
         Ok((0..at).find(follows).map(|from| Wrong::Again {
@@ -225,7 +226,7 @@ impl Replay<'_> {
         }))
     }
 
-    /// Whether the entry at a place put all of these.
+    /// Whether the entry at position `place` (counted from 0) put all of these keys and values.
     fn wrote(&self, place: usize, written: &[(Vec<u8>, Vec<u8>)]) -> bool {
         let entry = self.log.entries.get(&(place as u64 + 1));
         let request = entry.and_then(datadir::Entry::request);
@@ -243,7 +244,8 @@ fn has_put(request: &InternalRequest, written: &[(Vec<u8>, Vec<u8>)]) -> bool {
     })
 }
 
-/// The request that keys can change by, as members apply it: without reads, which those leave out that nobody waits at.
+/// Converts a request that can modify keys. Reads are removed, because only the member that serves the client
+/// executes them.
 fn recorded_form(request: InternalRequest) -> Option<Request> {
     if let Some(put) = request.put {
         return Some(Request::Put(recorded::put(put)));
@@ -266,7 +268,7 @@ fn recorded_form(request: InternalRequest) -> Option<Request> {
 
 fn apply(store: &mut Store, request: InternalRequest) {
     if let Some(request) = recorded_form(request) {
-        // What is refused changes nothing.
+        // A rejected request changes nothing.
         let _ = store.apply(&request);
     }
 }
@@ -287,7 +289,7 @@ fn without_reads(txn: TxnRequest) -> TxnRequest {
     }
 }
 
-/// The entry that made a revision, by its keys and values.
+/// Finds the entry that produced a revision, by matching keys and values.
 pub(super) fn entry_of<'l>(
     made: &Difference,
     mut logs: impl Iterator<Item = &'l Log>,
@@ -303,7 +305,7 @@ pub(super) fn entry_of<'l>(
     })
 }
 
-/// Every put of a request, those of transactions within it too.
+/// All puts of a request, including those in nested transactions.
 pub(super) fn puts(request: &InternalRequest) -> Vec<&pb::PutRequest> {
     fn of_txn<'r>(txn: &'r pb::TxnRequest, puts: &mut Vec<&'r pb::PutRequest>) {
         use pb::request_op::Request as Op;
@@ -322,11 +324,11 @@ pub(super) fn puts(request: &InternalRequest) -> Vec<&pb::PutRequest> {
     puts
 }
 
-/// An entry in words: the request, and whose it was.
+/// Describes an entry's request and the user who sent it.
 pub(super) fn describe(log: &Log, index: u64) -> Option<String> {
     let entry = log.entries.get(&index)?;
     if entry.is_change {
-        return Some("a change of members".into());
+        return Some("a membership change".into());
     }
     let request = entry.request()?;
     let user = request
@@ -335,10 +337,10 @@ pub(super) fn describe(log: &Log, index: u64) -> Option<String> {
         .map(|header| header.username.clone());
     let by = user
         .filter(|user| !user.is_empty())
-        .map(|user| format!(", asked for by {user}"));
+        .map(|user| format!(", requested by {user}"));
     let text = match recorded_form_with_reads(request) {
         Some(request) => request_in_words(&request, Detail::SHORT),
-        None => "no change of keys".into(),
+        None => "a request that changes no keys".into(),
     };
     Some(text + &by.unwrap_or_default())
 }

@@ -13,14 +13,14 @@ use store::bugs::{Bug, Bugs};
 use store::server::strip_reads;
 use tempfile::TempDir;
 
-/// What does not matter here: a password's hash.
-const HASH: &str = "AA==";
+/// A placeholder password hash. Passwords do not matter here.
+const PLACEHOLDER_HASH: &str = "AA==";
 
 pub(super) struct Rights {
     auth: AuthStore,
     backend: Backend,
-    /// Before 3.7 only the member that is asked minds what a transaction reads.
-    minds_reads: bool,
+    /// Whether all members check permissions for a transaction's reads. Before 3.7, only the serving member does.
+    checks_reads: bool,
     _dir: TempDir,
 }
 
@@ -29,12 +29,12 @@ pub(super) struct Rights {
 pub(super) enum Applied {
     Yes,
     No,
-    /// Releases differ in what they ask for.
+    /// The outcome depends on the release.
     Unsure,
 }
 
 impl Rights {
-    pub(super) fn new(minds_reads: bool) -> Option<Self> {
+    pub(super) fn new(checks_reads: bool) -> Option<Self> {
         let dir = tempfile::tempdir().ok()?;
         let options = Options {
             batch_interval: Duration::from_secs(3600),
@@ -45,17 +45,17 @@ impl Rights {
         Some(Self {
             auth: AuthStore::open(&backend, 4, Bugs::default()),
             backend,
-            minds_reads,
+            checks_reads,
             _dir: dir,
         })
     }
 
-    /// Makes a change of users, if it is one. What is refused changes nothing.
+    /// Applies the request if it is an auth change. A rejected request changes nothing.
     pub(super) fn change(&self, request: &InternalRequest) {
-        let (auth, who) = (&self.auth, who(request));
+        let (auth, auth_info) = (&self.auth, auth_info(request));
         let mut batch = self.backend.batch();
         let batch = &mut batch;
-        if auth.is_enabled() && auth.is_admin(&who).is_err() {
+        if auth.is_enabled() && auth.is_admin(&auth_info).is_err() {
             return;
         }
         let r = request;
@@ -76,7 +76,7 @@ impl Rights {
         } else if let Some(user) = &r.auth_user_delete {
             auth.user_delete(batch, &user.name)
         } else if let Some(user) = &r.auth_user_change_password {
-            let hashed_password = HASH.into();
+            let hashed_password = PLACEHOLDER_HASH.into();
             let user = pb::AuthUserChangePasswordRequest {
                 hashed_password,
                 ..user.clone()
@@ -108,15 +108,15 @@ impl Rights {
         if !self.auth.is_enabled() {
             return Applied::Yes;
         }
-        let who = who(request);
+        let auth_info = auth_info(request);
         let mut txn = request.txn.clone();
-        if let Some(txn) = txn.as_mut().filter(|_| !self.minds_reads) {
+        if let Some(txn) = txn.as_mut().filter(|_| !self.checks_reads) {
             strip_reads(txn);
         }
         let may = |bugs| {
             let asker = Asker {
                 auth: &self.auth,
-                who: &who,
+                auth_info: &auth_info,
                 keys_of: |lease| {
                     let keys = store.lease_keys(lease).into_iter().flatten();
                     keys.map(Bytes::to_vec).collect()
@@ -136,7 +136,7 @@ impl Rights {
             };
             asked.is_ok()
         };
-        // Old releases ask for less in transactions.
+        // Old releases check fewer permissions in transactions.
         let old = Bugs::default().with(Bug::PutInTxn).with(Bug::NestedTxn);
         match (may(Bugs::default()), may(old)) {
             (true, _) => Applied::Yes,
@@ -146,7 +146,7 @@ impl Rights {
     }
 }
 
-fn who(request: &InternalRequest) -> AuthInfo {
+fn auth_info(request: &InternalRequest) -> AuthInfo {
     let header = request.header.clone().unwrap_or_default();
     AuthInfo {
         user: header.username,

@@ -1,7 +1,8 @@
-//! Compares running members, key by key at one revision, by requests that change nothing.
+//! Compares running members key by key at one revision, using only read requests.
 //!
-//! HashKV would be one request, but a member takes no writes while it hashes. Here members are asked for pages of
-//! about a megabyte, one after the other, with a pause as long as the answer took: half of the time they are left alone.
+//! HashKV would need only one request, but it blocks a member's writes while it runs. Instead, members are read in
+//! pages of about a megabyte. Each page is followed by a pause as long as the request took, so members are loaded at
+//! most half of the time.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,16 +21,16 @@ use tonic::{Request, Status};
 use super::compare::{KEYS_MAX, shown_value};
 use crate::BUILD;
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-/// Bytes that a page should have, and the most that an answer may.
-const PAGE: usize = 1 << 20;
-const ANSWER_BYTES_MAX: usize = 1 << 30;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The target size of a page and the maximum size of a response, in bytes.
+const PAGE_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 const PAGE_KEYS: std::ops::RangeInclusive<i64> = 16..=10_000;
-/// Tries at a page whose revision is compacted meanwhile.
+/// Attempts to read a page whose revision keeps being compacted.
 const TRIES: u32 = 5;
 
-/// How a user's members are reached, as etcdctl's flags say it.
+/// TLS and auth options for connecting to members. They match etcdctl's flags.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {
     pub(crate) cacert: Option<PathBuf>,
@@ -39,16 +40,16 @@ pub(crate) struct Access {
     pub(crate) user: Option<String>,
 }
 
-struct Asked {
+struct MemberClient {
     name: String,
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
-    /// The newest revision that it has answered with.
+    /// The newest revision seen in its responses.
     revision: i64,
 }
 
-/// Compares the members at these addresses.
-/// Fails when an address or a certificate is none, or the user is refused.
+/// Compares the members at these endpoints. Fails if an address or a certificate is invalid, or if authentication
+/// fails.
 pub(crate) async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Result<Inspection> {
     let mut found = Inspection {
         build: BUILD.into(),
@@ -58,7 +59,7 @@ pub(crate) async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Re
     let mut members = Vec::new();
     let mut ids = BTreeMap::new();
     for endpoint in endpoints {
-        let mut member = Asked::new(endpoint, access)?;
+        let mut member = MemberClient::new(endpoint, access)?;
         let mut described = Member {
             name: member.name.clone(),
             ..Member::default()
@@ -74,7 +75,7 @@ pub(crate) async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Re
                 members.push((found.members.len(), member));
             }
             Err(status) => found.missing.push(format!(
-                "{} could not be asked: {}.",
+                "{} could not be queried: {}.",
                 member.name,
                 why(&status)
             )),
@@ -83,7 +84,8 @@ pub(crate) async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Re
     }
     if ids.len() > 1 {
         let names = ids.into_values().collect::<Vec<_>>().join(" and ");
-        let why = format!("{names} are of different clusters: compare members of one.");
+        let why =
+            format!("{names} belong to different clusters: compare members of the same cluster.");
         found.missing.push(why);
         return Ok(found);
     }
@@ -94,14 +96,14 @@ pub(crate) async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Re
         let listed = member.members().await.unwrap_or(0);
         if listed > endpoints.len() {
             let why = format!(
-                "The cluster has {listed} members, and {} were named.",
+                "The cluster has {listed} members, but --endpoints names {}.",
                 endpoints.len()
             );
             found.missing.push(why);
         }
     }
     if members.len() < 2 {
-        let why = "Two members at least have to answer to be compared.";
+        let why = "At least two members must respond for a comparison.";
         found.missing.push(why.into());
         return Ok(found);
     }
@@ -116,17 +118,20 @@ pub(crate) async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Re
         _ => Verdict::Differ,
     };
     if found.keys_differ > 0 {
-        found.missing.push("Since when, and by which request, their files say: copy the data directories, and give the copies to `gauntlet inspect`.".into());
+        found.missing.push("To find the revision and the request at which they diverged, copy the data directories and pass the copies to `gauntlet inspect`.".into());
     }
     Ok(found)
 }
 
-/// Goes through all keys, a page at a time, each at a revision that every member has.
-async fn compare(found: &mut Inspection, members: &mut [(usize, Asked)]) -> anyhow::Result<()> {
+/// Compares all keys, one page at a time, each page at a revision that every member has.
+async fn compare(
+    found: &mut Inspection,
+    members: &mut [(usize, MemberClient)],
+) -> anyhow::Result<()> {
     let (mut from, mut keys) = (vec![0], *PAGE_KEYS.start() * 16);
     loop {
         let pages = same_revision(members, &from, keys).await?;
-        // Where one has more keys than another, a page of it ends earlier.
+        // If a member has extra keys, its page ends at an earlier key.
         let ends = pages.iter().filter(|page| page.more);
         let end = ends
             .filter_map(|page| page.kvs.last())
@@ -145,8 +150,8 @@ async fn compare(found: &mut Inspection, members: &mut [(usize, Asked)]) -> anyh
         }
         for (key, held) in rows {
             found.keys_all += 1;
-            if held.iter().any(|one| *one != held[0]) {
-                differs(found, members, key, &held);
+            if held.iter().any(|kv| *kv != held[0]) {
+                record_difference(found, members, key, &held);
             }
         }
         let Some(end) = end else { return Ok(()) };
@@ -156,15 +161,15 @@ async fn compare(found: &mut Inspection, members: &mut [(usize, Asked)]) -> anyh
                 .map(|page| page.kvs.len())
                 .sum::<usize>()
                 .max(1);
-        keys = i64::try_from(PAGE / each.max(1)).unwrap_or(i64::MAX);
+        keys = i64::try_from(PAGE_BYTES / each.max(1)).unwrap_or(i64::MAX);
         keys = keys.clamp(*PAGE_KEYS.start(), *PAGE_KEYS.end());
         from = [end, vec![0]].concat();
     }
 }
 
-/// A page of each member, at the newest revision that all have.
+/// Reads a page from each member at the newest revision that all of them have.
 async fn same_revision(
-    members: &mut [(usize, Asked)],
+    members: &mut [(usize, MemberClient)],
     from: &[u8],
     keys: i64,
 ) -> anyhow::Result<Vec<pb::RangeResponse>> {
@@ -193,15 +198,15 @@ async fn same_revision(
     }
     let (name, revision) = compacted.unwrap_or_default();
     anyhow::bail!(
-        "{name} has compacted revision {revision}, and another member is not further yet: it is far behind, or stuck"
+        "{name} has compacted revision {revision}, but another member has not advanced past it: that member is far behind or stuck"
     )
 }
 
-/// What was wrong with a request, down to the last cause; and what to do, where it is a right.
+/// Describes a failed request by its root cause, with advice if a permission is missing.
 fn why(status: &Status) -> String {
     let (code, message) = (status.code() as i32, status.message());
     if is_permission_denied(code, message) || is_user_empty(code, message) {
-        return format!("{message}; --user names somebody who may read all keys");
+        return format!("{message}; pass --user with a user who may read all keys");
     }
     let mut why = message.to_owned();
     let mut cause = std::error::Error::source(status);
@@ -212,17 +217,17 @@ fn why(status: &Status) -> String {
     why
 }
 
-fn differs(
+fn record_difference(
     found: &mut Inspection,
-    members: &[(usize, Asked)],
+    members: &[(usize, MemberClient)],
     key: &[u8],
     held: &[Option<&KeyValue>],
 ) {
     found.keys_differ += 1;
-    let alike = |one: &Option<&KeyValue>| held.iter().filter(|other| *other == one).count();
-    let has_majority = held.iter().any(|one| 2 * alike(one) > held.len());
-    for ((at, _), one) in members.iter().zip(held) {
-        if has_majority && 2 * alike(one) < held.len() {
+    let alike = |kv: &Option<&KeyValue>| held.iter().filter(|other| *other == kv).count();
+    let has_majority = held.iter().any(|kv| 2 * alike(kv) > held.len());
+    for ((at, _), kv) in members.iter().zip(held) {
+        if has_majority && 2 * alike(kv) < held.len() {
             found.members[*at].wrong = Some(Wrong::Otherwise { instead: None });
         }
     }
@@ -243,26 +248,26 @@ fn differs(
     });
 }
 
-impl Asked {
+impl MemberClient {
     fn new(endpoint: &str, access: &Access) -> anyhow::Result<Self> {
         let name = endpoint.trim();
         let (scheme, address) = name.split_once("://").unwrap_or(("http", name));
         let address = address.trim_end_matches('/');
         anyhow::ensure!(
             ["http", "https"].contains(&scheme) && address.contains(':'),
-            "--endpoints: \"{name}\" is no address; give HOST:PORT, or https://HOST:PORT"
+            "--endpoints: \"{name}\" is not an address; pass HOST:PORT or https://HOST:PORT"
         );
         let mut builder = Endpoint::from_shared(format!("{scheme}://{address}"))
-            .with_context(|| format!("--endpoints: \"{name}\" is no address"))?
-            .connect_timeout(CONNECT_LIMIT)
-            .timeout(ANSWER_LIMIT);
+            .with_context(|| format!("--endpoints: \"{name}\" is not an address"))?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(RESPONSE_TIMEOUT);
         if scheme == "https" {
             let read = |flag: &str, path: &Path| {
                 std::fs::read(path)
                     .with_context(|| format!("{flag}: cannot read {}", path.display()))
             };
             let cacert = access.cacert.as_deref().context(
-                "https needs --cacert, the certificate of the members' authority (kubeadm has it at /etc/kubernetes/pki/etcd/ca.crt)",
+                "https needs --cacert, the members' CA certificate (kubeadm has it at /etc/kubernetes/pki/etcd/ca.crt)",
             )?;
             let mut tls = ClientTlsConfig::new()
                 .ca_certificate(Certificate::from_pem(read("--cacert", cacert)?));
@@ -272,7 +277,7 @@ impl Asked {
             }
             builder = builder
                 .tls_config(tls)
-                .context("--cacert, --cert or --key is no certificate or key in PEM form")?;
+                .context("--cacert, --cert or --key is not a certificate or key in PEM format")?;
         }
         Ok(Self {
             name: address.to_owned(),
@@ -290,16 +295,18 @@ impl Asked {
         request
     }
 
-    fn heed(&mut self, header: Option<&pb::ResponseHeader>) {
+    fn update_revision(&mut self, header: Option<&pb::ResponseHeader>) {
         let revision = header.map_or(0, |header| header.revision);
         self.revision = self.revision.max(revision);
     }
 
     async fn status(&mut self) -> Result<pb::StatusResponse, Status> {
         let mut client = pb::maintenance_client::MaintenanceClient::new(self.channel.clone());
-        let status = client.status(self.request(pb::StatusRequest {})).await?;
-        let status = status.into_inner();
-        self.heed(status.header.as_ref());
+        let status = client
+            .status(self.request(pb::StatusRequest {}))
+            .await?
+            .into_inner();
+        self.update_revision(status.header.as_ref());
         Ok(status)
     }
 
@@ -309,21 +316,20 @@ impl Asked {
         };
         let (name, password) = user
             .split_once(':')
-            .context("--user: give NAME:PASSWORD, or set ETCDCTL_USER to it")?;
+            .context("--user: pass NAME:PASSWORD, or set ETCDCTL_USER to it")?;
         let mut client = pb::auth_client::AuthClient::new(self.channel.clone());
         let message = pb::AuthenticateRequest {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let answer = client.authenticate(message).await;
-        let answer = answer.map_err(|status| {
-            anyhow::anyhow!("{} refuses {name}: {}", self.name, status.message())
+        let response = client.authenticate(message).await.map_err(|status| {
+            anyhow::anyhow!("{} rejected user {name}: {}", self.name, status.message())
         })?;
-        self.token = Some(answer.into_inner().token.parse()?);
+        self.token = Some(response.into_inner().token.parse()?);
         Ok(())
     }
 
-    /// How many members its cluster has, as it knows.
+    /// The number of members in the cluster, according to this member.
     async fn members(&mut self) -> Result<usize, Status> {
         let mut client = pb::cluster_client::ClusterClient::new(self.channel.clone());
         let message = pb::MemberListRequest {
@@ -341,7 +347,7 @@ impl Asked {
     ) -> Result<pb::RangeResponse, Status> {
         let start = Instant::now();
         let mut client = pb::kv_client::KvClient::new(self.channel.clone())
-            .max_decoding_message_size(ANSWER_BYTES_MAX);
+            .max_decoding_message_size(MAX_RESPONSE_BYTES);
         let message = pb::RangeRequest {
             key: from.to_vec(),
             range_end: vec![0],
@@ -351,7 +357,7 @@ impl Asked {
             ..Default::default()
         };
         let page = client.range(self.request(message)).await?.into_inner();
-        self.heed(page.header.as_ref());
+        self.update_revision(page.header.as_ref());
         tokio::time::sleep(start.elapsed()).await;
         Ok(page)
     }

@@ -1,4 +1,4 @@
-//! etcd's own release archives, in the layout they have on GitHub.
+//! Downloads etcd's official release archives from a server with GitHub's URL layout.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,32 +15,32 @@ use ureq::tls::{RootCerts, TlsConfig};
 
 use super::InstallError;
 use super::cache::Staging;
-use super::error::{Doing, Failure};
+use super::error::{IoContext, SourceError};
 use super::probe::hex;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-const STALLED_AFTER: Duration = Duration::from_secs(30);
-const DOWNLOAD_WITHIN: Duration = Duration::from_secs(600);
-/// Pauses before a server is asked again.
-const ASK_AGAIN_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
-const LARGEST_ARCHIVE: u64 = 512 * 1024 * 1024;
-const LARGEST_LIST: u64 = 1024 * 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
+/// Delays between retries of a request.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
+const MAX_ARCHIVE_BYTES: u64 = 512 * 1024 * 1024;
+const MAX_CHECKSUMS_BYTES: u64 = 1024 * 1024;
 
-/// Servers that this process could not reach, and why. Each costs seconds to try.
-static UNREACHED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+/// Servers that this process failed to reach, with the error. Cached because each attempt takes seconds.
+static UNREACHABLE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
-/// Why a server is not to be tried, if it is not.
-pub(super) fn unreached(base_url: &str) -> Option<String> {
-    let unreached = UNREACHED.lock().unwrap_or_else(PoisonError::into_inner);
-    unreached.get(base_url).cloned()
+/// Returns the earlier error if this server is known to be unreachable.
+pub(super) fn unreachable_reason(base_url: &str) -> Option<String> {
+    let unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    unreachable_reason.get(base_url).cloned()
 }
 
-/// Asks for a file that is there.
+/// Checks that the server works by requesting a file that is known to exist.
 pub(super) fn probe(base_url: &str) -> Result<String, String> {
     let url = format!("{}/v3.5.0/SHA256SUMS", base_url.trim_end_matches('/'));
-    match first(&agent(), &url, base_url) {
-        Ok(_) => Ok(format!("{base_url} answers")),
+    match first_request(&agent(), &url, base_url) {
+        Ok(_) => Ok(format!("{base_url} responds")),
         Err(failure) => Err(failure.to_string()),
     }
 }
@@ -50,9 +50,9 @@ pub(super) fn fetch(
     base_url: &str,
     staging: &Staging,
     progress: &mut dyn FnMut(&str),
-) -> Result<String, Failure> {
+) -> Result<String, SourceError> {
     let Some(arch) = architecture() else {
-        return Err(Failure::Next(format!(
+        return Err(SourceError::Next(format!(
             "etcd publishes no Linux archive for {}",
             std::env::consts::ARCH
         )));
@@ -63,21 +63,21 @@ pub(super) fn fetch(
     let url = format!("{base}/{name}");
     let agent = agent();
 
-    let sums = patiently(progress, || {
+    let sums = with_retries(progress, || {
         let mut sums = String::new();
-        first(&agent, &sums_url, base_url)?
+        first_request(&agent, &sums_url, base_url)?
             .read_to_string(&mut sums)
-            .map_err(|error| broken_off(&sums_url, &error))?;
+            .map_err(|error| interrupted(&sums_url, &error))?;
         Ok(sums)
     })?;
     let expected = listed_sum(&sums, &name)
-        .ok_or_else(|| Failure::Next(format!("{sums_url} does not list {name}")))?;
+        .ok_or_else(|| SourceError::Next(format!("{sums_url} does not list {name}")))?;
 
     progress(&format!("etcd {version}: downloading {url}"));
     let archive = staging.scratch().join(&name);
-    let actual = patiently(progress, || download(&agent, &url, &archive))?;
+    let actual = with_retries(progress, || download(&agent, &url, &archive))?;
     if actual != expected {
-        return Err(Failure::Fatal(InstallError::ChecksumMismatch {
+        return Err(SourceError::Fatal(InstallError::ChecksumMismatch {
             url,
             sums_url,
             expected,
@@ -98,11 +98,11 @@ fn architecture() -> Option<&'static str> {
 
 fn agent() -> Agent {
     Agent::config_builder()
-        .timeout_resolve(Some(CONNECT_WITHIN))
-        .timeout_connect(Some(CONNECT_WITHIN))
-        .timeout_recv_response(Some(ANSWER_WITHIN))
-        .timeout_per_read(Some(STALLED_AFTER))
-        .timeout_global(Some(DOWNLOAD_WITHIN))
+        .timeout_resolve(Some(CONNECT_TIMEOUT))
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_recv_response(Some(RESPONSE_TIMEOUT))
+        .timeout_per_read(Some(READ_TIMEOUT))
+        .timeout_global(Some(DOWNLOAD_TIMEOUT))
         .tls_config(
             TlsConfig::builder()
                 .root_certs(RootCerts::PlatformVerifier)
@@ -112,28 +112,32 @@ fn agent() -> Agent {
         .new_agent()
 }
 
-/// Asks again, after a while, where a server is busy or a download breaks off.
-fn patiently<T>(
+/// Retries after a delay if the server is busy or the download is interrupted.
+fn with_retries<T>(
     progress: &mut dyn FnMut(&str),
-    mut ask: impl FnMut() -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    for pause in ASK_AGAIN_AFTER {
-        match ask() {
-            Err(Failure::Passing(reason)) => progress(&format!("{reason}; asking again")),
+    mut attempt: impl FnMut() -> Result<T, SourceError>,
+) -> Result<T, SourceError> {
+    for pause in RETRY_DELAYS {
+        match attempt() {
+            Err(SourceError::Transient(reason)) => progress(&format!("{reason}; retrying")),
             settled => return settled,
         }
         std::thread::sleep(pause);
     }
-    ask()
+    attempt()
 }
 
-/// The first request to a server: remembers if that cannot be reached.
-fn first(agent: &Agent, url: &str, base_url: &str) -> Result<impl Read + use<>, Failure> {
-    get(agent, url, LARGEST_LIST).map_err(|error| {
+/// Sends the first request to a server, and remembers if the server is unreachable.
+fn first_request(
+    agent: &Agent,
+    url: &str,
+    base_url: &str,
+) -> Result<impl Read + use<>, SourceError> {
+    get(agent, url, MAX_CHECKSUMS_BYTES).map_err(|error| {
         let failure = describe(url, &error);
         if !matches!(error, ureq::Error::StatusCode(_)) {
-            let mut unreached = UNREACHED.lock().unwrap_or_else(PoisonError::into_inner);
-            unreached.insert(base_url.to_owned(), failure.to_string());
+            let mut unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
+            unreachable_reason.insert(base_url.to_owned(), failure.to_string());
         }
         failure
     })
@@ -148,25 +152,25 @@ fn get(agent: &Agent, url: &str, limit: u64) -> Result<impl Read + use<>, ureq::
         .reader())
 }
 
-fn describe(url: &str, error: &ureq::Error) -> Failure {
+fn describe(url: &str, error: &ureq::Error) -> SourceError {
     let what = format!("could not get {url}: {error}");
     match error {
-        ureq::Error::StatusCode(404) => Failure::Absent(format!(
-            "there is no {url} (HTTP 404): is the version right?"
-        )),
-        ureq::Error::StatusCode(408 | 429 | 500..) => Failure::Passing(what),
-        _ => Failure::Next(what),
+        ureq::Error::StatusCode(404) => {
+            SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
+        }
+        ureq::Error::StatusCode(408 | 429 | 500..) => SourceError::Transient(what),
+        _ => SourceError::Next(what),
     }
 }
 
-/// Writes what `url` serves to `into` and returns its SHA-256.
-fn download(agent: &Agent, url: &str, into: &Path) -> Result<String, Failure> {
-    let body = get(agent, url, LARGEST_ARCHIVE).map_err(|error| describe(url, &error))?;
+/// Downloads `url` to the file `into` and returns its SHA-256.
+fn download(agent: &Agent, url: &str, into: &Path) -> Result<String, SourceError> {
+    let body = get(agent, url, MAX_ARCHIVE_BYTES).map_err(|error| describe(url, &error))?;
     let mut digest = Sha256::new();
     copy(
         body,
         into,
-        |error| broken_off(url, &error),
+        |error| interrupted(url, &error),
         |part| {
             digest.update(part);
         },
@@ -174,27 +178,27 @@ fn download(agent: &Agent, url: &str, into: &Path) -> Result<String, Failure> {
     Ok(hex(&digest.finalize()))
 }
 
-/// Copies into a file. That this cannot be written, on a full disk for example, is no fault of what is read.
+/// Copies a stream into a file. A write error, such as a full disk, is not blamed on the source.
 pub(super) fn copy(
     mut from: impl Read,
     into: &Path,
-    unreadable: impl Fn(io::Error) -> Failure,
-    mut seen: impl FnMut(&[u8]),
-) -> Result<(), Failure> {
-    let mut file = File::create(into).doing("create", into)?;
+    unreadable: impl Fn(io::Error) -> SourceError,
+    mut on_chunk: impl FnMut(&[u8]),
+) -> Result<(), SourceError> {
+    let mut file = File::create(into).io_context("create", into)?;
     let mut buffer = vec![0; 64 * 1024];
     loop {
         let read = from.read(&mut buffer).map_err(&unreadable)?;
         if read == 0 {
             return Ok(());
         }
-        seen(&buffer[..read]);
-        file.write_all(&buffer[..read]).doing("write", into)?;
+        on_chunk(&buffer[..read]);
+        file.write_all(&buffer[..read]).io_context("write", into)?;
     }
 }
 
-fn broken_off(url: &str, error: &io::Error) -> Failure {
-    Failure::Passing(format!("the download of {url} broke off: {error}"))
+fn interrupted(url: &str, error: &io::Error) -> SourceError {
+    SourceError::Transient(format!("the download of {url} was interrupted: {error}"))
 }
 
 fn listed_sum(sums: &str, name: &str) -> Option<String> {
@@ -204,14 +208,14 @@ fn listed_sum(sums: &str, name: &str) -> Option<String> {
     })
 }
 
-fn unpack(archive: &Path, tree: &Path) -> Result<(), Failure> {
+fn unpack(archive: &Path, tree: &Path) -> Result<(), SourceError> {
     let unreadable = |error: io::Error| {
-        Failure::Next(format!(
+        SourceError::Next(format!(
             "{} is not a readable archive: {error}",
             archive.display()
         ))
     };
-    let file = File::open(archive).doing("open", archive)?;
+    let file = File::open(archive).io_context("open", archive)?;
     let mut entries = tar::Archive::new(GzDecoder::new(BufReader::new(file)));
     for entry in entries.entries().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
@@ -228,8 +232,8 @@ fn unpack(archive: &Path, tree: &Path) -> Result<(), Failure> {
     if fs::exists(tree.join("etcd")).unwrap_or(false) {
         Ok(())
     } else {
-        Err(Failure::Next(format!(
-            "{} holds no etcd",
+        Err(SourceError::Next(format!(
+            "{} does not contain etcd",
             archive.display()
         )))
     }
@@ -241,10 +245,10 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_no_fault_of_the_archive() {
-        let unreadable = |error: io::Error| -> Failure { panic!("{error}") };
+        let unreadable = |error: io::Error| -> SourceError { panic!("{error}") };
         let full = copy(&b"etcd"[..], Path::new("/dev/full"), unreadable, |_| {});
         let error = full.unwrap_err();
-        assert!(matches!(error, Failure::Fatal(_)), "{error}");
+        assert!(matches!(error, SourceError::Fatal(_)), "{error}");
         assert!(
             error.to_string().contains("could not write /dev/full"),
             "{error}"

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! <cache>/3.5.1/etcd              the binary
-//!               etcdctl           when its source has it
+//!               etcdctl           if the source provides it
 //!               etcdutl           likewise
 //!               install.json      written last: without it the version is not installed
 //! <cache>/.lock-3.5.1             held by the process that is installing 3.5.1
-//! <cache>/.staging-3.5.1-x7Bq9e/  what that process has so far
+//! <cache>/.staging-3.5.1-x7Bq9e/  that process's partial installation
 //! ```
 
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
@@ -20,15 +20,15 @@ use semver::Version;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use super::error::Doing;
+use super::error::IoContext;
 use super::{InstallError, Installed, Source, probe};
 
 const SCHEMA: u32 = 1;
 const MANIFEST: &str = "install.json";
 const STAGING: &str = ".staging-";
 const LOCK: &str = ".lock-";
-/// Longer than every source's own limits together.
-const LOCK_PATIENCE: Duration = Duration::from_secs(30 * 60);
+/// Longer than the timeouts of all sources combined.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Manifest {
@@ -45,12 +45,12 @@ pub(super) struct Cache<'a> {
     root: &'a Path,
 }
 
-/// The right to install one version, until dropped.
-pub(super) struct Lock {
+/// An exclusive lock on installing one version, released on drop.
+pub(super) struct InstallLock {
     _held: File,
 }
 
-/// A directory beside the installed versions, removed when dropped.
+/// A temporary directory next to the installed versions, removed on drop.
 pub(super) struct Staging {
     dir: TempDir,
 }
@@ -60,16 +60,15 @@ impl<'a> Cache<'a> {
         Self { root }
     }
 
-    /// What the cache says about a version, without reading the binary. `None` if it is not
-    /// there, or not whole.
+    /// Looks up a version in the cache without reading the binary. Returns `None` if it is missing or incomplete.
     pub(super) fn find(&self, version: &Version) -> Option<Installed> {
         let dir = self.root.join(version.to_string());
         let manifest: Manifest =
             serde_json::from_slice(&fs::read(dir.join(MANIFEST)).ok()?).ok()?;
         let binary = dir.join("etcd");
-        let whole =
+        let complete =
             manifest.schema == SCHEMA && manifest.version == *version && probe::executable(&binary);
-        whole.then(|| Installed {
+        complete.then(|| Installed {
             version: manifest.version,
             etcdctl: probe::etcdctl_beside(&binary),
             binary,
@@ -80,7 +79,7 @@ impl<'a> Cache<'a> {
         })
     }
 
-    /// As [`find`](Self::find), and the binary is still the one that was installed.
+    /// Like [`find`](Self::find), but also verifies the binary's checksum.
     pub(super) fn find_intact(
         &self,
         version: &Version,
@@ -93,13 +92,13 @@ impl<'a> Cache<'a> {
             return Ok(Some(found));
         }
         progress(&format!(
-            "etcd {version}: {} is no longer the file that was installed; installing it again",
+            "etcd {version}: {} has changed since it was installed; installing it again",
             found.binary.display()
         ));
         Ok(None)
     }
 
-    /// Every whole version, oldest first.
+    /// Lists the completely installed versions, oldest first.
     pub(super) fn installed(&self) -> Result<Vec<Installed>, InstallError> {
         let mut found: Vec<Installed> = self
             .names()?
@@ -110,8 +109,8 @@ impl<'a> Cache<'a> {
         Ok(found)
     }
 
-    /// Removes what interrupted installations left. Those under way hold their lock, and are
-    /// left alone; what cannot be removed now is left for the next time.
+    /// Removes the leftovers of interrupted installations. Installations in progress hold their lock and are skipped.
+    /// Anything that cannot be removed now is left for the next sweep.
     pub(super) fn sweep(&self) -> Result<(), InstallError> {
         for name in self.names()? {
             let Some(version) = staged_version(&name) else {
@@ -124,7 +123,11 @@ impl<'a> Cache<'a> {
         Ok(())
     }
 
-    pub(super) fn sweep_version(&self, _: &Lock, version: &Version) -> Result<(), InstallError> {
+    pub(super) fn sweep_version(
+        &self,
+        _: &InstallLock,
+        version: &Version,
+    ) -> Result<(), InstallError> {
         for name in self.names()? {
             if staged_version(&name).as_ref() == Some(version) {
                 let _ = fs::remove_dir_all(self.root.join(name));
@@ -133,13 +136,13 @@ impl<'a> Cache<'a> {
         Ok(())
     }
 
-    /// Waits for the right to install `version`.
+    /// Waits for the installation lock of `version`.
     pub(super) fn lock(
         &self,
         version: &Version,
         progress: &mut dyn FnMut(&str),
-    ) -> Result<Lock, InstallError> {
-        fs::create_dir_all(self.root).doing("create", self.root)?;
+    ) -> Result<InstallLock, InstallError> {
+        fs::create_dir_all(self.root).io_context("create", self.root)?;
         let started = Instant::now();
         let mut announced = false;
         loop {
@@ -152,41 +155,45 @@ impl<'a> Cache<'a> {
                 ));
                 announced = true;
             }
-            if started.elapsed() > LOCK_PATIENCE {
+            if started.elapsed() > LOCK_TIMEOUT {
                 return Err(InstallError::Busy {
                     version: version.clone(),
                     lock: self.lock_path(version),
-                    waited_s: LOCK_PATIENCE.as_secs(),
+                    waited_s: LOCK_TIMEOUT.as_secs(),
                 });
             }
             thread::sleep(Duration::from_millis(100));
         }
     }
 
-    fn try_lock(&self, version: &Version) -> Result<Option<Lock>, InstallError> {
+    fn try_lock(&self, version: &Version) -> Result<Option<InstallLock>, InstallError> {
         let path = self.lock_path(version);
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
             .open(&path)
-            .doing("open the lock file", &path)?;
+            .io_context("open the lock file", &path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Some(Lock { _held: file })),
+            Ok(()) => Ok(Some(InstallLock { _held: file })),
             Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(error)) => Err(error).doing("lock", path),
+            Err(TryLockError::Error(error)) => Err(error).io_context("lock", path),
         }
     }
 
-    pub(super) fn stage(&self, _: &Lock, version: &Version) -> Result<Staging, InstallError> {
+    pub(super) fn stage(
+        &self,
+        _: &InstallLock,
+        version: &Version,
+    ) -> Result<Staging, InstallError> {
         let dir = tempfile::Builder::new()
             .prefix(&format!("{STAGING}{version}-"))
             .tempdir_in(self.root)
-            .doing("create a directory in", self.root)?;
+            .io_context("create a directory in", self.root)?;
         Ok(Staging { dir })
     }
 
-    /// Makes what is staged the installed version, in one step.
+    /// Atomically turns the staged files into the installed version.
     pub(super) fn publish(
         &self,
         staging: Staging,
@@ -208,8 +215,8 @@ impl<'a> Cache<'a> {
         let path = tree.join(MANIFEST);
         let text = serde_json::to_string_pretty(&manifest)
             .map_err(io::Error::from)
-            .doing("write", &path)?;
-        fs::write(&path, text + "\n").doing("write", path)?;
+            .io_context("write", &path)?;
+        fs::write(&path, text + "\n").io_context("write", path)?;
         for name in ["etcd", "etcdctl", "etcdutl", MANIFEST] {
             let file = tree.join(name);
             if file.exists() {
@@ -220,13 +227,13 @@ impl<'a> Cache<'a> {
         let home = self.root.join(version.to_string());
         if home.symlink_metadata().is_ok() {
             let aside = staging.dir.path().join("replaced");
-            fs::rename(&home, &aside).doing("move aside", &home)?;
+            fs::rename(&home, &aside).io_context("move aside", &home)?;
         }
-        fs::rename(&tree, &home).doing("create", &home)?;
+        fs::rename(&tree, &home).io_context("create", &home)?;
         sync(self.root)?;
         self.find(version)
-            .ok_or_else(|| io::Error::other("it is gone right after it was written"))
-            .doing("find", home)
+            .ok_or_else(|| io::Error::other("it disappeared right after it was written"))
+            .io_context("find", home)
     }
 
     fn lock_path(&self, version: &Version) -> PathBuf {
@@ -237,20 +244,22 @@ impl<'a> Cache<'a> {
         let entries = match fs::read_dir(self.root) {
             Ok(entries) => entries,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error).doing("read", self.root),
+            Err(error) => return Err(error).io_context("read", self.root),
         };
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-        names.collect::<io::Result<_>>().doing("read", self.root)
+        names
+            .collect::<io::Result<_>>()
+            .io_context("read", self.root)
     }
 }
 
 impl Staging {
-    /// Where a source leaves `etcd` and, if it has them, `etcdctl` and `etcdutl`.
+    /// The directory into which a source puts `etcd` and, if available, `etcdctl` and `etcdutl`.
     pub(super) fn tree(&self) -> PathBuf {
         self.dir.path().join("tree")
     }
 
-    /// Where a source keeps downloads and anything else it needs for a while.
+    /// The directory for a source's downloads and other temporary files.
     pub(super) fn scratch(&self) -> PathBuf {
         self.dir.path().join("scratch")
     }
@@ -259,9 +268,9 @@ impl Staging {
     pub(super) fn clear(&self) -> Result<(), InstallError> {
         for dir in [self.tree(), self.scratch()] {
             if dir.exists() {
-                fs::remove_dir_all(&dir).doing("empty", &dir)?;
+                fs::remove_dir_all(&dir).io_context("empty", &dir)?;
             }
-            fs::create_dir(&dir).doing("create", &dir)?;
+            fs::create_dir(&dir).io_context("create", &dir)?;
         }
         Ok(())
     }
@@ -271,7 +280,7 @@ impl Staging {
             let file = self.tree().join(name);
             if file.exists() {
                 fs::set_permissions(&file, Permissions::from_mode(0o755))
-                    .doing("make executable", file)?;
+                    .io_context("make executable", file)?;
             }
         }
         Ok(())
@@ -286,5 +295,5 @@ fn staged_version(name: &str) -> Option<Version> {
 fn sync(path: &Path) -> Result<(), InstallError> {
     File::open(path)
         .and_then(|file| file.sync_all())
-        .doing("flush to disk", path)
+        .io_context("flush to disk", path)
 }

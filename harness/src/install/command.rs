@@ -1,4 +1,4 @@
-//! External commands: bounded in time and in output, each failure with its kind.
+//! Runs external commands with limits on time and output size.
 
 use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
@@ -11,18 +11,18 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-/// How much of each stream is kept: its end, which is where commands say what went wrong.
+/// Bytes kept from the end of each output stream, which is where commands report errors.
 const TAIL_BYTES: usize = 256 * 1024;
-/// How much of stderr goes into an error message.
+/// Limits on how much of stderr an error message includes.
 const TAIL_LINES: usize = 6;
 const TAIL_CHARS: usize = 900;
-/// How long a program that is still open for writing elsewhere is waited for.
-const BUSY: Duration = Duration::from_secs(2);
-/// How long a stream is waited for after the command itself has ended.
-const STRAGGLERS: Duration = Duration::from_secs(2);
+/// How long to retry starting a program that is still open for writing (`ETXTBSY`).
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for an output stream to close after the command has exited.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(super) struct Finished {
+pub(super) struct CommandOutput {
     pub(super) status: ExitStatus,
     pub(super) stdout: String,
     pub(super) stderr: String,
@@ -32,7 +32,7 @@ pub(super) struct Finished {
 pub(super) enum CommandError {
     #[error("`{program}` could not be started: {source}")]
     NotStarted { program: String, source: io::Error },
-    #[error("`{program}` was ended after {limit_s} s without finishing{}", tail(.stderr))]
+    #[error("`{program}` timed out after {limit_s} s{}", tail(.stderr))]
     TimedOut {
         program: String,
         limit_s: u64,
@@ -46,27 +46,28 @@ pub(super) enum CommandError {
     },
 }
 
-/// Becomes its arguments, and leaves a child behind that kills the process group when standard input
-/// ends: when nobody holds its other end any more.
-const BOUND: &str = r#"exec 3<&0 </dev/null
+/// A shell script that execs its arguments and leaves a child behind. The child kills the process group when standard
+/// input closes, which happens when the parent process exits.
+const KILL_WITH_PARENT: &str = r#"exec 3<&0 </dev/null
 { read -r _ <&3; kill -KILL 0; } >/dev/null 2>&1 &
 exec 3<&-
 exec "$@""#;
 
-/// Runs `command` to its end, whatever its exit status, in a process group of its own, which
-/// is killed once `limit` has passed.
-pub(super) fn run(command: &mut Command, limit: Duration) -> Result<Finished, CommandError> {
+/// Runs `command` in its own process group, and kills the group after `limit`. Any exit status is accepted.
+pub(super) fn run(command: &mut Command, limit: Duration) -> Result<CommandOutput, CommandError> {
     let program = describe(command);
     command.stdin(Stdio::null());
     finish(command, program, limit)
 }
 
-/// As [`run_ok`], for what works long: its group is also killed when this process ends, however that
-/// happens.
-pub(super) fn run_bound(command: &Command, limit: Duration) -> Result<Finished, CommandError> {
+/// Like [`run_ok`], for long-running commands: the group is also killed if this process exits for any reason.
+pub(super) fn run_tied_to_parent(
+    command: &Command,
+    limit: Duration,
+) -> Result<CommandOutput, CommandError> {
     let program = describe(command);
     let mut bound = Command::new("/bin/sh");
-    bound.args(["-c", BOUND, "sh"]);
+    bound.args(["-c", KILL_WITH_PARENT, "sh"]);
     bound.arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
@@ -85,7 +86,7 @@ fn finish(
     command: &mut Command,
     program: String,
     limit: Duration,
-) -> Result<Finished, CommandError> {
+) -> Result<CommandOutput, CommandError> {
     command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -97,8 +98,8 @@ fn finish(
     };
     let mut child = spawn(command).map_err(not_started)?;
     let input = child.stdin.take();
-    let stdout = child.stdout.take().map(Capture::of);
-    let stderr = child.stderr.take().map(Capture::of);
+    let stdout = child.stdout.take().map(OutputCapture::of);
+    let stderr = child.stderr.take().map(OutputCapture::of);
     let mut pause = Duration::from_millis(1);
     let status = loop {
         if let Some(status) = child.try_wait().map_err(not_started)? {
@@ -112,10 +113,10 @@ fn finish(
         pause = (pause * 2).min(Duration::from_millis(50));
     };
     drop(input);
-    let stdout = stdout.map(Capture::finish).unwrap_or_default();
-    let stderr = stderr.map(Capture::finish).unwrap_or_default();
+    let stdout = stdout.map(OutputCapture::finish).unwrap_or_default();
+    let stderr = stderr.map(OutputCapture::finish).unwrap_or_default();
     match status {
-        Some(status) => Ok(Finished {
+        Some(status) => Ok(CommandOutput {
             status,
             stdout,
             stderr,
@@ -128,12 +129,15 @@ fn finish(
     }
 }
 
-/// As [`run`], but an exit status other than 0 is an error.
-pub(super) fn run_ok(command: &mut Command, limit: Duration) -> Result<Finished, CommandError> {
+/// Like [`run`], but an exit status other than 0 is an error.
+pub(super) fn run_ok(
+    command: &mut Command,
+    limit: Duration,
+) -> Result<CommandOutput, CommandError> {
     succeeded(run(command, limit)?, describe(command))
 }
 
-fn succeeded(finished: Finished, program: String) -> Result<Finished, CommandError> {
+fn succeeded(finished: CommandOutput, program: String) -> Result<CommandOutput, CommandError> {
     if finished.status.success() {
         return Ok(finished);
     }
@@ -144,8 +148,7 @@ fn succeeded(finished: Finished, program: String) -> Result<Finished, CommandErr
     })
 }
 
-/// The end of a command's output, as a clause to append to a message; nothing if it had
-/// nothing.
+/// Formats the last lines of a command's output as a suffix for a message. Empty if there was no output.
 pub(super) fn tail(output: &str) -> String {
     let lines: Vec<&str> = output
         .lines()
@@ -163,20 +166,22 @@ pub(super) fn tail(output: &str) -> String {
 }
 
 fn describe(command: &Command) -> String {
-    let words = std::iter::once(command.get_program()).chain(command.get_args().take(3));
-    let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
+    let words: Vec<_> = std::iter::once(command.get_program())
+        .chain(command.get_args().take(3))
+        .map(|word| word.to_string_lossy())
+        .collect();
     words.join(" ")
 }
 
-/// Starts the command. A program just written by this process may still be open for writing
-/// in a child that another thread is forking at this moment; that passes, so it is retried.
+/// Starts the command, retrying on `ETXTBSY`: a program that this process just wrote may briefly still be open for
+/// writing in a child that another thread is forking.
 fn spawn(command: &mut Command) -> io::Result<Child> {
     let started = Instant::now();
     loop {
         match command.spawn() {
             Err(error)
                 if error.kind() == io::ErrorKind::ExecutableFileBusy
-                    && started.elapsed() < BUSY =>
+                    && started.elapsed() < BUSY_TIMEOUT =>
             {
                 thread::sleep(Duration::from_millis(20));
             }
@@ -195,12 +200,12 @@ fn kill_group(child: &mut Child) {
 
 /// Reads a stream to its end on a thread, so that a full pipe never blocks the command and a
 /// descendant that keeps the pipe open never blocks the caller.
-struct Capture {
+struct OutputCapture {
     captured: Arc<Mutex<Vec<u8>>>,
     ended: Receiver<()>,
 }
 
-impl Capture {
+impl OutputCapture {
     fn of(mut stream: impl Read + Send + 'static) -> Self {
         let captured = Arc::new(Mutex::new(Vec::new()));
         let (sender, ended) = mpsc::channel();
@@ -228,7 +233,7 @@ impl Capture {
     }
 
     fn finish(self) -> String {
-        let _ = self.ended.recv_timeout(STRAGGLERS);
+        let _ = self.ended.recv_timeout(DRAIN_TIMEOUT);
         let captured = self.captured.lock().unwrap_or_else(PoisonError::into_inner);
         String::from_utf8_lossy(&captured).into_owned()
     }
@@ -280,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_bound_command_ends_as_itself_and_with_its_parent() {
-        let bound = |script| run_bound(&sh(script), Duration::from_secs(10));
+        let bound = |script| run_tied_to_parent(&sh(script), Duration::from_secs(10));
         let started = Instant::now();
         assert_eq!(bound("cat; echo done").unwrap().stdout, "done\n");
         let output = bound("echo the reason >&2; exit 7")
@@ -291,12 +296,19 @@ mod tests {
             "{output}"
         );
         assert!(
-            started.elapsed() < STRAGGLERS,
+            started.elapsed() < DRAIN_TIMEOUT,
             "the watching child holds no stream open"
         );
 
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", BOUND, "sh", "sh", "-c", "sleep 60 & echo $!; wait"]);
+        command.args([
+            "-c",
+            KILL_WITH_PARENT,
+            "sh",
+            "sh",
+            "-c",
+            "sleep 60 & echo $!; wait",
+        ]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.process_group(0).spawn().unwrap();
         let mut grandchild = [0; 16];

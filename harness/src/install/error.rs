@@ -1,4 +1,4 @@
-//! Errors of an installation, each with what to do about it.
+//! Installation errors.
 
 use std::fmt;
 use std::io;
@@ -16,7 +16,7 @@ use super::{BASE_URL_VARIABLE, Source};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InstallError {
-    /// A store's name could not be understood.
+    /// The store name could not be parsed.
     #[error(
         "`{spec}` does not name a store: {reason}. Write `embedded`, `etcd@<version>` (such as \
          `etcd@3.5.1`), the path of an etcd binary (such as `./bin/etcd`), or `cmd:` and the command \
@@ -27,13 +27,13 @@ pub enum InstallError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The path given does not exist.
+    /// The path does not exist.
     #[error(
         "there is no etcd binary at {path}: check the path, or write `etcd@<version>` to have one \
          installed"
     )]
     Missing { path: PathBuf },
-    /// The path given is a directory or some other thing that is not a regular file.
+    /// The path is not a regular file.
     #[error(
         "{path} is not a file: name the etcd binary itself (such as {}), or write \
          `etcd@<version>` to have one installed",
@@ -46,29 +46,29 @@ pub enum InstallError {
          filesystem is not mounted noexec"
     )]
     NotExecutable { path: PathBuf },
-    /// The file runs, or fails to, but does not answer `--version` as etcd does.
+    /// The file cannot be run, or its `--version` output is not etcd's.
     #[error(
         "{path} is not an etcd this machine can run: {detail}. Check that `{path} --version` \
          prints `etcd Version: …`, or write `etcd@<version>` to have one installed"
     )]
     NotEtcd { path: PathBuf, detail: String },
-    /// An archive is not the one its publisher listed. No other source is tried after this.
+    /// An archive does not match its published checksum. No other source is tried after this.
     #[error(
         "CHECKSUM MISMATCH: {url} has sha256 {actual}, but {sums_url} lists {expected}. Nothing \
          was installed and no other source was tried: the archive is damaged or has been tampered \
-         with. Try again, and if it stays so, do not trust that server: set {BASE_URL_VARIABLE} \
+         with. Try again, and if the error persists, do not trust that server: set {BASE_URL_VARIABLE} \
          to another one"
     )]
     ChecksumMismatch {
-        /// Where the archive came from.
+        /// The URL of the archive.
         url: String,
-        /// Where the list of checksums came from.
+        /// The URL of the checksum list.
         sums_url: String,
         expected: String,
-        /// The checksum of what was received.
+        /// The checksum of the downloaded file.
         actual: String,
     },
-    /// A Go module is not the one that its checksum database knows. No other source is tried after this.
+    /// A Go module does not match the checksum database. No other source is tried after this.
     #[error(
         "CHECKSUM MISMATCH{reason}. etcd {version} was not built and no other source was tried: the \
          module is damaged or has been tampered with. If `go clean -modcache` does not help, do not \
@@ -82,68 +82,67 @@ pub enum InstallError {
     /// Every source was tried, and none had this version.
     #[error(
         "etcd {version} could not be installed:{}\n{}Check the version and the network, or set \
-         {BASE_URL_VARIABLE} to a mirror of etcd's releases; or give the path of an etcd binary \
+         {BASE_URL_VARIABLE} to a mirror of etcd's releases; or pass the path of an etcd binary \
          you have",
-        Bullets(.attempts),
-        Nearest(.nearest)
+        AttemptList(.attempts),
+        NearestVersions(.nearest)
     )]
     NoSource {
         version: Version,
-        /// Each source, in order, and why it did not serve.
+        /// The sources that were tried, in order, and why each failed.
         attempts: Vec<Attempt>,
-        /// The versions next to it that can be installed here.
+        /// The nearest versions that can be installed on this machine.
         nearest: Vec<Version>,
     },
-    /// No source had this version, and no list has it either.
+    /// No source had this version, and it is not a known release.
     #[error(
         "no etcd {version} is known: the nearest releases are {}. No source has it:{}",
-        listed(.nearest),
-        Bullets(.attempts)
+        join_versions(.nearest),
+        AttemptList(.attempts)
     )]
     NoRelease {
         version: Version,
-        /// Each source, in order, and why it did not serve.
+        /// The sources that were tried, in order, and why each failed.
         attempts: Vec<Attempt>,
-        /// The releases next to it.
+        /// The nearest known releases.
         nearest: Vec<Version>,
     },
     /// There is no release of this branch.
     #[error("no release of etcd {branch} is known: known branches are {}", .known.join(", "))]
     NoBranch {
-        /// The branch asked for, as `3.5`.
+        /// The requested branch, such as `3.5`.
         branch: String,
         known: Vec<String>,
     },
-    /// The version is not in the cache, and installing it was not asked for.
+    /// The version is not in the cache, and installation was not requested.
     #[error("etcd {version} is not installed: run `gauntlet etcd install {version}`")]
     NotInstalled { version: Version },
-    /// No directory to install into is known.
+    /// The cache directory could not be determined.
     #[error("there is nowhere to install etcd: set HOME or XDG_CACHE_HOME to an absolute path")]
     NoCacheDir,
     /// Another process held the lock of this version for too long.
     #[error(
         "another process has been installing etcd {version} for over {waited_s} s (it holds \
-         {lock}): wait for it or end it, then try again"
+         {lock}): wait for it or stop it, then try again"
     )]
     Busy {
         version: Version,
         lock: PathBuf,
-        /// For how long this process waited, in seconds.
+        /// How long this process waited, in seconds.
         waited_s: u64,
     },
     /// The cache could not be read or written.
     #[error("could not {action} {path}: {source}. Check its permissions and the free disk space")]
     Io {
-        /// What was being done, as a verb.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// To which file or directory.
         path: PathBuf,
         source: io::Error,
     },
 }
 
 impl InstallError {
-    /// Whether the user named something that is not there, rather than an installation failing.
+    /// Whether this is a usage error, such as an unknown version or path, rather than a failed installation.
     pub fn is_usage(&self) -> bool {
         matches!(
             self,
@@ -159,17 +158,16 @@ impl InstallError {
     }
 }
 
-/// A source that did not serve.
+/// A source that failed to provide the version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Attempt {
     pub source: Source,
-    /// Why it did not serve.
     pub reason: String,
 }
 
-struct Bullets<'a>(&'a [Attempt]);
+struct AttemptList<'a>(&'a [Attempt]);
 
-impl fmt::Display for Bullets<'_> {
+impl fmt::Display for AttemptList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Attempt { source, reason } in self.0 {
             write!(f, "\n  - {source}: {reason}")?;
@@ -178,14 +176,14 @@ impl fmt::Display for Bullets<'_> {
     }
 }
 
-fn listed(versions: &[Version]) -> String {
+fn join_versions(versions: &[Version]) -> String {
     let versions: Vec<_> = versions.iter().map(ToString::to_string).collect();
     versions.join(" and ")
 }
 
-struct Nearest<'a>(&'a [Version]);
+struct NearestVersions<'a>(&'a [Version]);
 
-impl fmt::Display for Nearest<'_> {
+impl fmt::Display for NearestVersions<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return Ok(());
@@ -193,45 +191,45 @@ impl fmt::Display for Nearest<'_> {
         writeln!(
             f,
             "The nearest that can be installed here: {}.",
-            listed(self.0)
+            join_versions(self.0)
         )
     }
 }
 
-/// Why one source did not deliver: the next one may, or nothing else is to be tried.
+/// Why a source failed, which determines whether the next source is tried.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum SourceError {
     #[error("{0}")]
     Next(String),
-    /// It has no such version: others may, if there is one.
+    /// The source does not have this version. If the release exists, another source may have it.
     #[error("{0}")]
     Absent(String),
-    /// It may deliver when it is asked again.
+    /// A transient failure: a retry may succeed.
     #[error("{0}")]
-    Passing(String),
+    Transient(String),
     #[error("{0}")]
     Fatal(InstallError),
 }
 
-impl From<InstallError> for Failure {
+impl From<InstallError> for SourceError {
     fn from(error: InstallError) -> Self {
         Self::Fatal(error)
     }
 }
 
-impl From<super::command::CommandError> for Failure {
+impl From<super::command::CommandError> for SourceError {
     fn from(error: super::command::CommandError) -> Self {
         Self::Next(error.to_string())
     }
 }
 
-/// Turns an I/O result into one that names the path and what was being done to it.
-pub(super) trait Doing<T> {
-    fn doing(self, action: &'static str, path: impl Into<PathBuf>) -> Result<T, InstallError>;
+/// Adds the path and the attempted operation to an I/O error.
+pub(super) trait IoContext<T> {
+    fn io_context(self, action: &'static str, path: impl Into<PathBuf>) -> Result<T, InstallError>;
 }
 
-impl<T> Doing<T> for io::Result<T> {
-    fn doing(self, action: &'static str, path: impl Into<PathBuf>) -> Result<T, InstallError> {
+impl<T> IoContext<T> for io::Result<T> {
+    fn io_context(self, action: &'static str, path: impl Into<PathBuf>) -> Result<T, InstallError> {
         self.map_err(|source| InstallError::Io {
             action,
             path: path.into(),

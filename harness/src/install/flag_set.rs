@@ -14,7 +14,8 @@ use semver::Version;
 use super::probe;
 use crate::failure_cause::is_flag_error;
 
-/// Ends every probe. It is passed twice, because the flag before it may take the first as its value.
+/// The last argument of every probe. It is passed twice, because the preceding flag may consume the first as its
+/// value.
 const UNKNOWN_FLAG: &str = "--gauntlet-probe";
 
 /// The flags of one store.
@@ -25,24 +26,24 @@ pub struct FlagSet {
     harness_flags: Vec<String>,
     /// The names of gauntlet's own flags that the binary lacks.
     missing: Vec<&'static str>,
-    /// `None` if the table of releases decides.
+    /// `None` if the binary cannot be probed, in which case the static table of releases is used.
     probe: Option<Arc<Probe>>,
     own_build: bool,
 }
 
-/// How a store takes a flag of a scenario.
+/// Whether a store accepts a scenario's flag, and under which spelling.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spelling {
-    /// In this form.
+    /// The store accepts the flag in this form.
     Accepted(String),
     /// The release is older than the flag, and runs without it.
     TooNew,
-    /// Not at all, with the binary's error message.
+    /// The store rejects the flag with this error message.
     Rejected(String),
 }
 
 impl FlagSet {
-    /// The flags of this release according to the table, for stores that cannot be asked.
+    /// Looks up a release's flags in the static table, for stores that cannot be probed.
     pub fn of_release(release: &Version) -> Self {
         Self {
             release: release.clone(),
@@ -53,7 +54,7 @@ impl FlagSet {
         }
     }
 
-    /// Asks a binary, which states this release. An own build is one that the user named by its path.
+    /// Probes a binary that reports version `release`. `own_build` is true if the user named the binary by its path.
     pub fn of_binary(binary: &Path, release: &Version, own_build: bool) -> Self {
         let mut set = Self {
             own_build,
@@ -99,7 +100,7 @@ impl FlagSet {
         self.own_build
     }
 
-    /// How the store takes a flag of a scenario. The binary is asked once for each spelling.
+    /// Finds the spelling under which the store accepts a scenario's flag. Each spelling is probed only once.
     pub fn spell(&self, flag: &str) -> Spelling {
         let by_table = flags::called(flag, &self.release);
         let Some(probe) = &self.probe else {
@@ -119,17 +120,17 @@ impl FlagSet {
         if by_table.is_empty() && !self.own_build {
             return Spelling::TooNew;
         }
-        // An error about the value says more than one about a spelling that was only tried.
+        // An error about the value is more useful than an error about a guessed spelling.
         let about_value = errors.iter().position(|error| error.contains("invalid"));
         Spelling::Rejected(errors.swap_remove(about_value.unwrap_or(0)))
     }
 }
 
-/// Asks one binary about flags, and caches the results.
+/// Probes one binary for flags, and caches the results.
 #[derive(Debug)]
 struct Probe {
     binary: PathBuf,
-    /// Accepted flags that precede the one in question, since a wrapper script may need them.
+    /// Accepted flags to pass before the probed flag, since a wrapper script may need them.
     arguments: Vec<String>,
     rejections: Mutex<BTreeMap<String, Option<String>>>,
 }
@@ -148,8 +149,10 @@ impl Probe {
             let arguments = [&self.arguments[..], &[flag.to_owned()]].concat();
             rejection(&run(&self.binary, &arguments)?, flag)
         };
-        let cache = self.rejections.lock();
-        let mut cache = cache.unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self
+            .rejections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         cache.entry(flag.to_owned()).or_insert_with(ask).clone()
     }
 }
@@ -193,7 +196,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Writes a script that parses flags as etcd does, and rejects those that match a shell pattern. It answers
+    /// Writes a script that parses flags as etcd does, and rejects those that match a shell pattern. It handles
     /// `--version` and `--help` whatever else is passed, and its help text is wrong.
     pub(crate) fn fake_etcd(dir: &Path, version: &str, rejected: &str) -> PathBuf {
         let script = format!(

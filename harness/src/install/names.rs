@@ -1,4 +1,4 @@
-//! Releases by name: `3.7.4`, `v3.7.4`, `3.7.4+race`, and `3.7` for the newest patch of a branch.
+//! Parses release names: `3.7.4`, `v3.7.4`, `3.7.4+race`, and `3.7` for the newest patch of a branch.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -8,16 +8,15 @@ use semver::{BuildMetadata, Version};
 
 use super::{InstallError, Options, installable};
 
-/// A release, or the newest of a branch.
+/// A requested release: an exact version, or the newest patch of a branch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
     Release(Version),
     /// The newest patch of `major.minor`.
     Newest {
         major: u64,
-        /// The second.
         minor: u64,
-        /// What is built into it.
+        /// The build variant, such as `race`.
         build: BuildMetadata,
     },
 }
@@ -43,7 +42,7 @@ impl FromStr for Wanted {
 }
 
 impl Wanted {
-    /// The release that is meant.
+    /// Resolves this to an exact version.
     pub fn release(&self, options: &Options) -> Result<Version, InstallError> {
         let (major, minor, build) = match self {
             Self::Release(version) => return Ok(version.clone()),
@@ -70,8 +69,8 @@ impl Wanted {
     }
 }
 
-/// Every release of etcd from 3.4.0 on, oldest first: all numbers up to the newest that is known of each
-/// branch, whether a source has them or not.
+/// Lists every etcd release since 3.4.0, oldest first: all patch numbers up to each branch's newest known patch,
+/// whether or not a source has them.
 pub fn releases(options: &Options) -> Vec<Version> {
     let branches = newest(options).into_iter();
     let all = branches.flat_map(|((major, minor), newest)| {
@@ -80,10 +79,12 @@ pub fn releases(options: &Options) -> Vec<Version> {
     all.collect()
 }
 
-/// The newest patch of each branch: as the record of bugs knows it, or later as Go's list of etcd's module
-/// tells.
+/// The newest patch of each branch, according to the known-bug list or, if newer, the versions of etcd's Go module.
 fn newest(options: &Options) -> BTreeMap<(u64, u64), u64> {
-    let listed = installable(options).0.into_iter().map(|one| one.version);
+    let listed = installable(options)
+        .0
+        .into_iter()
+        .map(|entry| entry.version);
     let mut newest = BTreeMap::new();
     for version in NEWEST.iter().cloned().chain(listed) {
         let patch = newest.entry((version.major, version.minor)).or_default();
@@ -92,7 +93,7 @@ fn newest(options: &Options) -> BTreeMap<(u64, u64), u64> {
     newest
 }
 
-/// Reads a full version, with or without a `v` before it.
+/// Parses a full version, with an optional `v` prefix.
 pub fn parse_version(text: &str) -> Result<Version, String> {
     let version = Version::parse(text.strip_prefix('v').unwrap_or(text)).map_err(|error| {
         format!("`{text}` is not a full version of three numbers like 3.5.1 ({error})")
@@ -106,13 +107,13 @@ fn parse_build(build: &str) -> Result<BuildMetadata, String> {
     let read = BuildMetadata::new(build).ok().filter(|_| known);
     read.ok_or_else(|| {
         format!(
-            "`+{build}` is no build of etcd: allowed are +{}",
+            "`+{build}` is not a build variant of etcd: the variants are +{}",
             BUILDS.join(" and +")
         )
     })
 }
 
-/// A release without what is built into it.
+/// Strips the build variant from a version.
 pub(super) fn plain(version: &Version) -> Version {
     Version {
         build: BuildMetadata::EMPTY,
@@ -120,7 +121,7 @@ pub(super) fn plain(version: &Version) -> Version {
     }
 }
 
-/// What can be built into a server, as semantic versions name it: `3.7.4+race`.
+/// The build variants, written as semver build metadata: `3.7.4+race`.
 pub(super) const BUILDS: [&str; 2] = ["race", "cover"];
 
 #[cfg(test)]

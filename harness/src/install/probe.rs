@@ -11,11 +11,11 @@ use semver::Version;
 use sha2::{Digest, Sha256};
 
 use super::InstallError;
-use super::command::{self, Finished};
-use super::error::Doing;
+use super::command::{self, CommandOutput};
+use super::error::IoContext;
 use crate::failure_cause::failure_cause;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs `binary --version` in an empty directory and reads the version it states.
 pub(super) fn version_of(binary: &Path) -> Result<Version, InstallError> {
@@ -23,7 +23,7 @@ pub(super) fn version_of(binary: &Path) -> Result<Version, InstallError> {
     let metadata = match fs::metadata(binary) {
         Ok(metadata) => metadata,
         Err(error) if absent(&error) => return Err(InstallError::Missing { path }),
-        Err(error) => return Err(error).doing("look at", path),
+        Err(error) => return Err(error).io_context("stat", path),
     };
     if !metadata.is_file() {
         return Err(InstallError::NotAFile { path });
@@ -35,7 +35,7 @@ pub(super) fn version_of(binary: &Path) -> Result<Version, InstallError> {
         path: path.clone(),
         detail,
     };
-    let absolute = std::path::absolute(binary).doing("find", &path)?;
+    let absolute = std::path::absolute(binary).io_context("find", &path)?;
     let finished = run_isolated(&absolute, ["--version"]).map_err(not_etcd)?;
     if let Some(version) = stated_version(&finished.stdout) {
         return Ok(version);
@@ -44,16 +44,16 @@ pub(super) fn version_of(binary: &Path) -> Result<Version, InstallError> {
     let cause = failure_cause(output).join(" / ");
     let separator = if cause.is_empty() { "" } else { ": " };
     Err(not_etcd(format!(
-        "`--version` ended with {} and no `etcd Version:` line{separator}{cause}",
+        "`--version` exited with {} and no `etcd Version:` line{separator}{cause}",
         finished.status
     )))
 }
 
-/// Runs a binary, given by its absolute path, in an empty directory and with a minimal environment.
+/// Runs a binary, named by its absolute path, in an empty directory and with a minimal environment.
 pub(super) fn run_isolated<'a>(
     binary: &Path,
     arguments: impl IntoIterator<Item = &'a str>,
-) -> Result<Finished, String> {
+) -> Result<CommandOutput, String> {
     let dir = tempfile::tempdir().map_err(|error| {
         let parent = std::env::temp_dir();
         format!("cannot create a directory in {}: {error}", parent.display())
@@ -68,10 +68,10 @@ pub(super) fn run_isolated<'a>(
     if let Some(search) = std::env::var_os("PATH") {
         command.env("PATH", search);
     }
-    command::run(&mut command, ANSWER_WITHIN).map_err(|error| error.to_string())
+    command::run(&mut command, RESPONSE_TIMEOUT).map_err(|error| error.to_string())
 }
 
-/// The `etcdctl` that lies beside an etcd binary.
+/// Returns the `etcdctl` in the same directory as an etcd binary.
 pub(super) fn etcdctl_beside(binary: &Path) -> Option<PathBuf> {
     let beside = binary.with_file_name("etcdctl");
     (beside.is_file() && executable(&beside)).then_some(beside)
@@ -81,20 +81,20 @@ pub(super) fn executable(path: &Path) -> bool {
     eaccess(path, AccessFlags::X_OK).is_ok()
 }
 
-/// Whether a binary was built with gofail: then it knows the variable that gives its endpoint.
+/// Whether a binary was built with gofail, detected by the presence of the string `GOFAIL_HTTP`.
 pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
     const VARIABLE: &[u8] = b"GOFAIL_HTTP";
-    let binary = fs::read(path).doing("read", path)?;
+    let binary = fs::read(path).io_context("read", path)?;
     Ok(binary.windows(VARIABLE.len()).any(|part| part == VARIABLE))
 }
 
 /// The file's SHA-256, in lower-case hexadecimal.
 pub fn sha256_of(path: &Path) -> Result<String, InstallError> {
-    let mut file = File::open(path).doing("open", path)?;
+    let mut file = File::open(path).io_context("open", path)?;
     let mut digest = Sha256::new();
     let mut buffer = vec![0; 128 * 1024];
     loop {
-        let read = file.read(&mut buffer).doing("read", path)?;
+        let read = file.read(&mut buffer).io_context("read", path)?;
         if read == 0 {
             return Ok(hex(&digest.finalize()));
         }
@@ -125,9 +125,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_from_etcds_answer() {
-        let answer = "etcd Version: 3.6.0-rc.1\nGit SHA: e8732fb5f\nGo Version: go1.16.3\n";
-        assert_eq!(stated_version(answer), Version::parse("3.6.0-rc.1").ok());
+    fn versions_are_read_from_etcds_output() {
+        let output = "etcd Version: 3.6.0-rc.1\nGit SHA: e8732fb5f\nGo Version: go1.16.3\n";
+        assert_eq!(stated_version(output), Version::parse("3.6.0-rc.1").ok());
         assert_eq!(stated_version("etcdctl version: 3.5.1"), None);
         assert_eq!(stated_version("etcd Version: unknown"), None);
     }

@@ -12,9 +12,9 @@ use super::{InstallError, Options, install, parse_version, probe};
 /// A store under test, as named on a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Store {
-    /// `etcd@3.5.1`: that release, installed on first use. `etcd@3.7.4+race`: a build of it.
+    /// `etcd@3.5.1`: that release, installed on first use. `etcd@3.7.4+race`: a build variant.
     Release(Version),
-    /// `/path/to/etcd`: that binary, used where it is.
+    /// `/path/to/etcd`: that binary, used in place.
     Binary(PathBuf),
 }
 
@@ -23,20 +23,20 @@ pub enum Store {
 pub struct Resolved {
     /// The etcd binary, as an absolute path.
     pub binary: PathBuf,
-    /// The version the binary states, with what is built into it.
+    /// The version that the binary reports, with its build variant.
     pub version: Version,
     /// The binary's SHA-256, in lower-case hexadecimal.
     pub sha256: String,
-    /// Where the binary came from.
+    /// A description of the binary's origin.
     pub source: String,
-    /// The `etcdctl` that came with it, if one did.
+    /// The accompanying `etcdctl`, if any.
     pub etcdctl: Option<PathBuf>,
 }
 
 impl Store {
     /// Reads `etcd@<version>`, or a path (anything with a `/` in it).
     ///
-    /// The path is not looked at before [`resolve`](Self::resolve).
+    /// The path is not accessed until [`resolve`](Self::resolve).
     pub fn parse(spec: &str) -> Result<Self, InstallError> {
         let bad = |reason: String| InstallError::BadStore {
             spec: spec.to_owned(),
@@ -47,8 +47,8 @@ impl Store {
         }
         match spec.split_once('@') {
             Some(("etcd", version)) => parse_version(version).map(Self::Release).map_err(bad),
-            Some((other, _)) => Err(bad(format!("`{other}` is not a store that is known"))),
-            None if spec == "etcd" => Err(bad("it gives no version".to_owned())),
+            Some((other, _)) => Err(bad(format!("`{other}` is not a store that gauntlet knows"))),
+            None if spec == "etcd" => Err(bad("it has no version".to_owned())),
             None => Err(bad(
                 "it is neither `etcd@<version>` nor a path with a `/` in it".to_owned(),
             )),
@@ -57,7 +57,7 @@ impl Store {
 
     /// Makes the store ready: installs a release that is not installed yet, or checks that a
     /// binary is an etcd that runs here.
-    /// The error: for a release, what [`install`] returns. For a binary, [`InstallError::Missing`],
+    /// For a release, fails like [`install`]. For a binary, fails with [`InstallError::Missing`],
     /// [`InstallError::NotAFile`], [`InstallError::NotExecutable`] or [`InstallError::NotEtcd`], or
     /// [`InstallError::Io`] if it cannot be read.
     pub fn resolve(

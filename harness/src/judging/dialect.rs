@@ -1,5 +1,5 @@
-//! Normalises responses of stores that differ from etcd in harmless details. Their records stay as they
-//! are, and are judged as if etcd had answered so.
+//! Normalises the responses of stores that differ from etcd in harmless details. Only the checker's input is changed,
+//! not the stored records.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,16 +15,16 @@ use scenarios::stores::{Feature, lacks};
 /// Normalises the records of a plan's store to etcd's form.
 pub(super) fn translate(plan: &Plan, recorded: &mut Recorded) {
     if lacks(plan, Feature::Details) {
-        details(&mut recorded.history.list);
+        normalise_details(&mut recorded.history.list);
     }
     if lacks(plan, Feature::EmptyStart) {
-        beginning(&mut recorded.observations.list);
+        add_initial_puts(&mut recorded.observations.list);
     }
 }
 
-/// Gives each put in a transaction its answer, and leaves nothing but key and revision in events of deletes. A
-/// transaction that shows a key-value without its revision counts as not answered.
-fn details(history: &mut [Record]) {
+/// Adds the missing response of a transaction's put, and reduces delete events to key and revision. A transaction
+/// that returns a key-value without a revision is treated as having an unknown outcome.
+fn normalise_details(history: &mut [Record]) {
     let mut asked = HashMap::new();
     for at in 0..history.len() {
         let (before, rest) = history.split_at_mut(at);
@@ -39,45 +39,45 @@ fn details(history: &mut [Record]) {
                 if let Some(Record::Invoke(invoke)) = invoked
                     && let Request::Txn(txn) = &invoke.request
                     && let Outcome::Ok { response } = outcome
-                    && let Response::Txn(answer) = response
+                    && let Response::Txn(reply) = response
                 {
-                    answered(txn, answer);
-                    if answer.responses.iter().any(lacks_revision) {
-                        *outcome = no_answer();
+                    add_put_response(txn, reply);
+                    if reply.responses.iter().any(lacks_revision) {
+                        *outcome = unknown_outcome();
                     }
                 }
             }
             Record::Watch(delivery) => {
                 let events = delivery.response.events.iter_mut();
-                events.for_each(bare);
+                events.for_each(strip_delete_event);
             }
             _ => {}
         }
     }
 }
 
-fn answered(txn: &TxnRequest, answer: &mut TxnResponse) {
-    if answer.succeeded
-        && answer.responses.is_empty()
+fn add_put_response(txn: &TxnRequest, reply: &mut TxnResponse) {
+    if reply.succeeded
+        && reply.responses.is_empty()
         && matches!(txn.success.as_slice(), [TxnOp::Put(_)])
     {
-        let header = answer.header.clone();
+        let header = reply.header.clone();
         let put = PutResponse {
             header,
             prev_kv: None,
         };
-        answer.responses.push(TxnOpResponse::Put(put));
+        reply.responses.push(TxnOpResponse::Put(put));
     }
 }
 
-fn lacks_revision(answer: &TxnOpResponse) -> bool {
-    match answer {
-        TxnOpResponse::Range(answer) => answer.kvs.iter().any(|kv| kv.mod_revision == 0),
+fn lacks_revision(reply: &TxnOpResponse) -> bool {
+    match reply {
+        TxnOpResponse::Range(reply) => reply.kvs.iter().any(|kv| kv.mod_revision == 0),
         _ => false,
     }
 }
 
-fn bare(event: &mut Event) {
+fn strip_delete_event(event: &mut Event) {
     if event.kind == EventKind::Delete {
         event.kv = KeyValue {
             key: event.kv.key.clone(),
@@ -87,7 +87,7 @@ fn bare(event: &mut Event) {
     }
 }
 
-fn no_answer() -> Outcome {
+fn unknown_outcome() -> Outcome {
     Outcome::Error {
         code: 4,
         message: "gauntlet: not reported as etcd reports it".to_owned(),
@@ -95,13 +95,13 @@ fn no_answer() -> Outcome {
     }
 }
 
-/// Takes what a new store holds by itself, as the harness read it first, for puts of somebody who has no records of
-/// them: one put for each revision that there was.
-fn beginning(observations: &mut Vec<ObservationRecord>) {
+/// Explains the keys that a new store already contains at the harness's first read: inserts one put with an unknown
+/// outcome for each existing revision.
+fn add_initial_puts(observations: &mut Vec<ObservationRecord>) {
     let first = observations.iter().find_map(|record| match record {
         ObservationRecord::Asked(asked) if asked.purpose == Purpose::Setup => {
             match asked.outcome.response() {
-                Some(Response::Range(answer)) => Some((asked.member.clone(), answer.clone())),
+                Some(Response::Range(reply)) => Some((asked.member.clone(), reply.clone())),
                 _ => None,
             }
         }
@@ -110,14 +110,17 @@ fn beginning(observations: &mut Vec<ObservationRecord>) {
     let Some((member, first)) = first else {
         return;
     };
-    let held = first.kvs.into_iter();
-    let held: BTreeMap<_, _> = held.map(|kv| (kv.mod_revision, kv)).collect();
+    let held: BTreeMap<_, _> = first
+        .kvs
+        .into_iter()
+        .map(|kv| (kv.mod_revision, kv))
+        .collect();
     let numbers = observations.iter().filter_map(|record| match record {
         ObservationRecord::Asked(asked) => Some(asked.id + 1),
         _ => None,
     });
     let free = numbers.max().unwrap_or_default();
-    let puts = (2..=first.header.revision)
+    let puts: Vec<_> = (2..=first.header.revision)
         .zip(free..)
         .map(|(revision, id)| {
             let put = match held.get(&revision) {
@@ -140,10 +143,10 @@ fn beginning(observations: &mut Vec<ObservationRecord>) {
                 member: member.clone(),
                 user: None,
                 request: Request::Put(put),
-                outcome: no_answer(),
+                outcome: unknown_outcome(),
             })
-        });
-    let puts: Vec<_> = puts.collect();
+        })
+        .collect();
     observations.splice(0..0, puts);
 }
 
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_and_events_are_normalised_to_those_of_etcd() {
+    fn responses_and_events_are_normalised_to_those_of_etcd() {
         let unrevised = RangeResponse {
             kvs: vec![kv("a", 0)],
             ..Default::default()
@@ -199,16 +202,16 @@ mod tests {
             let outcome = Outcome::Ok { response };
             history.push(Record::Return(Return { id, at: 1, outcome }));
         }
-        details(&mut history);
+        normalise_details(&mut history);
         let describe = |at: usize| match &history[at] {
             Record::Return(end) => end.outcome.response(),
             other => panic!("{other:?}"),
         };
-        let Some(Response::Txn(answer)) = describe(1) else {
+        let Some(Response::Txn(reply)) = describe(1) else {
             panic!("{:?}", describe(1))
         };
         assert!(
-            matches!(&answer.responses[..], [TxnOpResponse::Put(put)] if put.header.revision == 3)
+            matches!(&reply.responses[..], [TxnOpResponse::Put(put)] if put.header.revision == 3)
         );
         assert_eq!(describe(3), None);
 
@@ -220,13 +223,13 @@ mod tests {
             },
             prev_kv: None,
         };
-        bare(&mut event);
+        strip_delete_event(&mut event);
         assert_eq!(event.kv, kv("a", 5));
     }
 
     #[test]
-    fn what_a_new_store_holds_was_put_by_somebody() {
-        let answer = RangeResponse {
+    fn initial_keys_become_puts() {
+        let reply = RangeResponse {
             header: at(3),
             kvs: vec![kv("health", 3)],
             more: false,
@@ -242,10 +245,10 @@ mod tests {
             user: None,
             request: Request::Range(RangeRequest::default()),
             outcome: Outcome::Ok {
-                response: Response::Range(answer),
+                response: Response::Range(reply),
             },
         })];
-        beginning(&mut observations);
+        add_initial_puts(&mut observations);
         let puts = observations.iter().filter_map(|record| match record {
             ObservationRecord::Asked(Asked {
                 id,

@@ -11,9 +11,8 @@ use super::{Nemesis, STEP_LIMIT};
 use crate::rpc::Credentials;
 use crate::setup::grant;
 
-/// Tokens that no member gave to anybody: in the form of simple tokens, and of signed ones that say `root`, of
-/// which the first claims to need no signature.
-const FORGED: [&str; 4] = [
+/// Tokens that no member issued: two in the simple format, and two JWTs for `root`, the first with `alg: none`.
+const FORGED_TOKENS: [&str; 4] = [
     "gauntlet",
     "gauntlet.1",
     "eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6MTAwMDAwMCwiZXhwIjo0MTAyNDQ0ODAwfQ.",
@@ -22,15 +21,15 @@ const FORGED: [&str; 4] = [
 ];
 
 /// A user without a password.
-const KEYLESS: &str = "user-by-certificate";
+const PASSWORDLESS_USER: &str = "user-by-certificate";
 
 impl Nemesis {
-    /// Makes users and roles, changes them in every way there is, and deletes some: one request to each
-    /// member in turn. Then asks for what has to be refused.
+    /// Creates users and roles, modifies them in every possible way and deletes some, rotating the requests over the
+    /// members. Then sends requests that must be rejected.
     pub(super) async fn accounts(&self, count: u32) -> anyhow::Result<String> {
         let until = Instant::now() + STEP_LIMIT;
-        let requests = (0..count).flat_map(life);
-        let (mut answered, mut all) = (0, 0);
+        let requests = (0..count).flat_map(lifecycle);
+        let (mut succeeded, mut all) = (0, 0);
         let mut changed = false;
         for request in requests {
             let changes = matches!(request, Request::Auth(_));
@@ -40,43 +39,43 @@ impl Nemesis {
                 self.log_in_before_the_change().await?;
             }
             let outcome = self.ask_serving(all, request, until).await?;
-            let answered_now = outcome.response().is_some();
-            // Without an answer the change may still come, between one member's turn and the next.
-            if outdates && answered_now {
+            let is_ok = outcome.response().is_some();
+            // A change without a response may still take effect later, between the requests to two members.
+            if outdates && is_ok {
                 self.try_old_tokens().await?;
             }
-            answered += u32::from(answered_now);
-            changed |= changes && answered_now;
+            succeeded += u32::from(is_ok);
+            changed |= changes && is_ok;
             all += 1;
         }
         if !changed {
-            bail!("none of the changes of users and roles was answered");
+            bail!("no change to users or roles succeeded");
         }
-        // Without auth root can be deleted like anybody else.
+        // With auth disabled, root can be deleted like any other user.
         if self.admin.auth_is_on() {
-            self.ask_in_vain(all, until).await?;
+            self.send_invalid_requests(all, until).await?;
         }
-        Ok(format!("{answered} of {all} requests answered"))
+        Ok(format!("{succeeded} of {all} requests answered"))
     }
 
-    /// Asks for changes that cannot be, as a user for what only root may know, and with forged tokens.
-    async fn ask_in_vain(&self, turn: u32, until: Instant) -> anyhow::Result<()> {
-        let keyless = AuthRequest::UserAdd {
-            user: KEYLESS.into(),
+    /// Sends requests that must be rejected: invalid changes, root-only queries by a user, and forged tokens.
+    async fn send_invalid_requests(&self, turn: u32, until: Instant) -> anyhow::Result<()> {
+        let passwordless = AuthRequest::UserAdd {
+            user: PASSWORDLESS_USER.into(),
             password: String::new(),
         };
-        for (turn, change) in (turn..).zip(std::iter::once(keyless).chain(wrong())) {
+        for (turn, change) in (turn..).zip(std::iter::once(passwordless).chain(invalid_changes())) {
             self.ask_serving(turn, Request::Auth(change), until).await?;
         }
         let (user, later) = account(0);
-        let questions = [
+        let queries = [
             AccountsRequest::Role { role: role(0) },
             AccountsRequest::Role { role: role(1) },
             AccountsRequest::User { user: user.clone() },
             AccountsRequest::User { user: account(1).0 },
         ];
         for member in self.admin.cluster().serving().await {
-            for user in ["nobody", KEYLESS] {
+            for user in ["nobody", PASSWORDLESS_USER] {
                 self.admin
                     .log_in(Purpose::Nemesis, 0, &member, (user, user))
                     .await?;
@@ -85,14 +84,14 @@ impl Nemesis {
                 .admin
                 .log_in(Purpose::Nemesis, 0, &member, (&user, &later));
             if log_in.await?.response().is_some() {
-                for question in &questions {
-                    let question = Request::Accounts(question.clone());
+                for query in &queries {
+                    let query = Request::Accounts(query.clone());
                     self.admin
-                        .ask_as(Purpose::Nemesis, 0, &member, Some(&user), question)
+                        .ask_as(Purpose::Nemesis, 0, &member, Some(&user), query)
                         .await?;
                 }
             }
-            for (number, token) in FORGED.iter().enumerate() {
+            for (number, token) in FORGED_TOKENS.iter().enumerate() {
                 let get = Request::Range(RangeRequest {
                     key: Bytes::from(format!("forged/{number}")),
                     ..Default::default()
@@ -105,11 +104,11 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Gets a token from each member that the new password makes worthless.
+    /// Gets a token from each member, which the password change will invalidate.
     async fn log_in_before_the_change(&self) -> anyhow::Result<()> {
         let (user, later) = account(0);
         for member in self.admin.cluster().serving().await {
-            // Where users are made a second time, the password is the later one already.
+            // If this step has run before, the user already has the second password.
             for owner in [&user, &later] {
                 let who = (user.as_str(), owner.as_str());
                 let log_in = self.admin.log_in(Purpose::Nemesis, 0, &member, who);
@@ -121,7 +120,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Asks each member with the token that it gave before.
+    /// Sends each member a request with the token that it issued before the change.
     async fn try_old_tokens(&self) -> anyhow::Result<()> {
         let (user, _) = account(0);
         let get = Request::Range(RangeRequest {
@@ -129,7 +128,7 @@ impl Nemesis {
             ..Default::default()
         });
         for member in self.admin.cluster().serving().await {
-            // Who is behind knows nothing of the change: a linearizable read waits until it does.
+            // A lagging member does not know the change yet. A linearizable read waits until it does.
             let newest = self.admin.ask(Purpose::Nemesis, 0, &member, get.clone());
             if newest.await?.response().is_some() {
                 let old = self.admin.ask_with_old_token(&member, &user, get.clone());
@@ -140,7 +139,7 @@ impl Nemesis {
     }
 }
 
-/// The user of a number, and whose password it has in the end.
+/// Returns the name of user `number`, and the name from which its final password is derived.
 pub fn account(number: u32) -> (String, String) {
     (format!("user-{number}"), format!("user-{number} later"))
 }
@@ -149,8 +148,8 @@ fn role(number: u32) -> String {
     format!("role-{number}")
 }
 
-/// Changes of what is not there, is there already, or has to stay; each leaves everything as it is.
-fn wrong() -> Vec<AuthRequest> {
+/// Changes that must have no effect, because their object is missing, already exists or is protected.
+fn invalid_changes() -> Vec<AuthRequest> {
     let (user, _) = account(0);
     let (nobody, root) = (|| "nobody".to_owned(), || "root".to_owned());
     let password = Credentials::of(&user).password_name();
@@ -194,7 +193,7 @@ fn wrong() -> Vec<AuthRequest> {
         AuthRequest::RoleDelete { role: nobody() },
         AuthRequest::RoleDelete { role: root() },
         permission(nobody(), "A"),
-        // A range that ends before it begins, and one that begins nowhere.
+        // A range that ends before it starts, and a range with an empty key.
         permission(role(0), "b"),
         permission(role(0), ""),
         revoke(nobody()),
@@ -202,9 +201,9 @@ fn wrong() -> Vec<AuthRequest> {
     ]
 }
 
-/// What happens to the user and the role of a number. Of three pairs one stays, one loses its role, and one
-/// is deleted.
-fn life(number: u32) -> Vec<Request> {
+/// The requests for user and role `number`. Of every three users, one is kept, one loses its role, and one is
+/// deleted.
+fn lifecycle(number: u32) -> Vec<Request> {
     let ((user, later), role) = (account(number), role(number));
     let (u, r) = (|| user.clone(), || role.clone());
     let password = |of: &str| Credentials::of(of).password_name();
@@ -233,7 +232,7 @@ fn life(number: u32) -> Vec<Request> {
             user: u(),
             role: r(),
         },
-        // What is there already is replaced.
+        // Replaces an existing permission.
         grant(&role, "seen/", Access::ReadWrite),
         revoke("gone/", Bytes::from("gone/").prefix_end()),
         revoke("one", Bytes::default()),
@@ -253,7 +252,7 @@ fn life(number: u32) -> Vec<Request> {
         changes.push(AuthRequest::RoleDelete { role: r() });
         changes.push(AuthRequest::UserDelete { user: u() });
     }
-    let questions = [
+    let queries = [
         AccountsRequest::User { user },
         AccountsRequest::Role { role },
         AccountsRequest::Users,
@@ -261,5 +260,5 @@ fn life(number: u32) -> Vec<Request> {
         AccountsRequest::Status,
     ];
     let changes = changes.into_iter().map(Request::Auth);
-    changes.chain(questions.map(Request::Accounts)).collect()
+    changes.chain(queries.map(Request::Accounts)).collect()
 }

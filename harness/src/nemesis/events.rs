@@ -11,27 +11,27 @@ use scenarios::plan::{Event, Target, When};
 use super::Nemesis;
 use crate::cluster::LogTail;
 
-/// Pause between two looks at what costs nothing to look at.
-const LOOK: Duration = Duration::from_millis(1);
+/// Polling interval for local conditions, which are cheap to check.
+const LOCAL_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Pause between two questions to a member.
-const ASK: Duration = Duration::from_millis(10);
+/// Polling interval for conditions that need a request to a member.
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Actions under way, each with the member it is at.
+/// The actions in progress, each with its target member.
 #[derive(Clone, Default)]
 pub(super) struct InFlight(Arc<Mutex<BTreeSet<(&'static str, String)>>>);
 
-/// An action under way, until it is dropped.
-pub(super) struct Mark {
+/// Marks an action as in progress until dropped.
+pub(super) struct InFlightGuard {
     set: InFlight,
     what: (&'static str, String),
 }
 
 impl InFlight {
-    pub(super) fn mark(&self, action: &'static str, member: &str) -> Mark {
+    pub(super) fn mark(&self, action: &'static str, member: &str) -> InFlightGuard {
         let what = (action, member.to_owned());
         self.lock().insert(what.clone());
-        Mark {
+        InFlightGuard {
             set: self.clone(),
             what,
         }
@@ -48,7 +48,7 @@ impl InFlight {
     }
 }
 
-impl Drop for Mark {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.set.lock().remove(&self.what);
     }
@@ -61,9 +61,9 @@ impl Nemesis {
         match tokio::time::timeout(limit, self.happens(&when.event)).await {
             Ok(happened) => happened,
             Err(_) => bail!(
-                "what the step waits for did not come within {} ms: {}",
+                "the step's event did not occur within {} ms: {}",
                 when.within_ms,
-                words(&when.event)
+                describe_event(&when.event)
             ),
         }
     }
@@ -77,16 +77,19 @@ impl Nemesis {
             Event::Log { target, text } => {
                 let member = self.one(target).await?;
                 let mut tail = self.admin.cluster().log_tail(&member).await?;
-                until(LOOK, async || tail.finds(text)).await
+                until(LOCAL_POLL_INTERVAL, async || tail.finds(text)).await
             }
             Event::InFlight { action, target } => {
                 let member = self.one(target).await?;
-                until(LOOK, async || Ok(self.in_flight.has(action, &member))).await
+                until(LOCAL_POLL_INTERVAL, async || {
+                    Ok(self.in_flight.has(action, &member))
+                })
+                .await
             }
             Event::Leads { target } => self.until_leader(target, |own, led| led == own).await,
             Event::Follows { target } => self.until_leader(target, |own, led| led != own).await,
             Event::Revision { at_least } => {
-                until(ASK, async || {
+                until(STATUS_POLL_INTERVAL, async || {
                     for member in self.admin.cluster().serving().await {
                         let status = self.status_of(&member).await?;
                         if status.is_some_and(|status| status.header.revision >= *at_least) {
@@ -98,7 +101,7 @@ impl Nemesis {
                 .await
             }
             Event::Alarm { kind } => {
-                until(ASK, async || {
+                until(STATUS_POLL_INTERVAL, async || {
                     for member in self.admin.cluster().serving().await {
                         let status = self.status_of(&member).await?;
                         let errors = status.into_iter().flat_map(|status| status.errors);
@@ -114,7 +117,7 @@ impl Nemesis {
                 let member = self.one(target).await?;
                 let mut tails: Option<(String, LogTail)> = None;
                 let mut first_index = 0;
-                until(ASK, async || {
+                until(STATUS_POLL_INTERVAL, async || {
                     let leader = self.admin.leader(super::STEP_LIMIT).await?;
                     if tails.as_ref().is_none_or(|(name, _)| *name != leader) {
                         let tail = self.admin.cluster().log_tail(&leader).await?;
@@ -132,17 +135,18 @@ impl Nemesis {
         }
     }
 
-    /// Until a member states a leader that is so to its own id; 0 stands for none, or unknown yet.
+    /// Waits until a member reports a leader for which `condition(own ID, leader ID)` holds. ID 0 means none or
+    /// unknown.
     async fn until_leader(
         &self,
         target: &Target,
-        so: impl Fn(u64, u64) -> bool,
+        condition: impl Fn(u64, u64) -> bool,
     ) -> anyhow::Result<()> {
         let member = self.one(target).await?;
-        until(ASK, async || {
+        until(STATUS_POLL_INTERVAL, async || {
             let own = self.admin.cluster().id(&member).await;
             let status = self.status_of(&member).await?;
-            Ok(status.is_some_and(|status| status.leader != 0 && so(own, status.leader)))
+            Ok(status.is_some_and(|status| status.leader != 0 && condition(own, status.leader)))
         })
         .await
     }
@@ -154,18 +158,17 @@ impl Nemesis {
 
 async fn until(
     pause: Duration,
-    mut so: impl AsyncFnMut() -> anyhow::Result<bool>,
+    mut condition: impl AsyncFnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    while !so().await? {
+    while !condition().await? {
         tokio::time::sleep(pause).await;
     }
     Ok(())
 }
 
-/// The first index that a leader's log in memory has left, if this line of its log says so: after
-/// a snapshot etcd compacts the log (`"compacted Raft logs"`, `compact-index`), and at a start the
-/// log begins after the last snapshot (raft's `newRaft … applied: N`). Sources: etcd
-/// server/etcdserver/server.go `snapshot`, raft/raft.go `newRaft`.
+/// Parses the first index of the leader's in-memory Raft log from a log line. etcd compacts that log after a snapshot
+/// (`"compacted Raft logs"`, `compact-index`), and on startup it begins after the last snapshot (raft's `newRaft …
+/// applied: N`). Sources: etcd server/etcdserver/server.go `snapshot`, raft/raft.go `newRaft`.
 fn first_index_in(line: &str) -> Option<u64> {
     let number = |after: &str| {
         let (_, rest) = line.split_once(after)?;
@@ -183,7 +186,7 @@ fn first_index_in(line: &str) -> Option<u64> {
     None
 }
 
-fn words(event: &Event) -> String {
+fn describe_event(event: &Event) -> String {
     match event {
         Event::Hit { fault } => format!("a hit of {fault:?}"),
         Event::Log { text, .. } => format!("{text:?} in the member's log"),

@@ -1,4 +1,4 @@
-//! Sends a member the requests of operators' tools: Prometheus, `etcdctl`, probes of Kubernetes.
+//! Sends a member the requests of operational tools: Prometheus, `etcdctl` and Kubernetes probes.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use super::Nemesis;
 use super::requests::has_ended;
 
 const PAGES: [&str; 4] = ["/metrics", "/health", "/readyz", "/version"];
-const PAGE_LIMIT: Duration = Duration::from_secs(2);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Nemesis {
     pub(super) async fn inspect(&self, member: &str) -> anyhow::Result<String> {
-        // The newest revision, the first, which may be compacted, and one that is far off.
+        // The newest revision, the first (which may be compacted), and a future revision.
         let hashes = [0, 1, i64::MAX].map(|revision| HashKv { revision });
         let process = self.admin.cluster().process(member).await;
         let mut hash = String::new();
@@ -24,8 +24,8 @@ impl Nemesis {
             let asked = self.admin.ask(Purpose::Nemesis, 0, member, request);
             hash = match asked.await? {
                 Outcome::Ok { .. } => format!("{member} answered"),
-                // Tools ask whom they please: a refusal is an answer, too.
-                refused if is_of_member(&refused) => {
+                // Tools query any member, so an error from the server also counts as a response.
+                refused if is_server_error(&refused) => {
                     format!("{member} refused: {}", error_text(&refused))
                 }
                 _ if has_ended(process.clone()).await => {
@@ -46,7 +46,7 @@ impl Nemesis {
     }
 }
 
-fn is_of_member(outcome: &Outcome) -> bool {
+fn is_server_error(outcome: &Outcome) -> bool {
     let server = ErrorOrigin::Server;
     matches!(outcome, Outcome::Error { origin, .. } if *origin == server)
 }
@@ -54,8 +54,8 @@ fn is_of_member(outcome: &Outcome) -> bool {
 fn is_served(url: &str, page: &str) -> bool {
     let asked = ureq::get(format!("{url}{page}"))
         .config()
-        .timeout_global(Some(PAGE_LIMIT))
+        .timeout_global(Some(HTTP_TIMEOUT))
         .build()
         .call();
-    asked.is_ok_and(|mut answer| answer.body_mut().read_to_string().is_ok())
+    asked.is_ok_and(|mut response| response.body_mut().read_to_string().is_ok())
 }

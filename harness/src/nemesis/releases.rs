@@ -9,30 +9,30 @@ use semver::Version;
 
 use super::{Nemesis, STEP_LIMIT};
 
-/// Pause between two looks at a member.
-const LOOK: Duration = Duration::from_millis(100);
+/// Interval at which a member is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a leader may take to notice that members' versions have changed. etcd looks every 4 to 5
-/// seconds, and not before it knows the versions of all.
+/// Time limit for the leader to notice that members' versions have changed. etcd checks every 4 to 5 seconds, and
+/// only once it knows every member's version.
 const VERSION_LIMIT: Duration = Duration::from_secs(30);
 
-/// A member says that its data are ready for the older release before they are on its disk: etcd writes its
-/// database every 100 ms (`docs/findings/downgrade.md`). So long after it they are, on a busy machine too.
-const COMMITTED: Duration = Duration::from_secs(1);
+/// A member reports the older storage version before it is on disk, because etcd commits its backend every 100 ms
+/// (`docs/findings/downgrade.md`). This delay is enough even on a busy machine.
+const COMMIT_DELAY: Duration = Duration::from_secs(1);
 
-/// Before it, no release gives its data the form of the one before.
-const OLDEST_THAT_GOES_BACK: Version = Version::new(3, 6, 0);
+/// Older releases cannot migrate their storage to the previous release's schema.
+const FIRST_WITH_DOWNGRADE: Version = Version::new(3, 6, 0);
 
-/// What a member logs when it learns the cluster's version.
-const KNOWS: [&str; 3] = [
+/// The messages that a member logs when it learns the cluster version.
+const CLUSTER_VERSION_MESSAGES: [&str; 3] = [
     "set initial cluster version",
     "set cluster version from store",
     "updated cluster version",
 ];
 
 impl Nemesis {
-    /// Asks for the downgrade that members need before they run this store, and waits until the data
-    /// of each are ready for it.
+    /// Enables the downgrade that members need before they run `store`, and waits until each has migrated its
+    /// storage.
     pub(super) async fn downgrade(&self, store: &str) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let to = minor(&cluster.release_of(store)?);
@@ -40,14 +40,14 @@ impl Nemesis {
             return Ok(format!("{store} is not older"));
         }
         self.downgrade_to(&to).await?;
-        tokio::time::sleep(COMMITTED).await;
+        tokio::time::sleep(COMMIT_DELAY).await;
         Ok(format!("members may run {}.{}", to.major, to.minor))
     }
 
-    /// Asks for a downgrade to the minor release before, and takes it back once the data are ready for that.
+    /// Enables a downgrade to the previous minor release, and cancels it once the storage is migrated.
     pub(super) async fn cancel_downgrade(&self) -> anyhow::Result<String> {
         let release = minor(&self.admin.cluster().release().await?);
-        if release < OLDEST_THAT_GOES_BACK {
+        if release < FIRST_WITH_DOWNGRADE {
             return Ok(format!("etcd {release} does not go back"));
         }
         let to = Version::new(release.major, release.minor - 1, 0);
@@ -75,9 +75,9 @@ impl Nemesis {
                     break;
                 }
                 if start.elapsed() > VERSION_LIMIT {
-                    bail!("{member} has its data in the form of {storage:?}, and not of {to}");
+                    bail!("{member} has storage version {storage:?}, not {to}");
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -96,8 +96,8 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Waits until every member knows that the cluster is of the release that they run, and that no
-    /// downgrade is under way: until then a member of the next release may not join, or none at all.
+    /// Waits until every member knows that the cluster version matches the release they run, and that no downgrade is
+    /// in progress. Until then, a member of the next release, or any new member, may be unable to join.
     pub(super) async fn wait_cluster_version(&self) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let release = cluster.release().await?;
@@ -109,7 +109,10 @@ impl Nemesis {
             let mut known = false;
             loop {
                 tail.each_line(|line| {
-                    if KNOWS.iter().any(|text| line.contains(text)) {
+                    if CLUSTER_VERSION_MESSAGES
+                        .iter()
+                        .any(|text| line.contains(text))
+                    {
                         known = signs.iter().any(|sign| line.contains(sign));
                     }
                 })?;
@@ -118,16 +121,16 @@ impl Nemesis {
                     break;
                 }
                 if start.elapsed() > VERSION_LIMIT {
-                    bail!("{member} does not take the cluster for one of {version}");
+                    bail!("{member} did not report cluster version {version}");
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(format!("the cluster is of {version}"))
     }
 }
 
-/// The release without its patch, as etcd writes versions of clusters and data.
+/// Sets the patch number to 0, as in etcd's cluster and storage versions.
 fn minor(release: &Version) -> Version {
     Version::new(release.major, release.minor, 0)
 }

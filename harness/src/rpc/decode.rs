@@ -1,4 +1,4 @@
-//! Wire responses → recorded responses, field for field.
+//! Converts protobuf responses to their recorded form, field by field.
 
 use api::pb::{authpb, etcdserverpb as pb, mvccpb};
 use checker::history::{
@@ -95,13 +95,14 @@ pub(crate) fn watch_response(r: pb::WatchResponse) -> WatchResponse {
     }
 }
 
-/// A permission in words, as `readwrite k/ to k0`.
+/// Formats a permission, for example `readwrite k/ to k0`.
 pub(super) fn permission(p: authpb::Permission) -> String {
     let access = format!("{:?}", p.perm_type()).to_lowercase();
     let key = Bytes::from(p.key);
-    match p.range_end.is_empty() {
-        true => format!("{access} {key}"),
-        false => format!("{access} {key} to {}", Bytes::from(p.range_end)),
+    if p.range_end.is_empty() {
+        format!("{access} {key}")
+    } else {
+        format!("{access} {key} to {}", Bytes::from(p.range_end))
     }
 }
 

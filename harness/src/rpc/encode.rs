@@ -1,4 +1,4 @@
-//! Recorded requests → wire requests.
+//! Converts recorded requests to protobuf.
 
 use api::pb::etcdserverpb as pb;
 use checker::history::{
@@ -101,7 +101,7 @@ fn compare(c: &Compare) -> pb::Compare {
     }
 }
 
-/// The message that creates the one watcher of a stream.
+/// Builds the request that creates a stream's only watcher.
 pub(crate) fn watch_create(r: &WatchRequest) -> pb::WatchRequest {
     use pb::watch_create_request::FilterType;
     let mut filters = Vec::new();

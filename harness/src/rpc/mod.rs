@@ -1,7 +1,7 @@
-//! Plain gRPC: recorded requests to the wire, and what comes back into recorded form.
+//! A plain gRPC client that sends recorded requests and returns responses in recorded form.
 //!
-//! One [`Session`] is one channel to one member: no balancing, no retries, no hidden time limits. A
-//! status is kept as it came; whether it is definite is for the checker to say.
+//! A [`Session`] is one channel to one member, with no load balancing, retries or hidden timeouts. An error status is
+//! recorded unchanged; the checker decides whether it is a definite failure.
 
 mod decode;
 mod encode;

@@ -1,4 +1,4 @@
-//! Sends requests of any service as bytes, and gives their answers as bytes.
+//! Sends requests to any service as raw bytes, and returns the responses as raw bytes.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -14,21 +14,21 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::Session;
-use super::session::ANSWER_BYTES_MAX;
+use super::session::MAX_RESPONSE_BYTES;
 
-/// When the answers to a call are complete.
+/// When to stop reading the responses of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// The store ends them.
+    /// When the server closes the stream.
     End,
-    /// One has come, on a stream that stays open until then.
+    /// After the first response. The request stream stays open until then.
     First,
-    /// None has come for so long.
+    /// When no response has arrived for this long.
     Quiet(Duration),
 }
 
-/// Messages on a stream that stays open until the second part is dropped. A store whose stream never ends waits for it
-/// when it is terminated.
+/// Returns a stream of `messages` that stays open until the returned sender is dropped. It must close eventually,
+/// because a store waits for open streams during a graceful shutdown.
 fn held_open<T: Send + 'static>(
     messages: Vec<T>,
 ) -> (
@@ -42,13 +42,13 @@ fn held_open<T: Send + 'static>(
 impl Session {
     pub(super) async fn client(&self) -> Result<Grpc<Channel>, Status> {
         let mut client =
-            Grpc::new(self.channel().clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+            Grpc::new(self.channel().clone()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let unready = |error| Status::unavailable(format!("gauntlet: {error}"));
         client.ready().await.map_err(unready)?;
         Ok(client)
     }
 
-    /// Opens a call by its path, as `/etcdserverpb.KV/Put`, with these messages.
+    /// Starts a call to `path`, such as `/etcdserverpb.KV/Put`, and sends `messages`.
     pub(crate) async fn stream(
         &self,
         path: &PathAndQuery,
@@ -60,7 +60,7 @@ impl Session {
         Ok(opened.await?.into_inner())
     }
 
-    /// Sends a message and collects the answers.
+    /// Sends a message and collects the responses.
     pub(crate) async fn exchange(
         &self,
         path: &PathAndQuery,
@@ -68,25 +68,25 @@ impl Session {
         until: Until,
     ) -> Result<Vec<Vec<u8>>, Status> {
         let (messages, open) = held_open(vec![message]);
-        // A call that takes one message begins only when the client's side of the stream is closed.
+        // A unary call starts only after the client has closed its side of the stream.
         let _open = Some(open).filter(|_| matches!(until, Until::First));
         let mut stream = self.stream(path, messages).await?;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         loop {
             let next = stream.message();
             let next = match until {
                 Until::End | Until::First => next.await,
                 Until::Quiet(quiet) => match tokio::time::timeout(quiet, next).await {
                     Ok(next) => next,
-                    Err(_) => return Ok(answers),
+                    Err(_) => return Ok(responses),
                 },
             };
             match next? {
-                Some(answer) => answers.push(answer),
-                None => return Ok(answers),
+                Some(response) => responses.push(response),
+                None => return Ok(responses),
             }
             if matches!(until, Until::First) {
-                return Ok(answers);
+                return Ok(responses);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Messages of the wire → recorded requests and answers.
+//! Decodes protobuf messages into recorded requests and responses.
 
 use api::pb::{authpb, etcdserverpb as pb};
 use checker::history::{
@@ -14,7 +14,7 @@ fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
     M::decode(bytes).ok()
 }
 
-/// The request that these bytes are, by its call, as `KV/Put`; none where records have no form for it.
+/// Decodes the request of a call such as `KV/Put`. Returns `None` if the history format cannot represent it.
 pub(crate) fn request(call: &str, bytes: &[u8]) -> Option<Request> {
     Some(match call {
         "KV/Range" | "KV/RangeStream" => Request::Range(RangeRequest {
@@ -59,9 +59,10 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
             let without = add.options.is_some_and(|options| options.no_password);
             AuthRequest::UserAdd {
                 user: add.name,
-                password: match without || !add.hashed_password.is_empty() {
-                    true => String::new(),
-                    false => password_name_of(&add.password),
+                password: if without || !add.hashed_password.is_empty() {
+                    String::new()
+                } else {
+                    password_name_of(&add.password)
                 },
             }
         }
@@ -73,9 +74,10 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
             let change: pb::AuthUserChangePasswordRequest = read(bytes)?;
             AuthRequest::UserChangePassword {
                 user: change.name,
-                password: match change.hashed_password.is_empty() {
-                    true => password_name_of(&change.password),
-                    false => String::new(),
+                password: if change.hashed_password.is_empty() {
+                    password_name_of(&change.password)
+                } else {
+                    String::new()
                 },
             }
         }
@@ -195,7 +197,7 @@ fn op(r: pb::RequestOp) -> Option<TxnOp> {
 
 fn compare(c: pb::Compare) -> Option<Compare> {
     use pb::compare::{CompareResult as How, CompareTarget as What, TargetUnion as Given};
-    // What is compared with something of another kind, or with nothing, is compared with 0.
+    // If the operand is missing or has a different type than the target, etcd compares with 0.
     let number = match c.target_union {
         Some(
             Given::Version(n) | Given::CreateRevision(n) | Given::ModRevision(n) | Given::Lease(n),
@@ -255,13 +257,13 @@ fn watch(r: pb::WatchRequest) -> Option<WatchRequest> {
     })
 }
 
-/// The header and the token of an answer to a log-in.
+/// Decodes the header and token of an `Authenticate` response.
 pub(crate) fn log_in(message: &[u8]) -> Option<(checker::history::ResponseHeader, String)> {
-    let answer: pb::AuthenticateResponse = read(message)?;
-    Some((decode::header(answer.header), answer.token))
+    let response: pb::AuthenticateResponse = read(message)?;
+    Some((decode::header(response.header), response.token))
 }
 
-/// The answer that these messages are.
+/// Decodes the response of a call from its messages.
 pub(crate) fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
     if call == "KV/RangeStream" {
         let mut whole = pb::RangeResponse::default();
@@ -284,50 +286,53 @@ pub(crate) fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Resp
             header: decode::header(read::<pb::CompactionResponse>(bytes)?.header),
         },
         "Lease/LeaseGrant" => {
-            let answer: pb::LeaseGrantResponse = read(bytes)?;
+            let response: pb::LeaseGrantResponse = read(bytes)?;
             Response::LeaseGrant {
-                header: decode::header(answer.header),
-                id: answer.id,
-                ttl: answer.ttl,
+                header: decode::header(response.header),
+                id: response.id,
+                ttl: response.ttl,
             }
         }
         "Lease/LeaseRevoke" => Response::LeaseRevoke {
             header: decode::header(read::<pb::LeaseRevokeResponse>(bytes)?.header),
         },
         "Lease/LeaseKeepAlive" => {
-            let answer: pb::LeaseKeepAliveResponse = read(bytes)?;
+            let response: pb::LeaseKeepAliveResponse = read(bytes)?;
             Response::LeaseKeepAlive {
-                header: decode::header(answer.header),
-                id: answer.id,
-                ttl: answer.ttl,
+                header: decode::header(response.header),
+                id: response.id,
+                ttl: response.ttl,
             }
         }
         "Lease/LeaseTimeToLive" => {
-            let answer: pb::LeaseTimeToLiveResponse = read(bytes)?;
+            let response: pb::LeaseTimeToLiveResponse = read(bytes)?;
             Response::LeaseTimeToLive {
-                header: decode::header(answer.header),
-                id: answer.id,
-                ttl: answer.ttl,
-                granted_ttl: answer.granted_ttl,
-                keys: answer.keys.into_iter().map(Bytes::from).collect(),
+                header: decode::header(response.header),
+                id: response.id,
+                ttl: response.ttl,
+                granted_ttl: response.granted_ttl,
+                keys: response.keys.into_iter().map(Bytes::from).collect(),
             }
         }
         "Lease/LeaseLeases" => {
-            let answer: pb::LeaseLeasesResponse = read(bytes)?;
-            let leases = answer.leases.iter().map(|one| format!("{:x}", one.id));
+            let response: pb::LeaseLeasesResponse = read(bytes)?;
+            let leases = response
+                .leases
+                .iter()
+                .map(|lease| format!("{:x}", lease.id));
             Response::Leases {
-                header: decode::header(answer.header),
+                header: decode::header(response.header),
                 leases: leases.collect(),
             }
         }
         "Cluster/MemberAdd" => {
-            let answer: pb::MemberAddResponse = read(bytes)?;
+            let response: pb::MemberAddResponse = read(bytes)?;
             Response::Cluster {
-                header: decode::header(answer.header),
-                members: decode::members(answer.members),
+                header: decode::header(response.header),
+                members: decode::members(response.members),
             }
         }
-        // Every answer of the service has its header first.
+        // Every Auth response has the header as its first field.
         _ if call.starts_with("Auth/") => Response::Auth {
             header: decode::header(read::<pb::AuthEnableResponse>(bytes)?.header),
         },
@@ -377,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn what_records_cannot_say_is_no_request() {
+    fn unrepresentable_requests_are_not_decoded() {
         let odd = pb::RangeRequest {
             sort_order: 99,
             ..pb::RangeRequest::default()

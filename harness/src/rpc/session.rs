@@ -15,35 +15,34 @@ use tonic::{Code, Status};
 
 use super::decode;
 
-/// Largest answer accepted, in bytes. tonic's own limit is 4 MiB and shows as `OutOfRange`, the
-/// code that etcd uses for a compacted revision.
-pub(super) const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// Maximum response size in bytes. Exceeding tonic's default of 4 MiB yields `OutOfRange`, the code that etcd uses
+/// for a compacted revision.
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
-/// A window of HTTP/2 that holds few messages, in bytes.
+/// An HTTP/2 flow-control window that holds only a few messages, in bytes.
 const SMALL_WINDOW: u32 = 8_192;
 
-/// How passwords begin that the harness gives; the user's name follows.
-const PASSWORD: &str = "correct horse of ";
+/// The prefix of the passwords that the harness assigns. The user name follows.
+const PASSWORD_PREFIX: &str = "correct horse of ";
 
-/// Time to set up a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Numbers the tokens of the process, so that records can tell them apart without holding them.
-static TOKENS: AtomicU64 = AtomicU64::new(1);
+/// Numbers auth tokens, so that the history can distinguish them without storing them.
+static NEXT_TOKEN_ID: AtomicU64 = AtomicU64::new(1);
 
-/// Certificates and keys of users by their names, PEM.
+/// PEM certificate and private key by user name.
 pub type Identities = BTreeMap<String, (String, String)>;
 
-/// What a client needs to trust a member's certificate, and to show its own.
+/// A client's TLS configuration: the CA to trust and the client certificates.
 #[derive(Clone, Debug)]
 pub struct Tls {
-    /// The run's own authority, PEM.
+    /// The run's CA certificate, in PEM format.
     pub ca_pem: String,
-    /// Empty where members ask for no certificate.
+    /// Empty if members do not require client certificates.
     pub identities: Arc<Identities>,
 }
 
-/// Where a member serves clients.
+/// A member's client endpoint.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// For example `127.0.0.1:20001`.
@@ -60,33 +59,33 @@ impl Endpoint {
     }
 }
 
-/// A user as the harness logs it in.
+/// The credentials with which the harness authenticates a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub user: String,
-    /// The password, which never reaches a record.
+    /// Never written to the history.
     password: String,
 }
 
 impl Credentials {
-    /// The password that the harness gives to `user`.
+    /// The credentials that the harness assigns to `user`.
     pub fn of(user: &str) -> Self {
         Self {
             user: user.to_owned(),
-            password: format!("{PASSWORD}{user}"),
+            password: format!("{PASSWORD_PREFIX}{user}"),
         }
     }
 
-    /// The user whom the harness gives this password.
+    /// Finds the user to whom the harness assigns this password.
     pub(crate) fn with_password(password: &str) -> Option<Self> {
-        password.strip_prefix(PASSWORD).map(Self::of)
+        password.strip_prefix(PASSWORD_PREFIX).map(Self::of)
     }
 
     pub(crate) fn password(&self) -> &str {
         &self.password
     }
 
-    /// What records call the password.
+    /// The label that stands for the password in the history.
     pub fn password_name(&self) -> String {
         password_name(&self.user)
     }
@@ -96,9 +95,10 @@ fn password_name(user: &str) -> String {
     format!("password of {user}")
 }
 
-/// What records call a password, if the harness gave it; others are of users that are drawn.
+/// Returns the history's label for a password that the harness assigned. Other passwords belong to randomly generated
+/// users and are returned unchanged.
 pub(super) fn password_name_of(password: &str) -> String {
-    match password.strip_prefix(PASSWORD) {
+    match password.strip_prefix(PASSWORD_PREFIX) {
         Some(user) => password_name(user),
         None => password.to_owned(),
     }
@@ -116,45 +116,47 @@ pub struct Session {
     token: Option<MetadataValue<Ascii>>,
 }
 
-/// An answer on its way. A pointer, and made by a function that is not `async` itself: the code of an `async`
-/// one is built again in every part of the program that waits for it, and this is much code.
-type Answering<'a, T = Result<Response, Status>> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+/// A pending response. It is boxed and returned by non-`async` functions, because the large body of an `async`
+/// function would be compiled again at every call site.
+type ResponseFuture<'a, T = Result<Response, Status>> =
+    Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 macro_rules! client {
     ($self:ident, $module:ident :: $client:ident) => {
-        pb::$module::$client::new($self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        pb::$module::$client::new($self.channel.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES)
     };
 }
 
 mod services;
 
 impl Session {
-    /// A channel that connects on first use, and anew after each break.
-    /// Fails when the address or the authority's certificate is no such thing.
+    /// Creates a channel that connects on first use and reconnects after each disconnect. Fails if the address or the
+    /// CA certificate is invalid.
     pub fn new(endpoint: &Endpoint) -> anyhow::Result<Self> {
         Ok(Self::of(endpoint, "")?.0)
     }
 
-    /// The same for a user whom members know by a certificate; whether they do.
+    /// Like [`new`](Self::new), but presents `user`'s client certificate. Also returns whether the user has one.
     pub fn of(endpoint: &Endpoint, user: &str) -> anyhow::Result<(Self, bool)> {
         let builder = Channel::from_shared(endpoint.url())?.connect_timeout(CONNECT_TIMEOUT);
         let known = endpoint
             .tls
             .as_ref()
             .is_some_and(|tls| tls.identities.contains_key(user));
-        Ok((Self::connecting(builder, endpoint, user)?, known))
+        Ok((Self::connect_lazily(builder, endpoint, user)?, known))
     }
 
-    /// The same with a window of 8 KiB a stream: an answer that is not read soon holds the member
-    /// back.
+    /// Like [`new`](Self::new), but with an 8 KiB window per stream, so that unread responses apply backpressure to
+    /// the member.
     pub fn with_small_window(endpoint: &Endpoint) -> anyhow::Result<Self> {
         let builder = Channel::from_shared(endpoint.url())?
             .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(SMALL_WINDOW);
-        Self::connecting(builder, endpoint, "")
+        Self::connect_lazily(builder, endpoint, "")
     }
 
-    fn connecting(
+    fn connect_lazily(
         mut builder: tonic::transport::Endpoint,
         endpoint: &Endpoint,
         user: &str,
@@ -187,7 +189,7 @@ impl Session {
         self.token = None;
     }
 
-    /// Takes this as the token of later requests, whoever made it.
+    /// Uses `token` for later requests, regardless of who issued it.
     pub(crate) fn take_token(&mut self, token: &'static str) {
         self.token = Some(MetadataValue::from_static(token));
     }
@@ -204,8 +206,8 @@ impl Session {
         client!(self, watch_client::WatchClient)
     }
 
-    /// Sends one request and waits for its answer, at most `limit`. A log-in that succeeds changes
-    /// the token of later requests. Never retries.
+    /// Sends one request and waits up to `limit` for the response. Never retries. A successful `Authenticate` sets
+    /// the token for later requests.
     pub async fn call(&mut self, request: &Request, limit: Duration) -> Outcome {
         if let Request::Authenticate { user, password } = request {
             return self.log_in(user, password, limit).await;
@@ -222,7 +224,7 @@ impl Session {
         user: &str,
         password: &str,
         limit: Duration,
-    ) -> Answering<'a, Outcome> {
+    ) -> ResponseFuture<'a, Outcome> {
         let message = pb::AuthenticateRequest {
             name: user.to_owned(),
             password: password_by_name(password),
@@ -230,9 +232,9 @@ impl Session {
         Box::pin(async move {
             let mut client = client!(self, auth_client::AuthClient);
             match tokio::time::timeout(limit, client.authenticate(message)).await {
-                Ok(Ok(answer)) => {
-                    let answer = answer.into_inner();
-                    match answer.token.parse() {
+                Ok(Ok(response)) => {
+                    let response = response.into_inner();
+                    match response.token.parse() {
                         Ok(token) => self.token = Some(token),
                         Err(_) => {
                             return Outcome::Error {
@@ -244,8 +246,8 @@ impl Session {
                     }
                     Outcome::Ok {
                         response: Response::Authenticate {
-                            header: decode::header(answer.header),
-                            token: TOKENS.fetch_add(1, Ordering::Relaxed),
+                            header: decode::header(response.header),
+                            token: NEXT_TOKEN_ID.fetch_add(1, Ordering::Relaxed),
                         },
                     }
                 }
@@ -264,8 +266,8 @@ fn deadline_outcome(limit: Duration) -> Outcome {
     }
 }
 
-/// A status in recorded form. A status without an error behind it came over the wire; one with a
-/// refused connection behind it was made before anything was sent.
+/// Converts a status to its recorded form. A status without a source error came from the server. If the source is
+/// "connection refused", the request was never sent.
 pub(crate) fn error_outcome(status: &Status) -> Outcome {
     let mut origin = ErrorOrigin::Server;
     let mut cause = status.source();

@@ -1,7 +1,7 @@
-//! Runs in a browser: an HTTP server on loopback over a directory of runs.
+//! An HTTP server on loopback for browsing a directory of runs.
 //!
-//! Pages of other places could ask it too: a name of theirs may lead to loopback, so a request has to name
-//! this host. Reports may come from strangers; they are given out without leave to load or ask for anything.
+//! To prevent DNS rebinding attacks, the `Host` header must name loopback. Reports may be untrusted, so they are
+//! served with a content security policy that forbids all network access.
 
 mod shelf;
 
@@ -27,74 +27,78 @@ use reports::browse::{self, Search};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-pub(crate) use shelf::Shelf;
+pub(crate) use shelf::RunIndex;
 
-/// Connections at the same time; further ones wait.
+/// Maximum number of concurrent connections. Further connections wait.
 const CONNECTIONS_MAX: usize = 32;
-/// A connection has one request, and this much time for it.
+/// Time limit of a connection, which carries one request.
 const CONNECTION_LIMIT: Duration = Duration::from_secs(30);
 const HEAD_MAX: usize = 1 << 14;
-/// Bytes of a file that are in memory for one answer.
+/// Bytes of a file that one response buffers at a time.
 const CHUNK: u64 = 1 << 16;
 
-/// What of a run directory is given out, by the end of its path, and what a browser may take it for.
+/// The files that are served from a run directory: path suffix and content type.
 const FILES: [(&str, &str); 3] = [
     ("/report.html", "text/html; charset=utf-8"),
     ("/index.html", "text/html; charset=utf-8"),
     ("/log", "text/plain; charset=utf-8"),
 ];
 
-/// Of files: a report's own script draws its figure, and reaches nothing.
-const OF_FILES: &str = "sandbox allow-scripts allow-popups; default-src 'none'; \
+/// The content security policy for files: a report's inline script may draw its figure, but not use the network.
+const FILE_POLICY: &str = "sandbox allow-scripts allow-popups; default-src 'none'; \
      script-src 'unsafe-inline'; style-src 'unsafe-inline'";
 
-type Answer = Response<UnsyncBoxBody<Bytes, io::Error>>;
+type HttpResponse = Response<UnsyncBoxBody<Bytes, io::Error>>;
 
-/// Answers for as long as the process lives.
-pub(crate) async fn serve(shelf: Shelf, listener: TcpListener) -> Infallible {
+/// Serves requests until the process exits.
+pub(crate) async fn serve(shelf: RunIndex, listener: TcpListener) -> Infallible {
     let shelf = Arc::new(shelf);
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let place = room.clone().acquire_owned().await;
+        let permit = slots.clone().acquire_owned().await;
         let Ok((stream, _)) = listener.accept().await else {
-            // Out of descriptors, for example: connections that end give some back.
+            // For example, out of file descriptors. Wait for other connections to close.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let shelf = shelf.clone();
         tokio::spawn(async move {
             connection(stream, &shelf).await;
-            drop(place);
+            drop(permit);
         });
     }
 }
 
-async fn connection(stream: TcpStream, shelf: &Arc<Shelf>) {
+async fn connection(stream: TcpStream, shelf: &Arc<RunIndex>) {
     let service = service_fn(|request: Request<Incoming>| {
         let shelf = shelf.clone();
         async move {
             let (head, _) = request.into_parts();
-            let host = head.headers.get(HOST).and_then(|host| host.to_str().ok());
-            let host = host.unwrap_or_default().to_owned();
-            let answering = move || answer(&shelf, &head.method, &host, &head.uri);
-            tokio::task::spawn_blocking(answering).await
+            let host = head
+                .headers
+                .get(HOST)
+                .and_then(|host| host.to_str().ok())
+                .unwrap_or_default()
+                .to_owned();
+            let handler = move || reply(&shelf, &head.method, &host, &head.uri);
+            tokio::task::spawn_blocking(handler).await
         }
     });
     let served = http1::Builder::new()
         .keep_alive(false)
         .max_buf_size(HEAD_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    // A client that goes away or says nothing is its own affair.
+    // Errors from a client that disconnects or stays silent are ignored.
     let _ = tokio::time::timeout(CONNECTION_LIMIT, served).await;
 }
 
-fn answer(shelf: &Shelf, method: &Method, host: &str, uri: &Uri) -> Answer {
+fn reply(shelf: &RunIndex, method: &Method, host: &str, uri: &Uri) -> HttpResponse {
     if !is_loopback(host) {
-        let why = "This server answers only where it is asked for as localhost or 127.0.0.1.";
+        let why = "This server responds only to requests for localhost or 127.0.0.1.";
         return page(StatusCode::MISDIRECTED_REQUEST, browse::refusal(why));
     }
     if ![Method::GET, Method::HEAD].contains(method) {
-        let why = "Runs can be read here, and nothing else.";
+        let why = "This server is read-only.";
         return page(StatusCode::METHOD_NOT_ALLOWED, browse::refusal(why));
     }
     let path = percent_decode_str(uri.path()).decode_utf8_lossy();
@@ -112,24 +116,24 @@ fn answer(shelf: &Shelf, method: &Method, host: &str, uri: &Uri) -> Answer {
     }
     let html = match dirs.as_slice() {
         [] => Some(shelf.list(&search)),
-        [one] => match shelf.one(one) {
-            Some(shelf::One::Page(page)) => Some(page),
-            Some(shelf::One::Report(address)) => return moved(&address),
+        [dir] => match shelf.run_page(dir) {
+            Some(shelf::RunPage::Page(page)) => Some(page),
+            Some(shelf::RunPage::Report(address)) => return redirect(&address),
             None => None,
         },
-        [one, other] => shelf.pair([one, other]),
+        [first, second] => shelf.pair([first, second]),
         _ => {
-            let why = "Pick two runs, no more: go back, and take the others' marks away.";
+            let why = "Only two runs can be compared: go back and deselect the others.";
             return page(StatusCode::BAD_REQUEST, browse::refusal(why));
         }
     };
     match html {
         Some(html) => page(StatusCode::OK, html),
-        None => nothing("There is no such run here any more."),
+        None => not_found("This run no longer exists."),
     }
 }
 
-/// Whether a request is meant for this host, whichever way its port was forwarded.
+/// Whether a `Host` header names loopback. The port is ignored, since it may be forwarded.
 fn is_loopback(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -138,7 +142,7 @@ fn is_loopback(host: &str) -> bool {
     ["127.0.0.1", "localhost", "[::1]"].contains(&name)
 }
 
-/// Names and values of a query.
+/// Parses a query string into names and values.
 fn fields(query: &str) -> impl Iterator<Item = (&str, String)> {
     query.split('&').filter_map(|field| {
         let (name, value) = field.split_once('=')?;
@@ -147,11 +151,11 @@ fn fields(query: &str) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
-fn file(shelf: &Shelf, path: &str) -> Answer {
+fn file(shelf: &RunIndex, path: &str) -> HttpResponse {
     let kind = FILES.into_iter().find(|(end, _)| path.ends_with(end));
     let opened = kind.and_then(|(_, kind)| Some((kind, shelf.open(path.trim_start_matches('/'))?)));
     let Some((kind, file)) = opened else {
-        return nothing("There is no such page.");
+        return not_found("There is no such page.");
     };
     let chunks = stream::try_unfold(file, |file| async {
         let read = move || {
@@ -164,12 +168,12 @@ fn file(shelf: &Shelf, path: &str) -> Answer {
         io::Result::Ok(more.then(|| (Frame::data(Bytes::from(chunk)), file)))
     });
     let body = StreamBody::new(chunks).boxed_unsync();
-    respond(StatusCode::OK, kind, body, OF_FILES)
+    respond(StatusCode::OK, kind, body, FILE_POLICY)
 }
 
-fn page(code: StatusCode, page: String) -> Answer {
+fn page(code: StatusCode, page: String) -> HttpResponse {
     let body = Full::<Bytes>::from(page).map_err(|never| match never {});
-    // The page has a policy of its own.
+    // The page sets the rest of its policy itself.
     let policy = "frame-ancestors 'none'";
     respond(
         code,
@@ -179,16 +183,16 @@ fn page(code: StatusCode, page: String) -> Answer {
     )
 }
 
-fn nothing(why: &str) -> Answer {
+fn not_found(why: &str) -> HttpResponse {
     page(StatusCode::NOT_FOUND, browse::refusal(why))
 }
 
-fn moved(address: &str) -> Answer {
-    let mut answer = page(StatusCode::SEE_OTHER, String::new());
+fn redirect(address: &str) -> HttpResponse {
+    let mut reply = page(StatusCode::SEE_OTHER, String::new());
     if let Ok(address) = address.parse() {
-        answer.headers_mut().insert(LOCATION, address);
+        reply.headers_mut().insert(LOCATION, address);
     }
-    answer
+    reply
 }
 
 fn respond(
@@ -196,9 +200,9 @@ fn respond(
     kind: &'static str,
     body: UnsyncBoxBody<Bytes, io::Error>,
     policy: &'static str,
-) -> Answer {
-    let mut answer = Response::new(body);
-    *answer.status_mut() = code;
+) -> HttpResponse {
+    let mut reply = Response::new(body);
+    *reply.status_mut() = code;
     for (name, value) in [
         (CONTENT_TYPE, kind),
         (CONTENT_SECURITY_POLICY, policy),
@@ -207,9 +211,9 @@ fn respond(
         (CACHE_CONTROL, "no-store"),
     ] {
         let value = hyper::header::HeaderValue::from_static(value);
-        answer.headers_mut().insert(name, value);
+        reply.headers_mut().insert(name, value);
     }
-    answer
+    reply
 }
 
 #[cfg(test)]

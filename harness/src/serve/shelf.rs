@@ -1,7 +1,6 @@
-//! A directory of runs, read again for each page. What was read of a run that is over is kept.
+//! An index of a directory of runs. The directory is rescanned for each page, and finished runs are cached.
 //!
-//! The runs may be anybody's: links are followed only as far as they stay within the directory, and nothing
-//! that is read is larger than it should be.
+//! The runs may be untrusted, so symlinks are followed only within the directory and every read has a size limit.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -24,70 +23,70 @@ use crate::hunt::find::Find;
 use crate::hunt::progress::{self, Progress};
 use crate::run_dir;
 
-/// Runs that are listed, the newest.
+/// Maximum number of runs listed. The newest are kept.
 const RUNS_MAX: usize = 20_000;
-const PLACES_MAX: usize = 200_000;
-/// Finds of a hunt that are shown.
+const DIRS_MAX: usize = 200_000;
+/// Maximum number of findings shown per hunt.
 const FINDS_MAX: usize = 200;
-/// How deep runs may lie below the directory.
+/// Maximum depth of a run below the root directory.
 const DEPTH_MAX: usize = 32;
-/// A directory with a plan and one of these holds a run, whatever it is called.
-const OF_RUNS: [&str; 3] = ["faults.jsonl", "verdict.json", "story.json"];
-/// Bytes of a file that is read whole.
+/// A directory with a plan and one of these files is a run directory, whatever its name.
+const RUN_FILES: [&str; 3] = ["faults.jsonl", "verdict.json", "story.json"];
+/// Maximum size of a file that is read into memory, in bytes.
 const FILE_MAX: u64 = 16 << 20;
-/// Bytes read of a stream that is still written to.
+/// Bytes read from the end of a stream that is still being written.
 const TAIL: u64 = 1 << 19;
 const TEXT_MAX: usize = 300;
 
-pub(crate) struct Shelf {
+pub(crate) struct RunIndex {
     root: PathBuf,
     place: String,
-    known: Mutex<HashMap<String, Known>>,
+    known: Mutex<HashMap<String, CachedRuns>>,
 }
 
-/// What a file had: `story.json` of one run, `results.json` of many.
-struct Known {
-    /// When it was written; none where a run has no story.
-    written: Option<SystemTime>,
+/// The cached contents of a run's `story.json` or a suite's `results.json`.
+struct CachedRuns {
+    /// The file's modification time. `None` if the run has no story.
+    modified: Option<SystemTime>,
     runs: Vec<Arc<Entry>>,
 }
 
-/// What is there to be read.
+/// The directories that a scan found.
 #[derive(Default)]
-struct Found {
-    runs: Vec<Place>,
-    /// Directories in which a suite may have left its results.
+struct ScanResult {
+    runs: Vec<RunLocation>,
+    /// Directories that may contain a suite's results.
     others: Vec<String>,
     hunts: Vec<String>,
 }
 
-/// What there is to show.
-struct All {
-    /// The newest first.
+/// Everything that the list page shows.
+struct Listing {
+    /// Newest first.
     runs: Vec<Arc<Entry>>,
-    /// There are older ones.
+    /// Whether older runs were omitted.
     older: bool,
     hunts: Vec<String>,
 }
 
-/// A run directory, as far as its name has it.
+/// A run directory, with the details that its path provides.
 #[derive(Default)]
-struct Place {
+struct RunLocation {
     dir: String,
     scenario: String,
-    /// Empty where the directory was given another name.
+    /// Empty if the directory was renamed.
     seed: String,
     began: u64,
 }
 
-/// Where one run is described.
-pub(crate) enum One {
+/// The page for a single run.
+pub(crate) enum RunPage {
     Page(String),
-    /// The address of its report.
+    /// The URL of the run's report.
     Report(String),
 }
 
-impl Shelf {
+impl RunIndex {
     pub(crate) fn new(dir: &Path) -> io::Result<Self> {
         Ok(Self {
             root: std::fs::canonicalize(dir)?,
@@ -96,57 +95,60 @@ impl Shelf {
         })
     }
 
-    /// A page of the runs that a search finds.
+    /// Renders a page of the runs that match a search.
     pub(crate) fn list(&self, search: &Search) -> String {
-        let All { runs, older, hunts } = self.all();
+        let Listing { runs, older, hunts } = self.all();
         let runs: Vec<&Entry> = runs.iter().map(AsRef::as_ref).collect();
         let hunts: Vec<_> = hunts.iter().filter_map(|dir| self.hunt(dir)).collect();
         browse::list(&runs, &hunts, search, &self.place, older)
     }
 
-    /// What a hunt has found so far.
+    /// Reads a hunt's findings so far.
     fn hunt(&self, dir: &str) -> Option<Hunt> {
-        let progress = self.read(&joined(dir, progress::FILE))?;
+        let progress = self.read(&join_path(dir, progress::FILE))?;
         let progress: Progress = serde_json::from_slice(&progress).ok()?;
-        let finds = joined(dir, "finds");
-        let named = std::fs::read_dir(self.root.join(&finds)).into_iter();
-        let named = named.flatten().flatten().take(FINDS_MAX);
+        let finds = join_path(dir, "finds");
+        let named = std::fs::read_dir(self.root.join(&finds))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .take(FINDS_MAX);
         let mut finds: Vec<_> = named
             .filter_map(|entry| {
-                let dir = joined(&finds, entry.file_name().to_str()?);
-                let find = self.read(&joined(&dir, "find.json"))?;
+                let dir = join_path(&finds, entry.file_name().to_str()?);
+                let find = self.read(&join_path(&dir, "find.json"))?;
                 let find: Find = serde_json::from_slice(&find).ok()?;
-                let run = joined(&dir, "run");
-                let has_run = self.open(&joined(&run, "report.html")).is_some();
+                let run = join_path(&dir, "run");
+                let has_run = self.open(&join_path(&run, "report.html")).is_some();
                 Some((find, has_run.then_some(run)))
             })
             .collect();
         finds.sort_by_key(|(find, _)| find.place());
         let finds = finds.into_iter().map(|(find, run)| browse::Find {
-            title: short(&find.title),
-            known: find.known.as_deref().map(short),
+            title: truncate_text(&find.title),
+            known: find.known.as_deref().map(truncate_text),
             times: find.times,
             run,
         });
         let name = if dir.is_empty() { &self.place } else { dir };
         Some(Hunt {
             dir: name.to_owned(),
-            stores: short(&progress.stores().join(", ")),
+            stores: truncate_text(&progress.stores().join(", ")),
             done: progress.sum_up(),
             finished: progress.is_finished(),
             finds: finds.collect(),
         })
     }
 
-    /// One run, by its directory.
-    pub(crate) fn one(&self, dir: &str) -> Option<One> {
+    /// Returns the page for the run in `dir`.
+    pub(crate) fn run_page(&self, dir: &str) -> Option<RunPage> {
         let run = self.run(dir)?;
         if run.judged {
-            return run.address().map(One::Report);
+            return run.address().map(RunPage::Report);
         }
         let plan = self.plan(dir);
-        let faults = self.tail::<FaultRecord>(&joined(dir, "faults.jsonl"));
-        let observations = self.tail::<ObservationRecord>(&joined(dir, "observations.jsonl"));
+        let faults = self.tail::<FaultRecord>(&join_path(dir, "faults.jsonl"));
+        let observations = self.tail::<ObservationRecord>(&join_path(dir, "observations.jsonl"));
         let page = browse::going(&Going {
             run: &run,
             dir: &format!("{}/{dir}", self.place.trim_end_matches('/')),
@@ -154,10 +156,10 @@ impl Shelf {
             faults: &faults,
             observations: &observations,
         });
-        Some(One::Page(page))
+        Some(RunPage::Page(page))
     }
 
-    /// Two runs side by side.
+    /// Renders two runs side by side.
     pub(crate) fn pair(&self, dirs: [&str; 2]) -> Option<String> {
         let runs = [self.run(dirs[0])?, self.run(dirs[1])?];
         let judgements = dirs.map(|dir| self.judgement(dir));
@@ -169,33 +171,35 @@ impl Shelf {
         })))
     }
 
-    /// A file, by its path below the directory.
+    /// Opens a regular file by its path relative to the root directory.
     pub(crate) fn open(&self, path: &str) -> Option<File> {
         let path = Path::new(path);
         let mut parts = path.components();
         if !parts.all(|part| matches!(part, Component::Normal(_))) {
             return None;
         }
-        // Whoever opens a pipe would wait for its other end.
-        let mut options = File::options();
-        let options = options.read(true).custom_flags(OFlag::O_NONBLOCK.bits());
-        let file = options.open(self.root.join(path)).ok()?;
-        // What was opened counts, not what the path led to before.
+        // Without `O_NONBLOCK`, opening a FIFO would block until it has a writer.
+        let file = File::options()
+            .read(true)
+            .custom_flags(OFlag::O_NONBLOCK.bits())
+            .open(self.root.join(path))
+            .ok()?;
+        // Check the file that was actually opened, since the path may have changed in between.
         let real = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
         (file.metadata().ok()?.is_file() && real.starts_with(&self.root)).then_some(file)
     }
 
     fn read(&self, path: &str) -> Option<Vec<u8>> {
-        whole(&self.open(path)?)
+        read_bounded(&self.open(path)?)
     }
 
     fn plan(&self, dir: &str) -> Option<Plan> {
-        let text = String::from_utf8(self.read(&joined(dir, "plan.toml"))?).ok()?;
+        let text = String::from_utf8(self.read(&join_path(dir, "plan.toml"))?).ok()?;
         Plan::from_toml("plan.toml", &text).ok()
     }
 
     fn judgement(&self, dir: &str) -> Option<Judgement> {
-        Judgement::read(&self.read(&joined(dir, "verdict.json"))?).ok()
+        Judgement::read(&self.read(&join_path(dir, "verdict.json"))?).ok()
     }
 
     /// The last records of a stream.
@@ -221,9 +225,9 @@ impl Shelf {
         runs.into_iter().find(|run| run.dir.as_deref() == Some(dir))
     }
 
-    fn all(&self) -> All {
+    fn all(&self) -> Listing {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut found = Found::default();
+        let mut found = ScanResult::default();
         self.walk("", 0, &mut found);
         found
             .runs
@@ -231,20 +235,20 @@ impl Shelf {
         let mut older = found.runs.len() > RUNS_MAX;
         found.runs.truncate(RUNS_MAX);
 
-        let mut still = HashMap::new();
+        let mut next_cache = HashMap::new();
         let mut runs = Vec::new();
         for place in &found.runs {
             let read = self.of_run(place, known.remove(&place.dir));
             runs.extend(read.runs.iter().cloned());
-            still.insert(place.dir.clone(), read);
+            next_cache.insert(place.dir.clone(), read);
         }
         let dirs: HashSet<&str> = found.runs.iter().map(|place| &*place.dir).collect();
         for place in &found.others {
-            let path = joined(place, "results.json");
+            let path = join_path(place, "results.json");
             let Some(read) = self.of_suite(place, &path, known.remove(&path)) else {
                 continue;
             };
-            // A run whose directory is here was met above.
+            // Runs whose directories still exist were added above.
             let gone = read.runs.iter().filter_map(|run| match &run.dir {
                 None => Some(run.clone()),
                 Some(dir) if dirs.contains(&**dir) => None,
@@ -255,31 +259,31 @@ impl Shelf {
                 })),
             });
             runs.extend(gone);
-            still.insert(path, read);
+            next_cache.insert(path, read);
         }
-        *known = still;
+        *known = next_cache;
         runs.sort_by_key(|run| std::cmp::Reverse(run.began));
         older |= runs.len() > RUNS_MAX;
         runs.truncate(RUNS_MAX);
-        All {
+        Listing {
             runs,
             older,
             hunts: found.hunts,
         }
     }
 
-    /// Finds run directories by their names, and where they were given others, by what they hold.
-    fn walk(&self, dir: &str, depth: usize, found: &mut Found) {
+    /// Finds run directories by name or, if they were renamed, by their contents.
+    fn walk(&self, dir: &str, depth: usize, found: &mut ScanResult) {
         let Ok(entries) = std::fs::read_dir(self.root.join(dir)) else {
             return;
         };
         let entries: Vec<_> = entries.flatten().collect();
         let has = |name: &str| entries.iter().any(|entry| entry.file_name() == name);
-        if has("plan.toml") && OF_RUNS.into_iter().any(has) {
-            return found.runs.push(Place {
+        if has("plan.toml") && RUN_FILES.into_iter().any(has) {
+            return found.runs.push(RunLocation {
                 dir: dir.to_owned(),
                 began: self.began(dir),
-                ..Place::default()
+                ..RunLocation::default()
             });
         }
         if has(progress::FILE) {
@@ -287,10 +291,10 @@ impl Shelf {
         }
         found.others.push(dir.to_owned());
         for entry in entries {
-            if found.runs.len() + found.others.len() > PLACES_MAX {
+            if found.runs.len() + found.others.len() > DIRS_MAX {
                 return;
             }
-            // A link is no directory here, wherever it leads.
+            // Symlinks to directories are not followed.
             let is_dir = entry.file_type().is_ok_and(|kind| kind.is_dir());
             let Some(name) = entry
                 .file_name()
@@ -300,9 +304,9 @@ impl Shelf {
             else {
                 continue;
             };
-            let path = joined(dir, &name);
+            let path = join_path(dir, &name);
             match run_dir::named(&name) {
-                Some((began, seed)) => found.runs.push(Place {
+                Some((began, seed)) => found.runs.push(RunLocation {
                     scenario: dir.rsplit('/').next().unwrap_or_default().to_owned(),
                     seed: seed.to_owned(),
                     began: seconds(began),
@@ -316,10 +320,10 @@ impl Shelf {
         }
     }
 
-    /// When a run began, by its records; else when its plan was written.
+    /// A run's start time according to its records, or else the modification time of its plan.
     fn began(&self, dir: &str) -> u64 {
         let recorded = || {
-            let file = self.open(&joined(dir, "faults.jsonl"))?;
+            let file = self.open(&join_path(dir, "faults.jsonl"))?;
             let mut first = Vec::new();
             BufReader::new(file.take(TAIL))
                 .read_until(b'\n', &mut first)
@@ -329,18 +333,19 @@ impl Shelf {
                 _ => None,
             }
         };
-        let planned = || written(&self.open(&joined(dir, "plan.toml"))?).map(seconds);
+        let planned = || modified(&self.open(&join_path(dir, "plan.toml"))?).map(seconds);
         recorded().or_else(planned).unwrap_or(0)
     }
 
-    /// What a run's directory says, read anew only where that may have changed.
-    fn of_run(&self, place: &Place, known: Option<Known>) -> Known {
-        // Builds of November left no story.
+    /// Reads a run directory, unless the cached entry is still current.
+    fn of_run(&self, place: &RunLocation, known: Option<CachedRuns>) -> CachedRuns {
+        // Early versions of gauntlet did not write `story.json`.
         let reported_in =
-            ["story.json", "verdict.json"].map(|name| self.open(&joined(&place.dir, name)));
-        let written = reported_in.iter().flatten().next().and_then(written);
-        let over = |known: &Known| known.runs.iter().any(|run| run.outcome.is_some());
-        if let Some(known) = known.filter(|known| known.written == written && over(known)) {
+            ["story.json", "verdict.json"].map(|name| self.open(&join_path(&place.dir, name)));
+        let modified = reported_in.iter().flatten().next().and_then(modified);
+        let is_finished = |known: &CachedRuns| known.runs.iter().any(|run| run.outcome.is_some());
+        if let Some(known) = known.filter(|known| known.modified == modified && is_finished(known))
+        {
             return known;
         }
         let run = match &reported_in {
@@ -348,14 +353,14 @@ impl Shelf {
             [story, _] => Some(self.describe(place, story.as_ref())),
         };
         let runs = run.into_iter().map(Arc::new).collect();
-        Known { written, runs }
+        CachedRuns { modified, runs }
     }
 
-    /// A run that was judged, by its story, or by its verdict alone.
-    fn describe(&self, place: &Place, story: Option<&File>) -> Entry {
+    /// Describes a checked run from its story or, without one, from its verdict.
+    fn describe(&self, place: &RunLocation, story: Option<&File>) -> Entry {
         let judgement = || self.judgement(&place.dir);
         let story = match story {
-            Some(file) => whole(file).and_then(|text| serde_json::from_slice(&text).ok()),
+            Some(file) => read_bounded(file).and_then(|text| serde_json::from_slice(&text).ok()),
             None => (self.plan(&place.dir).zip(judgement()))
                 .map(|(plan, judgement)| Story::by_verdict(&plan, &judgement)),
         };
@@ -363,25 +368,29 @@ impl Shelf {
             return place.entry("This build cannot read its verdict.");
         };
         let mut outcome = story.outcome();
-        let mut bugs: Vec<_> = story.bugs.iter().map(|bug| short(&bug.name)).collect();
+        let mut bugs: Vec<_> = story
+            .bugs
+            .iter()
+            .map(|bug| truncate_text(&bug.name))
+            .collect();
         if outcome == Outcome::New
-            && let Some(judgement) = judgement().filter(|one| !one.planted.is_empty())
+            && let Some(judgement) = judgement().filter(|judgement| !judgement.planted.is_empty())
             && judgement.new == 0
         {
-            outcome = Outcome::Known;
+            outcome = Outcome::CachedRuns;
             bugs.push("planted".into());
         }
-        let seed = match place.seed.is_empty() {
-            true => self
-                .plan(&place.dir)
-                .map_or(String::new(), |plan| plan.seed),
-            false => place.seed.clone(),
+        let seed = if place.seed.is_empty() {
+            self.plan(&place.dir)
+                .map_or(String::new(), |plan| plan.seed)
+        } else {
+            place.seed.clone()
         };
         Entry {
-            judged: self.open(&joined(&place.dir, "report.html")).is_some(),
-            scenario: short(&story.scenario),
-            store: short(&story.store),
-            seed: short(&seed),
+            judged: self.open(&join_path(&place.dir, "report.html")).is_some(),
+            scenario: truncate_text(&story.scenario),
+            store: truncate_text(&story.store),
+            seed: truncate_text(&seed),
             outcome: Some(outcome),
             bugs,
             took_ms: story.took / 1_000_000,
@@ -389,52 +398,53 @@ impl Shelf {
         }
     }
 
-    /// A run that was not judged. A directory without a plan is not one yet.
-    fn without_story(&self, place: &Place) -> Option<Entry> {
-        self.open(&joined(&place.dir, "plan.toml"))?;
-        // Whoever writes to it claimed it before there was a plan.
+    /// Describes a run that has no verdict. Returns `None` if the directory has no plan yet.
+    fn without_story(&self, place: &RunLocation) -> Option<Entry> {
+        self.open(&join_path(&place.dir, "plan.toml"))?;
+        // A running process locks the directory before it writes the plan.
         let going = run_dir::claim(&self.root.join(&place.dir)).is_err();
-        let (outcome, sentence) = match going {
-            true => (None, "It is running."),
-            false => (
+        let (outcome, sentence) = if going {
+            (None, "It is running.")
+        } else {
+            (
                 Some(Outcome::Undecided),
-                "It was cut short, and not judged.",
-            ),
+                "It was interrupted and has no verdict.",
+            )
         };
         let mut entry = place.entry(sentence);
         entry.outcome = outcome;
         if let Some(plan) = self.plan(&place.dir) {
-            entry.store = short(&reports::store_of(&plan));
-            entry.scenario = short(&plan.scenario);
-            entry.seed = short(&plan.seed);
+            entry.store = truncate_text(&reports::store_of(&plan));
+            entry.scenario = truncate_text(&plan.scenario);
+            entry.seed = truncate_text(&plan.seed);
         }
         Some(entry)
     }
 
-    /// What the results of a suite say; none where there are none.
-    fn of_suite(&self, place: &str, path: &str, known: Option<Known>) -> Option<Known> {
+    /// Reads a suite's results. Returns `None` if the directory has none.
+    fn of_suite(&self, place: &str, path: &str, known: Option<CachedRuns>) -> Option<CachedRuns> {
         let file = self.open(path)?;
-        let written = written(&file);
-        if let Some(known) = known.filter(|known| known.written == written) {
+        let modified = modified(&file);
+        if let Some(known) = known.filter(|known| known.modified == modified) {
             return Some(known);
         }
-        let suite = whole(&file).and_then(|text| serde_json::from_slice(&text).ok());
+        let suite = read_bounded(&file).and_then(|text| serde_json::from_slice(&text).ok());
         let runs = suite.map_or(Vec::new(), |suite| of_suite(place, &suite));
-        Some(Known { written, runs })
+        Some(CachedRuns { modified, runs })
     }
 }
 
-impl Place {
+impl RunLocation {
     fn entry(&self, sentence: &str) -> Entry {
         Entry {
             dir: Some(self.dir.clone()),
             judged: false,
             began: self.began,
-            scenario: short(&self.scenario),
+            scenario: truncate_text(&self.scenario),
             store: String::new(),
-            seed: short(&self.seed),
+            seed: truncate_text(&self.seed),
             outcome: Some(Outcome::Undecided),
-            sentence: short(sentence),
+            sentence: truncate_text(sentence),
             bugs: Vec::new(),
             took_ms: 0,
         }
@@ -448,16 +458,20 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         cell.runs.iter().map(move |run| (cell, store, run))
     });
     let entries = runs.take(RUNS_MAX).map(|(cell, store, run)| Entry {
-        dir: run.dir.as_ref().map(|dir| joined(place, dir)),
+        dir: run.dir.as_ref().map(|dir| join_path(place, dir)),
         judged: run.dir.is_some(),
         began,
-        scenario: short(&cell.scenario),
-        store: short(store),
-        seed: short(&run.seed),
+        scenario: truncate_text(&cell.scenario),
+        store: truncate_text(store),
+        seed: truncate_text(&run.seed),
         outcome: Some(run.outcome),
-        sentence: short(&run.summary),
+        sentence: truncate_text(&run.summary),
         bugs: match run.outcome {
-            Outcome::Known => cell.bugs.iter().map(|bug| short(&bug.name)).collect(),
+            Outcome::CachedRuns => cell
+                .bugs
+                .iter()
+                .map(|bug| truncate_text(&bug.name))
+                .collect(),
             _ => Vec::new(),
         },
         took_ms: run.time_to_verdict_ms,
@@ -465,14 +479,14 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
     entries.map(Arc::new).collect()
 }
 
-fn joined(dir: &str, name: &str) -> String {
+fn join_path(dir: &str, name: &str) -> String {
     match dir {
         "" => name.to_owned(),
         _ => format!("{dir}/{name}"),
     }
 }
 
-fn short(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     text.chars().take(TEXT_MAX).collect()
 }
 
@@ -481,12 +495,12 @@ fn seconds(time: SystemTime) -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
-fn written(file: &File) -> Option<SystemTime> {
+fn modified(file: &File) -> Option<SystemTime> {
     file.metadata().and_then(|about| about.modified()).ok()
 }
 
-/// A file, unless it is larger than any of ours.
-fn whole(mut file: &File) -> Option<Vec<u8>> {
+/// Reads a whole file, unless it is larger than any that gauntlet writes.
+fn read_bounded(mut file: &File) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     file.by_ref()
         .take(FILE_MAX + 1)

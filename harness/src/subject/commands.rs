@@ -1,4 +1,4 @@
-//! Stores that are started by a command of the user's.
+//! Stores that are started by a user-supplied command.
 
 use scenarios::plan::{StoreKind, StorePin};
 use scenarios::stores::{Feature, Without};
@@ -8,7 +8,7 @@ use super::{SubjectError, embedded_release, find_program};
 use crate::cluster::{Program, Template};
 use crate::install;
 
-/// A file that says how a store is started and what it lacks.
+/// A file that specifies a store's start command and the features it lacks.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CommandFile {
@@ -56,9 +56,9 @@ pub(super) fn resolve_file(
     let named = Without::of_names(&file.without).map_err(wrong)?;
     lacks.merge(&named);
     if file.single {
-        lacks.add(OF_CLUSTERS);
+        lacks.add(CLUSTER_FEATURES);
     }
-    // A plan holds the command itself: the file may say another by the time that it is run again.
+    // The plan stores the command itself, since the file may change before the plan is run again.
     let spec = format!("cmd:{}", file.command);
     let (mut pin, mut program) = resolve(&spec, &file.command, lacks)?;
     pin.version.clone_from(&file.version);
@@ -66,8 +66,8 @@ pub(super) fn resolve_file(
     Ok((pin, program))
 }
 
-/// What a store of one member lacks.
-const OF_CLUSTERS: [Feature; 5] = [
+/// The features that a single-member store lacks.
+const CLUSTER_FEATURES: [Feature; 5] = [
     Feature::Clusters,
     Feature::Membership,
     Feature::Learner,
@@ -75,11 +75,11 @@ const OF_CLUSTERS: [Feature; 5] = [
     Feature::PeerProxies,
 ];
 
-/// What a store cannot have whose command does not ask for it.
+/// The features that a store cannot have because its command omits their placeholders.
 fn lacks_by_command(template: &Template) -> Vec<Feature> {
     let mut lacks = Vec::new();
     if !template.uses("initial_cluster") {
-        lacks.extend(OF_CLUSTERS);
+        lacks.extend(CLUSTER_FEATURES);
     }
     if !template.uses("advertised_peer_url") {
         lacks.push(Feature::PeerProxies);

@@ -88,7 +88,7 @@ pub(crate) fn enable_assertions<'a>(
     }
 }
 
-/// The part of the plan that needs this flag of gauntlet's own, if any does.
+/// Returns the part of the plan that needs this harness flag, if any.
 fn needed_by(plan: &Plan, flag: &str, is_stated: impl Fn(&str) -> bool) -> Option<&'static str> {
     let cluster = &plan.cluster;
     let (part, needed) = match flag {
@@ -110,7 +110,7 @@ fn needed_by(plan: &Plan, flag: &str, is_stated: impl Fn(&str) -> bool) -> Optio
     needed.then_some(part)
 }
 
-/// Makes the plan state what members do without this flag: checks derive their time limits from it.
+/// Updates the plan to the default that members use without this flag, since checks derive time limits from the plan.
 fn use_default(plan: &mut Plan, flag: &str) {
     let cluster = &mut plan.cluster;
     let fields: &[&str] = match flag {

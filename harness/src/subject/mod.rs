@@ -1,8 +1,8 @@
-//! The store under test: what it is called, what its members run, and what of etcd it has.
+//! The store under test: its name, the program that its members run, and the etcd features it supports.
 //!
-//! `embedded` is the store within this executable; `etcd@3.5.1` a release, and anything with a `/`
-//! a binary of etcd's ([`crate::install`]); `cmd:` begins the command of any other store, with
-//! places for what the harness chooses, and `cmd-file:` names a file with such a command.
+//! `embedded` is the store built into this executable. `etcd@3.5.1` is a release, and anything with a `/` is the path
+//! of an etcd binary ([`crate::install`]). `cmd:` introduces the command of any other store, with placeholders for
+//! values that the harness chooses. `cmd-file:` names a file with such a command.
 
 mod commands;
 mod fit;
@@ -22,7 +22,7 @@ pub const EMBEDDED: &str = "embedded";
 /// A store that is ready to be started.
 #[derive(Clone, Debug)]
 pub struct Subject {
-    /// What plans are pinned to.
+    /// The store's identity, as recorded in plans.
     pub pin: StorePin,
     pub program: Program,
     pub without: Without,
@@ -36,22 +36,22 @@ impl Subject {
     }
 }
 
-/// Why there is no such store.
+/// Why a store could not be resolved.
 #[derive(Debug, thiserror::Error)]
 pub enum SubjectError {
-    /// What was named is none.
+    /// The name does not identify a usable store.
     #[error("{0}")]
     Named(String),
-    /// A command is no template.
+    /// The command is not a valid template.
     #[error("{0}; see docs/stores.md")]
     Template(#[from] TemplateError),
-    /// A release could not be installed, or the executable not be read.
+    /// A release could not be installed, or the executable could not be read.
     #[error(transparent)]
     Install(#[from] InstallError),
 }
 
 impl SubjectError {
-    /// Whether the user named something that is not there, rather than an installation failing.
+    /// Whether this is a usage error, such as an unknown store, rather than a failed installation.
     pub fn is_usage(&self) -> bool {
         match self {
             Self::Named(_) | Self::Template(_) => true,
@@ -60,8 +60,8 @@ impl SubjectError {
     }
 }
 
-/// Finds and pins a store; installs a release that is not there. What it lacks beside what is known
-/// of it is given by name.
+/// Resolves and pins a store, installing a release if necessary. `without` names features that the store lacks in
+/// addition to those it is known to lack.
 pub fn resolve(
     spec: &str,
     without: &[String],
@@ -78,7 +78,7 @@ pub fn resolve(
             Feature::CorruptionChecks,
             Feature::CompactionChecks,
             Feature::AutoCompaction,
-            // Each message of a watch waits until every large answer had its turn.
+            // Each watch response waits behind all large responses on its connection.
             Feature::FairConnections,
         ]);
         embedded()?
@@ -100,8 +100,9 @@ pub fn resolve(
 }
 
 fn embedded() -> Result<(StorePin, Program), SubjectError> {
-    let executable = std::env::current_exe()
-        .map_err(|error| SubjectError::Named(format!("where is this executable? {error}")))?;
+    let executable = std::env::current_exe().map_err(|error| {
+        SubjectError::Named(format!("cannot find gauntlet's own executable: {error}"))
+    })?;
     let pin = StorePin {
         spec: EMBEDDED.into(),
         version: store::ETCD_VERSION.into(),
@@ -119,19 +120,19 @@ fn embedded() -> Result<(StorePin, Program), SubjectError> {
     Ok((pin, program))
 }
 
-/// What the embedded store says of the plan's flags that it does not have.
+/// Returns an error message for each of the plan's flags that the embedded store does not support.
 pub fn unknown_flags(plan: &Plan) -> Vec<String> {
     if plan.store.kind != StoreKind::Embedded {
         return Vec::new();
     }
     let flags = plan.cluster.flags.iter();
-    let refused = flags.filter(|flag| !embedded_takes(flag));
-    refused
+    let unsupported = flags.filter(|flag| !embedded_takes(flag));
+    unsupported
         .map(|flag| format!("the embedded store does not have {flag}"))
         .collect()
 }
 
-/// Whether the embedded store has a plan's flag, or is not given it.
+/// Whether the embedded store supports a plan's flag, or the flag is omitted for it.
 pub(crate) fn embedded_takes(flag: &str) -> bool {
     let called = flags::called(flag, &embedded_release());
     called.is_empty() || store::config::takes(&called)
@@ -176,18 +177,19 @@ fn etcd(
     Ok((pin, program, resolved.version))
 }
 
-/// An executable by its path, or by its name in `PATH`.
+/// Finds an executable by its path, or by its name in `PATH`.
 fn find_program(name: &str) -> Result<PathBuf, SubjectError> {
     let missing = || {
         SubjectError::Named(format!(
-            "there is no program {name:?}: give its path, or a name that is in PATH"
+            "there is no program {name:?}: pass its path, or a name that is in PATH"
         ))
     };
     if name.contains('/') {
         let path = std::path::absolute(name).map_err(|_| missing())?;
-        return match path.is_file() {
-            true => Ok(path),
-            false => Err(missing()),
+        return if path.is_file() {
+            Ok(path)
+        } else {
+            Err(missing())
         };
     }
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Detects client behaviour that etcd's responses do not justify, where the requests prove it.
+//! Detects unsafe client behaviour, such as retrying a write that may have taken effect, if the requests prove it.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound;
@@ -10,43 +10,43 @@ use checker::history::{
 use checker::model::bounds;
 use checker::run::{Class, class_of};
 
-/// Unanswered writes and broken watches that are remembered, keys whose writes are, and observations that are kept.
-const REMEMBERED: usize = 1_000;
-const KEYS: usize = 100_000;
+/// Limits, in order: remembered indeterminate writes and broken watches; tracked keys; reported observations.
+const MAX_REMEMBERED: usize = 1_000;
+const MAX_KEYS: usize = 100_000;
 const TRACKED_MAX: usize = 100;
 
-/// Outcomes of requests, and what is worth a look.
+/// Counts request outcomes and collects observations about client behaviour.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conduct {
     pub(crate) answered: u64,
-    /// Requests without an answer, and those that were refused: the first of each in words.
+    /// Requests that got no response, and requests that were rejected: the count, and descriptions of the first few.
     pub(crate) unanswered: (u64, Vec<String>),
     pub(crate) refused: (u64, Vec<String>),
-    /// In sentences.
+    /// One sentence per observation.
     observations: Vec<String>,
-    /// Requests under way, with what had been acknowledged of the key that is read.
+    /// Requests in flight. A read is stored with the last acknowledged revision of its key.
     pending: HashMap<u64, (Request, i64)>,
     /// The revision of the last acknowledged write of each key.
     written: BTreeMap<Bytes, i64>,
-    /// Writes that may have taken effect.
-    unsure: VecDeque<(u64, Request)>,
-    /// Keys that were read from a member that was behind, and how that was.
+    /// Writes with an unknown outcome.
+    indeterminate: VecDeque<(u64, Request)>,
+    /// Keys whose last read was stale, with a description of that read.
     stale: HashMap<Bytes, String>,
     /// The newest revision that each open watch has delivered.
     delivered: HashMap<u64, i64>,
-    broken: VecDeque<Broken>,
-    /// Watches that have missed events, unless their keys are listed now.
+    broken: VecDeque<BrokenWatch>,
+    /// Watches that missed events. An entry is dropped if the client then reads the watched range.
     missed: VecDeque<(Range, String)>,
 }
 
 type Range = (Bytes, Bytes);
 
-/// A watch that broke.
+/// A watch that ended with an error.
 #[derive(Clone, Debug)]
-struct Broken {
+struct BrokenWatch {
     id: u64,
     range: Range,
-    /// The newest revision that it has delivered, or that there was as it began.
+    /// The newest revision it delivered or, if it delivered nothing, the revision at its start.
     seen: i64,
 }
 
@@ -57,11 +57,11 @@ impl Conduct {
         all.take(TRACKED_MAX).cloned().collect()
     }
 
-    pub(super) fn asks(&mut self, id: u64, request: Request) {
+    pub(super) fn on_request(&mut self, id: u64, request: Request) {
         let mut before = 0;
         match &request {
             Request::Watch(watch) => {
-                self.watches(id, watch);
+                self.on_watch(id, watch);
                 let began = match watch.start_revision {
                     0 => self.written.values().copied().max().unwrap_or(0),
                     from => from - 1,
@@ -80,12 +80,12 @@ impl Conduct {
         self.pending.insert(id, (request, before));
     }
 
-    fn watches(&mut self, id: u64, watch: &WatchRequest) {
+    fn on_watch(&mut self, id: u64, watch: &WatchRequest) {
         let range = (watch.first_key(), watch.range_end.clone());
-        let Some(place) = self.broken.iter().position(|one| one.range == range) else {
+        let Some(place) = self.broken.iter().position(|broken| broken.range == range) else {
             return;
         };
-        let Some(Broken {
+        let Some(BrokenWatch {
             id: before, seen, ..
         }) = self.broken.remove(place)
         else {
@@ -106,7 +106,7 @@ impl Conduct {
                 from => format!("revision {from}"),
             };
             let what = format!(
-                "A watch of {} broke (operation {before}) and began again from {from} (operation {id}): it missed the write of {key} at revision {revision}.",
+                "A watch of {} broke (operation {before}) and was restarted from {from} (operation {id}): it missed the write of {key} at revision {revision}.",
                 watch.key
             );
             remember(&mut self.missed, (range, what));
@@ -114,30 +114,33 @@ impl Conduct {
     }
 
     fn writes(&mut self, id: u64, write: &Request) {
-        let again = self.unsure.iter().find(|(_, before)| before == write);
-        let again = again.map(|(before, _)| {
+        let again = self
+            .indeterminate
+            .iter()
+            .find(|(_, before)| before == write).map(|(before, _)| {
             format!(
-                "{} was sent again (operation {id}), though the first had no answer and may have taken effect (operation {before}).",
+                "{} was sent again (operation {id}), though the first attempt got no response and may have taken effect (operation {before}).",
                 in_words(write, Detail::SHORT)
             )
         });
-        let stale = puts(write).find_map(|put| self.stale.remove(&put.key));
-        let stale = stale.map(|how| {
-            let write = in_words(write, Detail::SHORT);
-            format!("{write} had no condition (operation {id}), though {how}.")
-        });
+        let stale = puts(write)
+            .find_map(|put| self.stale.remove(&put.key))
+            .map(|how| {
+                let write = in_words(write, Detail::SHORT);
+                format!("{write} had no condition (operation {id}), though {how}.")
+            });
         self.observe(again);
         self.observe(stale);
     }
 
-    pub(super) fn delivers(&mut self, watch: u64, message: &WatchResponse) {
+    pub(super) fn on_watch_response(&mut self, watch: u64, message: &WatchResponse) {
         let newest = message.events.last().map(|event| event.kv.mod_revision);
         if let (Some(newest), Some(seen)) = (newest, self.delivered.get_mut(&watch)) {
             *seen = newest.max(*seen);
         }
     }
 
-    pub(super) fn gets(&mut self, id: u64, outcome: &Outcome) {
+    pub(super) fn on_outcome(&mut self, id: u64, outcome: &Outcome) {
         let Some((request, before)) = self.pending.remove(&id) else {
             return;
         };
@@ -150,30 +153,32 @@ impl Conduct {
         };
         match (class_of(&request, outcome), outcome) {
             (Class::Ok, _) => self.answered += 1,
-            (Class::Unknown, _) => add(&mut self.unanswered, "no answer"),
+            (Class::Unknown, _) => add(&mut self.unanswered, "no response"),
             (_, Outcome::Error { message, .. }) => add(&mut self.refused, message),
             (_, Outcome::Ok { .. }) => {}
         }
         let seen = self.delivered.remove(&id);
         match outcome {
-            Outcome::Ok { response } => self.learns(id, &request, response, before),
+            Outcome::Ok { response } => self.on_response(id, &request, response, before),
             Outcome::Error { message, .. } => {
                 let late = message.ends_with("requested lease not found") && request.writes();
                 self.observe(late.then(|| {
                     let request = in_words(&request, Detail::SHORT);
-                    format!("{request} used a lease after its end (operation {id}).")
+                    format!(
+                        "{request} used a lease that had expired or been revoked (operation {id})."
+                    )
                 }));
                 match request {
                     Request::Watch(watch) => {
                         let range = (watch.first_key(), watch.range_end);
                         let seen = seen.unwrap_or(0);
-                        remember(&mut self.broken, Broken { id, range, seen });
+                        remember(&mut self.broken, BrokenWatch { id, range, seen });
                     }
                     write
                         if is_unconditional(&write)
                             && class_of(&write, outcome) == Class::Unknown =>
                     {
-                        remember(&mut self.unsure, (id, write));
+                        remember(&mut self.indeterminate, (id, write));
                     }
                     _ => {}
                 }
@@ -181,19 +186,19 @@ impl Conduct {
         }
     }
 
-    /// Notes what is the newest of each key, and which reads did not have it.
-    fn learns(&mut self, id: u64, request: &Request, response: &Response, before: i64) {
+    /// Tracks the newest revision of each key, and detects stale reads.
+    fn on_response(&mut self, id: u64, request: &Request, response: &Response, before: i64) {
         match (request, response) {
-            (Request::Range(range), Response::Range(answer)) if range.range_end.is_empty() => {
-                let has = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
+            (Request::Range(range), Response::Range(reply)) if range.range_end.is_empty() => {
+                let has = reply.kvs.first().map_or(0, |kv| kv.mod_revision);
                 let is_behind = range.serializable
                     && range.revision == 0
-                    && answer.header.revision < before
+                    && reply.header.revision < before
                     && has < before;
                 match is_behind {
-                    true if self.stale.len() < REMEMBERED => {
+                    true if self.stale.len() < MAX_REMEMBERED => {
                         let how = format!(
-                            "{} had been read from a member that was behind (operation {id}): it answered revision {has}, and {before} had been acknowledged",
+                            "{} had been read from a member that was behind (operation {id}): it returned revision {has}, but {before} had been acknowledged",
                             range.key
                         );
                         self.stale.insert(range.key.clone(), how);
@@ -203,12 +208,12 @@ impl Conduct {
             }
             (write, Response::Put(_) | Response::Txn(_)) => {
                 let revision = match response {
-                    Response::Put(answer) => answer.header.revision,
-                    Response::Txn(answer) if is_unconditional(write) => answer.header.revision,
+                    Response::Put(reply) => reply.header.revision,
+                    Response::Txn(reply) if is_unconditional(write) => reply.header.revision,
                     _ => return,
                 };
                 for put in puts(write) {
-                    if self.written.len() < KEYS || self.written.contains_key(&put.key) {
+                    if self.written.len() < MAX_KEYS || self.written.contains_key(&put.key) {
                         let newest = self.written.entry(put.key.clone()).or_default();
                         *newest = revision.max(*newest);
                     }
@@ -225,13 +230,13 @@ impl Conduct {
 }
 
 fn remember<T>(list: &mut VecDeque<T>, new: T) {
-    if list.len() == REMEMBERED {
+    if list.len() == MAX_REMEMBERED {
         list.pop_front();
     }
     list.push_back(new);
 }
 
-/// Whether one range has all keys of another.
+/// Whether the range `all` contains the range `part`.
 fn covers(all: &Range, part: &Range) -> bool {
     let (Some((from, to)), Some((first, last))) =
         (bounds(&all.0, &all.1), bounds(&part.0, &part.1))
@@ -252,9 +257,9 @@ fn covers(all: &Range, part: &Range) -> bool {
         }
 }
 
-/// The puts of a write at its top.
+/// The top-level puts of a write.
 fn puts(write: &Request) -> impl Iterator<Item = &PutRequest> {
-    let (one, ops) = match write {
+    let (single, ops) = match write {
         Request::Put(put) => (Some(put), [].as_slice()),
         Request::Txn(txn) => (None, txn.success.as_slice()),
         _ => (None, [].as_slice()),
@@ -263,10 +268,10 @@ fn puts(write: &Request) -> impl Iterator<Item = &PutRequest> {
         TxnOp::Put(put) => Some(put),
         _ => None,
     });
-    one.into_iter().chain(of_txn)
+    single.into_iter().chain(of_txn)
 }
 
-/// Whether it takes effect a second time when it is sent a second time.
+/// Whether sending the request twice applies it twice.
 fn is_unconditional(request: &Request) -> bool {
     match request {
         Request::Put(_) => true,
@@ -299,11 +304,11 @@ mod tests {
             })
         };
         let mut conduct = Conduct::default();
-        conduct.asks(1, put("a"));
-        conduct.gets(1, &lost());
-        conduct.asks(2, put("b"));
+        conduct.on_request(1, put("a"));
+        conduct.on_outcome(1, &lost());
+        conduct.on_request(2, put("b"));
         assert!(conduct.observations().is_empty());
-        conduct.asks(3, put("a"));
+        conduct.on_request(3, put("a"));
         let observed = conduct.observations();
         let [observed] = observed.as_slice() else {
             panic!("{conduct:?}");
@@ -318,11 +323,11 @@ mod tests {
             value: "v".into(),
             ..PutRequest::default()
         };
-        conduct.asks(id, Request::Put(request));
-        let mut answer = PutResponse::default();
-        answer.header.revision = revision;
-        let response = Response::Put(answer);
-        conduct.gets(id, &Outcome::Ok { response });
+        conduct.on_request(id, Request::Put(request));
+        let mut reply = PutResponse::default();
+        reply.header.revision = revision;
+        let response = Response::Put(reply);
+        conduct.on_outcome(id, &Outcome::Ok { response });
     }
 
     fn read(conduct: &mut Conduct, id: u64, serializable: bool, revision: i64) {
@@ -331,16 +336,16 @@ mod tests {
             serializable,
             ..RangeRequest::default()
         };
-        conduct.asks(id, Request::Range(request));
-        let mut answer = RangeResponse::default();
-        answer.header.revision = revision;
-        answer.kvs = vec![KeyValue {
+        conduct.on_request(id, Request::Range(request));
+        let mut reply = RangeResponse::default();
+        reply.header.revision = revision;
+        reply.kvs = vec![KeyValue {
             key: "k".into(),
             mod_revision: revision,
             ..KeyValue::default()
         }];
-        let response = Response::Range(answer);
-        conduct.gets(id, &Outcome::Ok { response });
+        let response = Response::Range(reply);
+        conduct.on_outcome(id, &Outcome::Ok { response });
     }
 
     #[test]
@@ -352,7 +357,7 @@ mod tests {
                 ..WatchRequest::default()
             })
         };
-        // From where it goes on, whether its keys are listed then, and whether something was missed.
+        // Columns: the revision it resumes from, whether the client reads the range again, whether events are missed.
         for (from, lists, misses) in [
             (0, false, true),
             (0, true, false),
@@ -361,10 +366,10 @@ mod tests {
         ] {
             let mut conduct = Conduct::default();
             put(&mut conduct, 1, 6);
-            conduct.asks(2, watch(0));
-            conduct.gets(2, &lost());
+            conduct.on_request(2, watch(0));
+            conduct.on_outcome(2, &lost());
             put(&mut conduct, 3, 7);
-            conduct.asks(4, watch(from));
+            conduct.on_request(4, watch(from));
             if lists {
                 read(&mut conduct, 5, false, 7);
             }
@@ -379,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_write_after_a_read_of_old_data_needs_a_condition() {
-        // What is read, from a member at which revision, and whether that is an old one.
+        // Columns: whether the read is serializable, the member's revision, whether the read is stale.
         for (local, revision, is_old) in [(true, 5, true), (true, 7, false), (false, 7, false)] {
             let mut conduct = Conduct::default();
             put(&mut conduct, 1, 5);

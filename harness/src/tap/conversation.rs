@@ -14,45 +14,45 @@ use prost::bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::http2::{Fields, Messages, Reader, StreamEvent, Unreadable};
+use super::http2::{Fields, FrameReader, MessageDecoder, ParseError, StreamEvent};
 use super::{Operation, Tap};
 use crate::hunt::calls;
 use crate::rpc::{recorded, watch_response};
 
-const GATEWAY: &str = "a client uses the JSON gateway, which shows nothing of what it does";
+const GATEWAY: &str = "a client uses the JSON gateway, whose requests cannot be recorded";
 const SERVICES: &str =
-    "a client uses the Lock or Election service, which write keys that no request names";
-const UNKNOWN: &str = "a client sent a change that records have no form for";
-const DAMAGED: &str = "a client sent what is no HTTP/2";
+    "a client uses the Lock or Election service, which writes keys that its requests do not name";
+const UNKNOWN: &str = "a client sent a write that the history format cannot represent";
+const DAMAGED: &str = "a client sent invalid HTTP/2";
 
-/// Canceled watches that a stream remembers.
+/// Maximum number of canceled watches that a stream remembers.
 const CANCELED_MAX: usize = 65_536;
 
 pub(super) struct Connection {
     tap: Arc<Tap>,
     member: String,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
 }
 
-struct State {
-    client: Reader,
-    member: Reader,
-    /// It speaks HTTP/1.1.
-    is_other: bool,
-    streams: HashMap<u32, Stream>,
+struct ConnectionState {
+    client: FrameReader,
+    member: FrameReader,
+    /// The connection uses HTTP/1.1.
+    is_http1: bool,
+    streams: HashMap<u32, CallStream>,
 }
 
-/// A call under way.
-struct Stream {
-    /// As `KV/Put`.
+/// A call in flight.
+struct CallStream {
+    /// For example `KV/Put`.
     call: String,
     user: Option<String>,
-    asked: Messages,
-    answered: Messages,
-    answers: Vec<Bytes>,
-    /// Who logs in by it.
-    logs_in: Option<String>,
-    /// Requests without an answer, the oldest first.
+    request_frames: MessageDecoder,
+    response_frames: MessageDecoder,
+    responses: Vec<Bytes>,
+    /// The user who authenticates with this call, if any.
+    login_user: Option<String>,
+    /// Requests without a response, oldest first.
     pending: VecDeque<Operation>,
     watches: Watches,
 }
@@ -60,17 +60,17 @@ struct Stream {
 /// The watches on a stream.
 #[derive(Default)]
 struct Watches {
-    /// All have the same client, and follow the first.
+    /// The stream's first watch. Later watches share its client and refer to its ID.
     first: Option<Operation>,
-    /// Those that are to be created, in this order; none where one is not recorded.
-    asked: VecDeque<Option<Operation>>,
-    /// By the id that the store gave them, with the number of their messages.
+    /// Watches awaiting creation, in order. `None` for a watch that is not recorded.
+    requests: VecDeque<Option<Operation>>,
+    /// Open watches by server-assigned watch ID, with the number of responses delivered.
     open: BTreeMap<i64, (Operation, u64)>,
     /// The IDs of open watches that the client has asked to cancel.
     canceling: BTreeSet<i64>,
     /// The history's IDs of the most recently canceled watches, by the store's ID.
     canceled: BTreeMap<i64, u64>,
-    /// Some watch is not recorded, or no longer remembered. No ID can be called unknown then.
+    /// Whether some watch is not recorded or no longer remembered. If so, an unfamiliar ID may be legitimate.
     has_unrecorded: bool,
 }
 
@@ -79,10 +79,10 @@ impl Connection {
         Self {
             tap,
             member: member.to_owned(),
-            state: Mutex::new(State {
-                client: Reader::of_client(),
-                member: Reader::of_member(),
-                is_other: false,
+            state: Mutex::new(ConnectionState {
+                client: FrameReader::of_client(),
+                member: FrameReader::of_member(),
+                is_http1: false,
                 streams: HashMap::new(),
             }),
         }
@@ -93,7 +93,7 @@ impl Connection {
             return;
         }
         let state = &mut *self.state.lock().await;
-        if !state.is_other {
+        if !state.is_http1 {
             let decoded = match from {
                 Side::Client => state.client.read(bytes),
                 Side::Member => state.member.read(bytes),
@@ -105,11 +105,11 @@ impl Connection {
                     }
                     return;
                 }
-                Err(Unreadable::Other) => state.is_other = true,
-                Err(Unreadable::Damaged) => return self.tap.end(DAMAGED),
+                Err(ParseError::Other) => state.is_http1 = true,
+                Err(ParseError::Damaged) => return self.tap.end(DAMAGED),
             }
         }
-        // Health, version and metrics are asked by GET.
+        // Only POST matters: health, version and metrics requests use GET.
         if from == Side::Client && bytes.starts_with(b"POST ") {
             self.tap.end(GATEWAY);
         }
@@ -117,13 +117,13 @@ impl Connection {
 
     async fn handle(
         &self,
-        streams: &mut HashMap<u32, Stream>,
+        streams: &mut HashMap<u32, CallStream>,
         from: Side,
         id: u32,
         event: StreamEvent,
     ) {
         if let (Side::Client, StreamEvent::Headers { fields, .. }) = (from, &event) {
-            streams.extend(Some(id).zip(self.opened(fields)));
+            streams.extend(Some(id).zip(self.open_call(fields)));
             return;
         }
         let Some(stream) = streams.get_mut(&id) else {
@@ -131,10 +131,10 @@ impl Connection {
         };
         let end = match (from, event) {
             (Side::Client, StreamEvent::Data { bytes, .. }) => {
-                match stream.asked.read(&bytes) {
+                match stream.request_frames.read(&bytes) {
                     Ok(messages) => {
                         for message in messages {
-                            self.asks(stream, &message).await;
+                            self.on_request(stream, &message).await;
                         }
                     }
                     Err(_) => self.tap.end(DAMAGED),
@@ -142,10 +142,10 @@ impl Connection {
                 return;
             }
             (Side::Member, StreamEvent::Data { bytes, .. }) => {
-                match stream.answered.read(&bytes) {
+                match stream.response_frames.read(&bytes) {
                     Ok(messages) => {
                         for message in messages {
-                            self.answers(stream, message).await;
+                            self.on_response(stream, message).await;
                         }
                     }
                     Err(_) => self.tap.end(DAMAGED),
@@ -153,19 +153,19 @@ impl Connection {
                 return;
             }
             (Side::Member, StreamEvent::Headers { fields, ends }) => match status(&fields) {
-                Some(status) if ends => End::Status(status),
+                Some(status) if ends => CallEnd::Status(status),
                 _ => return,
             },
-            (Side::Client, StreamEvent::Reset) => End::GivenUp,
-            (_, StreamEvent::Reset | StreamEvent::Headers { .. }) => End::Broken,
+            (Side::Client, StreamEvent::Reset) => CallEnd::Canceled,
+            (_, StreamEvent::Reset | StreamEvent::Headers { .. }) => CallEnd::Broken,
         };
         if let Some(stream) = streams.remove(&id) {
             ended(&self.tap, stream, &end).await;
         }
     }
 
-    /// The call that a client opens; none of those that have nothing to do with the store.
-    fn opened(&self, fields: &Fields) -> Option<Stream> {
+    /// Starts tracking a call that a client opened. Returns `None` if the call is not part of etcd's API.
+    fn open_call(&self, fields: &Fields) -> Option<CallStream> {
         let of = |name: &str| {
             let mut fields = fields.iter();
             let (_, value) = fields.find(|(field, _)| field == name)?;
@@ -174,34 +174,34 @@ impl Connection {
         let call = of(":path")?.rsplit_once('.')?.1.to_owned();
         calls::find(&call)?;
         let token = of("token").or_else(|| of("authorization"));
-        Some(Stream {
+        Some(CallStream {
             user: token.and_then(|token| self.tap.user_of(token)),
             call,
-            asked: Messages::default(),
-            answered: Messages::default(),
-            answers: Vec::new(),
-            logs_in: None,
+            request_frames: MessageDecoder::default(),
+            response_frames: MessageDecoder::default(),
+            responses: Vec::new(),
+            login_user: None,
             pending: VecDeque::new(),
             watches: Watches::default(),
         })
     }
 
-    async fn asks(&self, stream: &mut Stream, message: &[u8]) {
+    async fn on_request(&self, stream: &mut CallStream, message: &[u8]) {
         let mut request = recorded::request(&stream.call, message);
         if stream.call == "Auth/Authenticate"
-            && let Ok(asked) = pb::AuthenticateRequest::decode(message)
+            && let Ok(login) = pb::AuthenticateRequest::decode(message)
         {
-            stream.logs_in = Some(asked.name.clone());
+            stream.login_user = Some(login.name.clone());
             request = Some(Request::Authenticate {
-                user: asked.name,
-                password: asked.password,
+                user: login.name,
+                password: login.password,
             });
         }
         let user = stream.user.as_deref();
         if stream.call == "Watch/Watch" {
-            let asked = pb::WatchRequest::decode(message).unwrap_or_default();
+            let decoded = pb::WatchRequest::decode(message).unwrap_or_default();
             let watches = &mut stream.watches;
-            match asked.request_union {
+            match decoded.request_union {
                 Some(RequestUnion::CreateRequest(_)) => {}
                 Some(RequestUnion::CancelRequest(cancel))
                     if watches.open.contains_key(&cancel.watch_id) =>
@@ -216,31 +216,35 @@ impl Connection {
             }
             let client = watches.first.map(|first| first.client);
             let operation = match request {
-                Some(request) => self.tap.asks(client, &self.member, user, request).await,
+                Some(request) => {
+                    self.tap
+                        .on_request(client, &self.member, user, request)
+                        .await
+                }
                 None => None,
             };
             watches.first = watches.first.or(operation);
-            watches.asked.push_back(operation);
+            watches.requests.push_back(operation);
             return;
         }
         match request {
             Some(request) => {
-                let asked = self.tap.asks(None, &self.member, user, request).await;
-                stream.pending.extend(asked);
+                let operation = self.tap.on_request(None, &self.member, user, request).await;
+                stream.pending.extend(operation);
             }
             None if stream.call.starts_with("Lock/") || stream.call.starts_with("Election/") => {
                 self.tap.end(SERVICES);
             }
-            None if changes(&stream.call) => self.tap.end(UNKNOWN),
+            None if is_write(&stream.call) => self.tap.end(UNKNOWN),
             None => {}
         }
     }
 
-    async fn answers(&self, stream: &mut Stream, message: Bytes) {
+    async fn on_response(&self, stream: &mut CallStream, message: Bytes) {
         match stream.call.as_str() {
             "Watch/Watch" => {
                 if let Ok(message) = pb::WatchResponse::decode(message) {
-                    self.delivers(&mut stream.watches, watch_response(message))
+                    self.on_watch_response(&mut stream.watches, watch_response(message))
                         .await;
                 }
             }
@@ -248,41 +252,45 @@ impl Connection {
                 if let Some(operation) = stream.pending.pop_front()
                     && let Some(response) = recorded::response(&stream.call, &[message])
                 {
-                    self.tap.gets(operation, Outcome::Ok { response }).await;
+                    self.tap
+                        .on_outcome(operation, Outcome::Ok { response })
+                        .await;
                 }
             }
-            _ => stream.answers.push(message),
+            _ => stream.responses.push(message),
         }
     }
 
     /// Records a message for the watches that it is addressed to. A message for an unknown ID is recorded for the
     /// stream's first watch.
-    async fn delivers(&self, watches: &mut Watches, message: WatchResponse) {
+    async fn on_watch_response(&self, watches: &mut Watches, message: WatchResponse) {
         let (watch_id, canceled) = (message.watch_id, message.canceled);
         if message.created
-            && let Some(asked) = watches.asked.pop_front()
+            && let Some(requested) = watches.requests.pop_front()
         {
-            let Some(operation) = asked else {
+            let Some(operation) = requested else {
                 watches.has_unrecorded = true;
                 return;
             };
-            self.tap.delivers(operation.id, message).await;
+            self.tap.on_watch_response(operation.id, message).await;
             if canceled {
                 // The response to a rejected creation may carry the ID of another watch.
-                self.tap.gets(operation, watch_end(1)).await;
+                self.tap.on_outcome(operation, watch_end(1)).await;
             } else {
                 watches.open.insert(watch_id, (operation, 1));
             }
         } else if watch_id == -1 && !watches.open.contains_key(&watch_id) {
-            // The store may already have removed a watch that is being canceled, and then does not speak for it.
+            // The store may already have removed a watch that is being canceled, so its progress does not cover that watch.
             let open = watches.open.iter_mut();
             for (_, (operation, count)) in open.filter(|(id, _)| !watches.canceling.contains(id)) {
                 *count += 1;
-                self.tap.delivers(operation.id, message.clone()).await;
+                self.tap
+                    .on_watch_response(operation.id, message.clone())
+                    .await;
             }
         } else if let Some((operation, count)) = watches.open.get_mut(&watch_id) {
             *count += 1;
-            self.tap.delivers(operation.id, message).await;
+            self.tap.on_watch_response(operation.id, message).await;
             if canceled && let Some((operation, count)) = watches.open.remove(&watch_id) {
                 watches.canceling.remove(&watch_id);
                 watches.canceled.insert(watch_id, operation.id);
@@ -290,16 +298,16 @@ impl Connection {
                     watches.canceled.pop_first();
                     watches.has_unrecorded = true;
                 }
-                self.tap.gets(operation, watch_end(count)).await;
+                self.tap.on_outcome(operation, watch_end(count)).await;
             }
         } else if let Some(id) = watches.canceled.get(&watch_id) {
-            self.tap.delivers(*id, message).await;
+            self.tap.on_watch_response(*id, message).await;
         } else if let Some(first) = watches.first.filter(|_| !watches.has_unrecorded) {
             let mut open = watches.open.values_mut();
             if let Some((_, count)) = open.find(|(operation, _)| operation.id == first.id) {
                 *count += 1;
             }
-            self.tap.delivers(first.id, message).await;
+            self.tap.on_watch_response(first.id, message).await;
         }
     }
 }
@@ -315,7 +323,7 @@ impl Conversation for Connection {
 }
 
 impl Drop for Connection {
-    /// What was under way has no answer.
+    /// Records the requests still in flight as failed with an unknown outcome.
     fn drop(&mut self) {
         let streams = std::mem::take(&mut self.state.get_mut().streams);
         let tap = self.tap.clone();
@@ -324,7 +332,7 @@ impl Drop for Connection {
         {
             runtime.spawn(async move {
                 for stream in streams.into_values() {
-                    ended(&tap, stream, &End::Broken).await;
+                    ended(&tap, stream, &CallEnd::Broken).await;
                 }
             });
         }
@@ -332,20 +340,20 @@ impl Drop for Connection {
 }
 
 /// How a call ended.
-enum End {
-    /// With gRPC's code and message.
+enum CallEnd {
+    /// With a gRPC status code and message.
     Status((i32, String)),
-    /// Its client has taken it back.
-    GivenUp,
-    /// The connection is gone, or the member has given it up.
+    /// The client canceled the call.
+    Canceled,
+    /// The connection closed, or the member reset the stream.
     Broken,
 }
 
-impl End {
+impl CallEnd {
     fn error(&self) -> Outcome {
         let (code, message, origin) = match self {
             Self::Status((code, message)) => (*code, message.as_str(), ErrorOrigin::Server),
-            Self::GivenUp => (1, "the client gave it up", ErrorOrigin::Client),
+            Self::Canceled => (1, "the client gave it up", ErrorOrigin::Client),
             Self::Broken => (14, "the connection broke", ErrorOrigin::Client),
         };
         Outcome::Error {
@@ -365,38 +373,41 @@ fn watch_end(messages: u64) -> Outcome {
     }
 }
 
-async fn ended(tap: &Tap, stream: Stream, end: &End) {
-    let is_done = matches!(end, End::Status((0, _)));
-    let answer = is_done.then(|| answer(tap, &stream)).flatten();
-    let outcome = answer.map_or_else(|| end.error(), |response| Outcome::Ok { response });
+async fn ended(tap: &Tap, stream: CallStream, end: &CallEnd) {
+    let is_done = matches!(end, CallEnd::Status((0, _)));
+    let response = is_done.then(|| decode_response(tap, &stream)).flatten();
+    let outcome = response.map_or_else(|| end.error(), |response| Outcome::Ok { response });
     for operation in stream.pending {
-        tap.gets(operation, outcome.clone()).await;
+        tap.on_outcome(operation, outcome.clone()).await;
     }
-    let Watches { asked, open, .. } = stream.watches;
-    let in_order = is_done || matches!(end, End::GivenUp);
-    let asked = asked.into_iter().flatten().map(|operation| (operation, 0));
-    for (operation, messages) in asked.chain(open.into_values()) {
+    let Watches { requests, open, .. } = stream.watches;
+    let in_order = is_done || matches!(end, CallEnd::Canceled);
+    let requests = requests
+        .into_iter()
+        .flatten()
+        .map(|operation| (operation, 0));
+    for (operation, messages) in requests.chain(open.into_values()) {
         let outcome = match in_order {
             true => watch_end(messages),
             false => end.error(),
         };
-        tap.gets(operation, outcome).await;
+        tap.on_outcome(operation, outcome).await;
     }
 }
 
-fn answer(tap: &Tap, stream: &Stream) -> Option<Response> {
-    let Some(user) = &stream.logs_in else {
-        return recorded::response(&stream.call, &stream.answers);
+fn decode_response(tap: &Tap, stream: &CallStream) -> Option<Response> {
+    let Some(user) = &stream.login_user else {
+        return recorded::response(&stream.call, &stream.responses);
     };
-    let (header, token) = recorded::log_in(stream.answers.first()?)?;
+    let (header, token) = recorded::log_in(stream.responses.first()?)?;
     Some(Response::Authenticate {
         header,
         token: tap.token(token, user.clone()),
     })
 }
 
-/// Whether keys, users or members can change by it.
-fn changes(call: &str) -> bool {
+/// Whether the call can modify keys, users or members.
+fn is_write(call: &str) -> bool {
     let reads = ["Get", "List", "Status"];
     let is_read = reads.iter().any(|name| call.ends_with(name));
     let of_users = call.starts_with("Auth/") && !is_read;
@@ -404,7 +415,7 @@ fn changes(call: &str) -> bool {
     of_users || of_members || calls::find(call).is_some_and(calls::Call::writes)
 }
 
-/// gRPC's code and message, which is percent-encoded.
+/// Extracts the gRPC status code and decodes the percent-encoded message.
 fn status(fields: &Fields) -> Option<(i32, String)> {
     let of = |name: &str| {
         let mut fields = fields.iter();
@@ -434,9 +445,9 @@ mod tests {
         let mut watches = Watches::default();
         for _ in 0..2 {
             let request = Request::Watch(WatchRequest::default());
-            let operation = connection.tap.asks(None, "m1", None, request).await;
+            let operation = connection.tap.on_request(None, "m1", None, request).await;
             watches.first = watches.first.or(operation);
-            watches.asked.push_back(operation);
+            watches.requests.push_back(operation);
         }
         let (created, canceled, progress) = ((true, false), (false, true), (false, false));
         let messages = [
@@ -454,7 +465,7 @@ mod tests {
                 canceled,
                 ..WatchResponse::default()
             };
-            connection.delivers(&mut watches, message).await;
+            connection.on_watch_response(&mut watches, message).await;
         }
         drop(connection);
         writer.finish().unwrap();
@@ -470,8 +481,8 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_records_have_no_form_for_does_not_end_them() {
-        let reads = calls::all().filter(|call| !changes(&call.name));
+    fn an_unrepresentable_read_does_not_stop_the_recording() {
+        let reads = calls::all().filter(|call| !is_write(&call.name));
         let reads: Vec<_> = reads.map(|call| call.name.as_str()).collect();
         let expected = "Auth/AuthStatus Auth/RoleGet Auth/RoleList Auth/UserGet Auth/UserList \
             Cluster/MemberList Election/Leader Election/Observe KV/Range KV/RangeStream Lease/LeaseKeepAlive \

@@ -1,6 +1,6 @@
 //! Reads one direction of an HTTP/2 connection: frames and their headers, as far as gRPC needs them.
 //!
-//! Sources: RFC 9113 (frames), RFC 7541 (HPACK, by a crate), gRPC's `doc/PROTOCOL-HTTP2.md` (messages).
+//! Sources: RFC 9113 (frames), RFC 7541 (HPACK, decoded by a crate), gRPC's `doc/PROTOCOL-HTTP2.md` (messages).
 
 use std::io::Read as _;
 
@@ -10,7 +10,7 @@ use prost::bytes::{Buf as _, Bytes, BytesMut};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
-/// Bytes of a gRPC message, unpacked: more than etcd takes.
+/// Maximum size of a decompressed gRPC message, in bytes. Larger than etcd's own limit.
 const MESSAGE_MAX: usize = 64 << 20;
 
 const DATA: u8 = 0;
@@ -24,8 +24,8 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// The headers that say what a call is, whose, and how it ended.
-const READ: [&[u8]; 5] = [
+/// The headers that identify a call, its user and its final status.
+const TRACKED_HEADERS: [&[u8]; 5] = [
     b":path",
     b"token",
     b"authorization",
@@ -33,10 +33,10 @@ const READ: [&[u8]; 5] = [
     b"grpc-message",
 ];
 
-/// Names and values of those in [`READ`], as text.
+/// The names and values of the headers in [`TRACKED_HEADERS`].
 pub(super) type Fields = Vec<(String, String)>;
 
-/// What one side sent on a stream.
+/// An event sent by one side on a stream.
 #[derive(Debug, PartialEq)]
 pub(super) enum StreamEvent {
     Headers { fields: Fields, ends: bool },
@@ -44,24 +44,24 @@ pub(super) enum StreamEvent {
     Reset,
 }
 
-/// Why there is nothing more to read.
+/// Why the connection cannot be parsed further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unreadable {
-    /// It is no HTTP/2: a request by HTTP/1.1, or TLS.
+pub(super) enum ParseError {
+    /// The protocol is not HTTP/2, but HTTP/1.1 or TLS.
     Other,
     Damaged,
 }
 
-pub(super) struct Reader {
+pub(super) struct FrameReader {
     buffer: BytesMut,
     headers: Decoder<'static>,
-    /// What is left of the bytes that a client begins with.
+    /// The part of the client connection preface that is still expected.
     preface: &'static [u8],
-    /// A block of headers that goes on in the next frame: its stream, whether that ends, and its bytes.
+    /// A header block awaiting a CONTINUATION frame: stream ID, END_STREAM flag and the bytes so far.
     block: Option<(u32, bool, Vec<u8>)>,
 }
 
-impl Reader {
+impl FrameReader {
     pub(super) fn of_client() -> Self {
         Self {
             preface: PREFACE,
@@ -71,7 +71,7 @@ impl Reader {
 
     pub(super) fn of_member() -> Self {
         let mut headers = Decoder::new();
-        // The other side may allow any size.
+        // The peer may allow any table size.
         headers.set_max_allowed_table_size(1 << 20);
         Self {
             buffer: BytesMut::new(),
@@ -81,12 +81,12 @@ impl Reader {
         }
     }
 
-    /// Takes the next bytes, and gives what is whole by then: stream and message.
-    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<(u32, StreamEvent)>, Unreadable> {
+    /// Consumes the next bytes and returns the events that are now complete, with their stream IDs.
+    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<(u32, StreamEvent)>, ParseError> {
         self.buffer.extend_from_slice(bytes);
         let common = self.preface.len().min(self.buffer.len());
         if self.buffer[..common] != self.preface[..common] {
-            return Err(Unreadable::Other);
+            return Err(ParseError::Other);
         }
         self.preface = &self.preface[common..];
         self.buffer.advance(common);
@@ -112,7 +112,7 @@ impl Reader {
         flags: u8,
         stream: u32,
         payload: Bytes,
-    ) -> Result<Option<StreamEvent>, Unreadable> {
+    ) -> Result<Option<StreamEvent>, ParseError> {
         let ends = flags & END_STREAM != 0;
         Ok(match kind {
             DATA => Some(StreamEvent::Data {
@@ -122,17 +122,17 @@ impl Reader {
             HEADERS => {
                 let skip = if flags & PRIORITY == 0 { 0 } else { 5 };
                 let payload = unpadded(payload, flags)?;
-                let block = payload.get(skip..).ok_or(Unreadable::Damaged)?;
+                let block = payload.get(skip..).ok_or(ParseError::Damaged)?;
                 self.headers(stream, ends, block.to_vec(), flags)?
             }
             CONTINUATION => {
-                let (of, ends, mut block) = self.block.take().ok_or(Unreadable::Damaged)?;
+                let (of, ends, mut block) = self.block.take().ok_or(ParseError::Damaged)?;
                 block.extend_from_slice(&payload);
                 self.headers(of, ends, block, flags)?
             }
             RST_STREAM => Some(StreamEvent::Reset),
-            // etcd's server pushes nothing, and its headers would be lost.
-            PUSH_PROMISE => return Err(Unreadable::Damaged),
+            // etcd never uses server push, and skipping this frame would lose HPACK state.
+            PUSH_PROMISE => return Err(ParseError::Damaged),
             _ => None,
         })
     }
@@ -143,9 +143,9 @@ impl Reader {
         ends: bool,
         block: Vec<u8>,
         flags: u8,
-    ) -> Result<Option<StreamEvent>, Unreadable> {
+    ) -> Result<Option<StreamEvent>, ParseError> {
         if block.len() > MESSAGE_MAX {
-            return Err(Unreadable::Damaged);
+            return Err(ParseError::Damaged);
         }
         if flags & END_HEADERS == 0 {
             self.block = Some((stream, ends, block));
@@ -154,60 +154,60 @@ impl Reader {
         let mut fields = Fields::new();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let read = self.headers.decode_with_cb(&block, |name, value| {
-            if READ.contains(&&*name) {
+            if TRACKED_HEADERS.contains(&&*name) {
                 fields.push((text(&name), text(&value)));
             }
         });
-        read.map_err(|_| Unreadable::Damaged)?;
+        read.map_err(|_| ParseError::Damaged)?;
         Ok(Some(StreamEvent::Headers { fields, ends }))
     }
 }
 
-fn unpadded(mut payload: Bytes, flags: u8) -> Result<Bytes, Unreadable> {
+fn unpadded(mut payload: Bytes, flags: u8) -> Result<Bytes, ParseError> {
     if flags & PADDED != 0 {
-        let padding = payload.try_get_u8().map_err(|_| Unreadable::Damaged)?;
+        let padding = payload.try_get_u8().map_err(|_| ParseError::Damaged)?;
         let length = payload.len().checked_sub(usize::from(padding));
-        payload.truncate(length.ok_or(Unreadable::Damaged)?);
+        payload.truncate(length.ok_or(ParseError::Damaged)?);
     }
     Ok(payload)
 }
 
-/// Puts gRPC's messages together: a byte that says whether one is packed, its length, and itself.
+/// Reassembles gRPC messages, each of which is a compression flag, a length and a payload.
 #[derive(Default)]
-pub(super) struct Messages(BytesMut);
+pub(super) struct MessageDecoder(BytesMut);
 
-impl Messages {
-    /// Takes the next bytes, and gives the messages that are whole by then.
-    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, Unreadable> {
+impl MessageDecoder {
+    /// Consumes the next bytes and returns the messages that are now complete.
+    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, ParseError> {
         self.0.extend_from_slice(bytes);
         let mut messages = Vec::new();
-        while let Some(&[packed, a, b, c, d]) = self.0.first_chunk() {
+        while let Some(&[compressed, a, b, c, d]) = self.0.first_chunk() {
             let length = u32::from_be_bytes([a, b, c, d]) as usize;
             if length > MESSAGE_MAX {
-                return Err(Unreadable::Damaged);
+                return Err(ParseError::Damaged);
             }
             if self.0.len() < 5 + length {
                 break;
             }
             self.0.advance(5);
             let message = self.0.split_to(length).freeze();
-            messages.push(match packed {
+            messages.push(match compressed {
                 0 => message,
-                _ => unpacked(&message)?.into(),
+                _ => decompress(&message)?.into(),
             });
         }
         Ok(messages)
     }
 }
 
-/// Of the ways to pack that gRPC names, clients of etcd's have gzip.
-fn unpacked(message: &[u8]) -> Result<Vec<u8>, Unreadable> {
+/// Decompresses a message. Of gRPC's compression algorithms, etcd clients use only gzip.
+fn decompress(message: &[u8]) -> Result<Vec<u8>, ParseError> {
     let mut plain = Vec::new();
-    let mut unpacking = GzDecoder::new(message).take(MESSAGE_MAX as u64 + 1);
-    let read = unpacking.read_to_end(&mut plain);
+    let mut decoder = GzDecoder::new(message).take(MESSAGE_MAX as u64 + 1);
+    let read = decoder.read_to_end(&mut plain);
     match read {
         Ok(length) if length <= MESSAGE_MAX => Ok(plain),
-        _ => Err(Unreadable::Damaged),
+        _ => Err(ParseError::Damaged),
     }
 }
 
@@ -252,7 +252,7 @@ mod tests {
             (3, StreamEvent::Reset),
         ];
         for size in [1, 7, bytes.len()] {
-            let mut reader = Reader::of_client();
+            let mut reader = FrameReader::of_client();
             let decoded = bytes
                 .chunks(size)
                 .flat_map(|some| reader.read(some).unwrap());
@@ -263,14 +263,14 @@ mod tests {
             );
         }
         assert_eq!(
-            Reader::of_client().read(b"GET /health"),
-            Err(Unreadable::Other)
+            FrameReader::of_client().read(b"GET /health"),
+            Err(ParseError::Other)
         );
     }
 
     #[test]
     fn messages_are_put_together_and_unpacked() {
-        let mut messages = Messages::default();
+        let mut messages = MessageDecoder::default();
         assert!(messages.read(&[0, 0, 0, 0, 2, 5]).unwrap().is_empty());
         assert_eq!(
             messages.read(&[6, 0, 0, 0, 0, 0]).unwrap(),
@@ -278,14 +278,14 @@ mod tests {
         );
         let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         std::io::Write::write_all(&mut packer, b"abc").unwrap();
-        let packed = packer.finish().unwrap();
-        let length = u32::try_from(packed.len()).unwrap().to_be_bytes();
-        let bytes = [&[1][..], &length, &packed].concat();
+        let compressed = packer.finish().unwrap();
+        let length = u32::try_from(compressed.len()).unwrap().to_be_bytes();
+        let bytes = [&[1][..], &length, &compressed].concat();
         assert_eq!(messages.read(&bytes).unwrap(), [b"abc".to_vec()]);
         assert!(messages.read(&[0, 255, 255, 255, 255]).is_err());
     }
 
-    /// Whatever a client sends, it is read or refused.
+    /// Arbitrary client input is parsed or rejected, without a panic.
     #[test]
     fn any_bytes_are_read_or_refused() {
         let block = frame(HEADERS, END_HEADERS, b"\x04\x02/a");
@@ -306,9 +306,9 @@ mod tests {
                 let place = PREFACE.len() + draw(bytes.len() - PREFACE.len());
                 bytes[place] = draw(256) as u8;
             }
-            for (_, decoded) in Reader::of_client().read(&bytes).unwrap_or_default() {
+            for (_, decoded) in FrameReader::of_client().read(&bytes).unwrap_or_default() {
                 if let StreamEvent::Data { bytes, .. } = decoded {
-                    let _ = Messages::default().read(&bytes);
+                    let _ = MessageDecoder::default().read(&bytes);
                 }
             }
         }

@@ -1,12 +1,12 @@
 //! Records the traffic of external clients without changing it.
 //!
-//! The client proxies carry bytes as they come. A copy is read here: frames of HTTP/2 ([`http2`]), the calls in them
-//! ([`conversation`]). An invocation is recorded before its bytes go on, so histories are as sound as those of our own
-//! clients. [`Secrets`] keep values and passwords out of them.
+//! The client proxies forward bytes unchanged, and this module parses a copy into HTTP/2 frames ([`http2`]) and gRPC
+//! calls ([`conversation`]). An invocation is recorded before its bytes are forwarded, so these histories are as
+//! sound as those of gauntlet's own clients. [`Secrets`] redacts values and passwords.
 //!
-//! Some requests change keys and show nothing of it: those of the JSON gateway and of the Lock and Election services.
-//! From the first of them on nothing is recorded, since later answers could not be explained: what is there is judged
-//! as the beginning of a run.
+//! Requests through the JSON gateway or to the Lock and Election services modify keys in ways that cannot be
+//! recorded. Recording stops at the first such request, since later responses could not be explained. The history up
+//! to that point is checked as a prefix.
 
 mod conduct;
 mod conversation;
@@ -26,101 +26,101 @@ use crate::secrets::Secrets;
 pub(crate) struct Tap {
     recorder: Recorder,
     secrets: Arc<Secrets>,
-    known: Mutex<Known>,
-    /// Why nothing is recorded any more.
+    state: Mutex<TapState>,
+    /// Why recording stopped, if it did.
     ended: OnceLock<&'static str>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// Numbers of clients that have no request under way, and the highest there is. Each request under way has one of
-    /// its own: a recorded client waits for its answer.
+struct TapState {
+    /// Idle client IDs, and the highest ID allocated. Each request in flight gets its own ID, because a client in a
+    /// history has only one request in flight at a time.
     free: BTreeSet<u32>,
     clients: u32,
-    /// By token.
+    /// User names by token.
     users: HashMap<String, String>,
     conduct: Conduct,
-    /// Leases that were granted: they are revoked in the end.
+    /// Granted leases, which are revoked at the end of the run.
     leases: Vec<i64>,
 }
 
-/// A request under way.
+/// A request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Operation {
     id: u64,
     client: u32,
 }
 
-/// What clients use for observing.
-struct Tapped(Arc<Tap>);
+/// The observer that the client proxies call.
+struct TapObserver(Arc<Tap>);
 
-impl Observer for Tapped {
+impl Observer for TapObserver {
     fn connected(&self, member: &str) -> Arc<dyn Conversation> {
         Arc::new(Connection::new(self.0.clone(), member))
     }
 }
 
 impl Tap {
-    /// With `values` these are recorded as they are. The harness's own requests are recorded in the same way from now
-    /// on, so that what members hold in the end can be compared.
+    /// Creates a tap that redacts values unless `values` is true. From now on the harness's own requests are redacted
+    /// in the same way, so that the members' final state can be compared with the history.
     pub(crate) fn new(recorder: Recorder, values: bool) -> Arc<Self> {
         let secrets = Arc::new(Secrets::new(values));
         recorder.hide(secrets.clone());
         Arc::new(Self {
             recorder,
             secrets,
-            known: Mutex::default(),
+            state: Mutex::default(),
             ended: OnceLock::new(),
         })
     }
 
     pub(crate) fn observer(self: &Arc<Self>) -> Arc<dyn Observer> {
-        Arc::new(Tapped(self.clone()))
+        Arc::new(TapObserver(self.clone()))
     }
 
-    /// Why the history has only a beginning, if it has.
+    /// Why recording stopped early, if it did.
     pub(crate) fn ended(&self) -> Option<&'static str> {
         self.ended.get().copied()
     }
 
     pub(crate) fn conduct(&self) -> Conduct {
-        self.known().conduct.clone()
+        self.state().conduct.clone()
     }
 
     pub(crate) fn leases(&self) -> Vec<i64> {
-        self.known().leases.clone()
+        self.state().leases.clone()
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, TapState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records nothing any more.
+    /// Stops recording.
     fn end(&self, why: &'static str) {
         let _ = self.ended.set(why);
     }
 
     fn user_of(&self, token: &str) -> Option<String> {
-        self.known().users.get(token).cloned()
+        self.state().users.get(token).cloned()
     }
 
-    /// Notes whose a token is, and gives its number.
+    /// Remembers which user owns a token, and returns the token's number.
     fn token(&self, token: String, user: String) -> u64 {
-        let mut known = self.known();
-        known.users.insert(token, user);
-        known.users.len() as u64
+        let mut state = self.state();
+        state.users.insert(token, user);
+        state.users.len() as u64
     }
 
     fn take_client(&self) -> u32 {
-        let mut known = self.known();
-        known.free.pop_first().unwrap_or_else(|| {
-            known.clients += 1;
-            known.clients
+        let mut state = self.state();
+        state.free.pop_first().unwrap_or_else(|| {
+            state.clients += 1;
+            state.clients
         })
     }
 
-    /// Records a request before it goes on; not where nothing is recorded any more.
-    async fn asks(
+    /// Records a request before it is forwarded. Returns `None` if recording has stopped.
+    async fn on_request(
         &self,
         client: Option<u32>,
         member: &str,
@@ -137,38 +137,38 @@ impl Tap {
         let client = client.unwrap_or_else(|| self.take_client());
         let invoked = self.recorder.invoke(client, member, user, request.clone());
         let id = invoked.await.ok()?;
-        self.known().conduct.asks(id, request);
+        self.state().conduct.on_request(id, request);
         Some(Operation { id, client })
     }
 
-    async fn gets(&self, operation: Operation, mut outcome: Outcome) {
+    async fn on_outcome(&self, operation: Operation, mut outcome: Outcome) {
         if self.ended().is_some() {
             return;
         }
         if let Outcome::Ok { response } = &mut outcome {
-            self.secrets.hide_answer(response);
+            self.secrets.hide_response(response);
         }
         self.note(operation, &outcome);
-        // Where the recorder is gone the run ends, and says why.
+        // If the recorder has failed, the run aborts and reports the reason.
         let _ = self.recorder.returned(operation.id, outcome).await;
     }
 
     fn note(&self, operation: Operation, outcome: &Outcome) {
-        let mut known = self.known();
+        let mut state = self.state();
         if let Outcome::Ok {
             response: Response::LeaseGrant { id, .. },
         } = outcome
         {
-            known.leases.push(*id);
+            state.leases.push(*id);
         }
-        known.conduct.gets(operation.id, outcome);
-        known.free.insert(operation.client);
+        state.conduct.on_outcome(operation.id, outcome);
+        state.free.insert(operation.client);
     }
 
-    async fn delivers(&self, watch: u64, mut message: WatchResponse) {
+    async fn on_watch_response(&self, watch: u64, mut message: WatchResponse) {
         if self.ended().is_none() {
             self.secrets.hide_events(&mut message);
-            self.known().conduct.delivers(watch, &message);
+            self.state().conduct.on_watch_response(watch, &message);
             let _ = self.recorder.delivered(watch, message).await;
         }
     }

@@ -1,4 +1,4 @@
-//! One client: pinned to a member, one unary request at a time.
+//! A client that is pinned to one member and sends one unary request at a time.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::watcher::{Manner, Who, watch};
 use crate::recorder::{Recorder, RecorderGone};
 use crate::rpc::{Credentials, Endpoint, Session};
 
-/// Wait after a result that was no answer, growing up to the second figure.
+/// Initial and maximum backoff after a request with an unknown outcome.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
 pub type ClientEnd = Result<(), RecorderGone>;
@@ -25,15 +25,14 @@ pub struct Client {
     watches_max: usize,
     draw: Draw,
     session: Session,
-    /// Its certificate says who it is: it does not log in.
+    /// The client authenticates with its TLS certificate and needs no token.
     by_certificate: bool,
     recorder: Recorder,
     shared: Shared,
 }
 
 impl Client {
-    /// A client as planned, pinned to `endpoint`.
-    /// Fails when the endpoint is no address, or the sub-seed no number.
+    /// Creates the planned client, pinned to `endpoint`. Fails if the endpoint or the client's seed is invalid.
     pub fn new(
         plan: &ClientPlan,
         traffic: &TrafficPlan,
@@ -62,7 +61,7 @@ impl Client {
         })
     }
 
-    /// Runs until traffic ends; the request in flight is then waited for.
+    /// Runs until traffic stops, then waits for the request in flight.
     pub async fn run(mut self) -> ClientEnd {
         let mut watches = JoinSet::new();
         let mut pace = (self.plan.rate > 0).then(|| {
@@ -71,7 +70,7 @@ impl Client {
             pace
         });
         let mut backoff = BACKOFF.0;
-        let mut answered = true;
+        let mut available = true;
         while !self.shared.stopped() {
             if let Some(pace) = &mut pace {
                 pace.tick().await;
@@ -82,7 +81,7 @@ impl Client {
                 self.pause(&mut backoff).await;
                 continue;
             }
-            let request = if answered {
+            let request = if available {
                 self.draw.next().await
             } else {
                 self.draw.probe()
@@ -116,7 +115,7 @@ impl Client {
                 continue;
             }
             if let Request::LeaseGrant { id, .. } = &request {
-                self.shared.asked_for(*id);
+                self.shared.track_lease(*id);
             }
             let sending = tokio::select! {
                 sending = self.shared.gate.pass() => sending,
@@ -124,8 +123,8 @@ impl Client {
             };
             let outcome = self.call(request).await?;
             drop(sending);
-            answered = !matters_unknown(&outcome);
-            if answered {
+            available = !is_unavailable(&outcome);
+            if available {
                 backoff = BACKOFF.0;
             } else {
                 self.pause(&mut backoff).await;
@@ -184,7 +183,7 @@ impl Client {
         if let (Request::LeaseGrant { id: 0, .. }, Some(Response::LeaseGrant { id, .. })) =
             (&request, outcome.response())
         {
-            self.shared.asked_for(*id);
+            self.shared.track_lease(*id);
         }
         self.shared.count(&request, &outcome);
         self.draw.learn(&request, &outcome);
@@ -198,8 +197,8 @@ impl Client {
     }
 }
 
-/// Whether no answer arrived: then the client only reads until one does.
-fn matters_unknown(outcome: &Outcome) -> bool {
+/// Whether the member seems unavailable. If so, the client sends only reads until one gets a response.
+fn is_unavailable(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => false,
         Outcome::Error {

@@ -1,42 +1,41 @@
-//! Chooses the revision at which a client compacts: that of a put that it made.
+//! Chooses the revision at which a client compacts: always that of one of its own puts.
 //!
-//! A store keeps what happened at the revision it is compacted at, for watches
-//! that start there. etcd before 3.4.34 and 3.5.16 loses a delete at that very
-//! revision, without any fault (<https://github.com/etcd-io/etcd/issues/18089>):
-//! compacting anywhere, 2 of 85 runs on 3.4.23 met it, so that no scenario could
-//! have been expected to hold there. Compacting at deletes has a weight of its
-//! own, `compact_delete`, and what it needs is in [`super::tombstone`].
+//! A store must keep the events of the compaction revision, for watches that start there. etcd before 3.4.34 and
+//! 3.5.16 loses a delete at exactly that revision, even without faults
+//! (<https://github.com/etcd-io/etcd/issues/18089>). With arbitrary compaction revisions, 2 of 85 runs on 3.4.23 hit
+//! this bug, so no scenario could be expected to pass there. Compacting at a delete is a separate operation,
+//! `compact_delete`, implemented in [`super::tombstone`].
 
 use std::collections::VecDeque;
 
 use checker::history::{Outcome, Request, Response};
 
-/// Puts of one's own that are kept, at most: the older are forgotten first.
+/// Maximum number of put revisions to remember. The oldest are dropped first.
 const RECENT_PUTS_MAX: usize = 64;
 
 /// The revisions a client may compact at.
 #[derive(Default)]
 pub(super) struct Compaction {
-    /// Of acknowledged puts, ascending, all above what this client compacted.
+    /// Revisions of acknowledged puts, ascending, all above this client's last compaction.
     puts: VecDeque<i64>,
 }
 
 impl Compaction {
-    /// The newest put at or below `newest`, or else the oldest; `None` where there is none since the
+    /// Returns the newest put at or below `newest`, or else the oldest. `None` if there has been no put since the
     /// last compaction.
     pub(super) fn at(&self, newest: i64) -> Option<i64> {
         let below = self.puts.partition_point(|&put| put <= newest);
         self.puts.get(below.saturating_sub(1)).copied()
     }
 
-    /// Takes in what an answer shows.
+    /// Updates the candidates from the outcome of a request.
     pub(super) fn learn(&mut self, request: &Request, outcome: &Outcome) {
         if let (Request::Compact { revision, .. }, Outcome::Ok { .. }) = (request, outcome) {
             self.puts.retain(|put| put > revision);
         }
-        if let (Request::Put(_), Some(Response::Put(answer))) = (request, outcome.response()) {
-            let revision = answer.header.revision;
-            // A store that is broken may go backwards.
+        if let (Request::Put(_), Some(Response::Put(response))) = (request, outcome.response()) {
+            let revision = response.header.revision;
+            // A faulty store's revision may go backwards.
             if self.puts.back().is_none_or(|&newest| newest < revision) {
                 if self.puts.len() == RECENT_PUTS_MAX {
                     self.puts.pop_front();
@@ -95,7 +94,11 @@ mod tests {
             origin: ErrorOrigin::Deadline,
         };
         compaction.learn(&compact(14), &unknown);
-        assert_eq!(compaction.at(100), Some(14), "nothing is known of it");
+        assert_eq!(
+            compaction.at(100),
+            Some(14),
+            "the compaction's outcome is unknown"
+        );
         let response = Response::Compact { header: header(20) };
         compaction.learn(&compact(9), &Outcome::Ok { response });
         assert_eq!(compaction.at(1), Some(14));

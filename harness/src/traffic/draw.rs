@@ -1,4 +1,4 @@
-//! Draws the next request from a client's sub-seed and from what it has seen.
+//! Generates a client's next request from its seed and the responses it has seen.
 
 mod keys_only;
 mod wide;
@@ -24,14 +24,14 @@ use super::kubernetes::ApiServer;
 use super::lists::Lists;
 use super::tombstone::Tombstone;
 
-/// Leases a client keeps for puts, at most.
+/// Maximum number of leases that a client keeps for its puts.
 const LEASES_HELD_MAX: usize = 3;
 
-/// How long an owner waits until a lease is revoked.
+/// How long a client waits for some lease to be revoked, in order to send a keep-alive for it.
 const REVOKED_WAIT: Duration = Duration::from_millis(100);
 
-/// Reads that are slow for the member, and whose answers are short: a hundred of all keys, sorted by value.
-/// etcd takes 128 operations per transaction.
+/// Reads that are expensive for the member but have short responses: 100 ranges over all keys, sorted by value. etcd
+/// allows 128 operations per transaction.
 pub(crate) fn sorted_reads() -> Vec<TxnOp> {
     let read = RangeRequest {
         key: Bytes::from([0]),
@@ -44,7 +44,7 @@ pub(crate) fn sorted_reads() -> Vec<TxnOp> {
     vec![TxnOp::Range(read); 100]
 }
 
-/// A client's memory and its stream of choices.
+/// A client's request generator: its random number generator and what it knows about the store.
 pub(super) struct Draw {
     rng: ChaCha20Rng,
     profile: Profile,
@@ -63,7 +63,7 @@ pub(super) struct Draw {
     api_server: ApiServer,
     revoked: watch::Sender<i64>,
     streams: Arc<AtomicBool>,
-    leases_asked_for: Arc<Mutex<Vec<i64>>>,
+    requested_leases: Arc<Mutex<Vec<i64>>>,
 }
 
 impl Draw {
@@ -94,11 +94,11 @@ impl Draw {
             api_server: ApiServer::default(),
             revoked: shared.revoked.clone(),
             streams: Arc::clone(&shared.streams),
-            leases_asked_for: Arc::clone(&shared.leases),
+            requested_leases: Arc::clone(&shared.leases),
         }
     }
 
-    /// A linearizable read of one key: what a client does until it is answered again.
+    /// A linearizable read of one key. A client sends these until its member responds again.
     pub(super) fn probe(&mut self) -> Request {
         let key = self.key();
         range(RangeRequest {
@@ -164,12 +164,13 @@ impl Draw {
             }
             Operation::Count => {
                 let count_only = self.rng.random_bool(0.5);
-                let keys = match self.rng.random_bool(0.2) {
-                    true => RangeRequest {
+                let keys = if self.rng.random_bool(0.2) {
+                    RangeRequest {
                         key: self.key(),
                         ..Default::default()
-                    },
-                    false => self.prefix_range(),
+                    }
+                } else {
+                    self.prefix_range()
                 };
                 range(self.without_values(keys, count_only))
             }
@@ -185,7 +186,7 @@ impl Draw {
                 range(RangeRequest {
                     stream: true,
                     limit,
-                    // One in four at a revision that may be compacted.
+                    // One in four reads at a past revision, which may have been compacted.
                     revision: if back > 50 {
                         0
                     } else {
@@ -200,7 +201,7 @@ impl Draw {
             }),
             Operation::ListOrdered => range(self.ordered()),
             Operation::Put => Request::Put(self.put(0)),
-            Operation::PutHalf => Request::Put(self.put_of_half()),
+            Operation::PutHalf => Request::Put(self.partial_put()),
             Operation::PutLease if !self.held.is_empty() => {
                 let lease = self.held[self.rng.random_range(0..self.held.len())];
                 Request::Put(self.put_with_lease(lease))
@@ -233,12 +234,13 @@ impl Draw {
             }),
             Operation::TxnAcrossPrefixes => Request::Txn(self.multi(None)),
             Operation::TxnNested => {
-                let op = match self.rng.random_bool(0.5) {
-                    true => TxnOp::Put(self.put(0)),
-                    false => TxnOp::Range(RangeRequest {
+                let op = if self.rng.random_bool(0.5) {
+                    TxnOp::Put(self.put(0))
+                } else {
+                    TxnOp::Range(RangeRequest {
                         key: self.key(),
                         ..Default::default()
-                    }),
+                    })
                 };
                 Request::Txn(txn_of(TxnOp::Txn(txn_of(op))))
             }
@@ -356,7 +358,7 @@ impl Draw {
         }
     }
 
-    /// The revision at which a key was last written, as far as this client knows; 0 if it is not there.
+    /// The key's mod revision as far as this client knows, or 0 if the key does not exist.
     fn written_at(&self, key: &Bytes) -> i64 {
         self.seen.get(key).map_or(0, |kv| kv.mod_revision)
     }
@@ -404,10 +406,10 @@ impl Draw {
         }
     }
 
-    /// One that any client asked for; 1 where none did.
+    /// A lease that any client has requested, or 1 if there is none.
     fn any_lease(&mut self) -> i64 {
-        let asked_for = self.leases_asked_for.lock();
-        let leases = asked_for.unwrap_or_else(PoisonError::into_inner);
+        let requested = self.requested_leases.lock();
+        let leases = requested.unwrap_or_else(PoisonError::into_inner);
         match leases.len() {
             0 => 1,
             some => leases[self.rng.random_range(0..some)],
@@ -464,7 +466,7 @@ impl Draw {
         }
     }
 
-    /// Keys of `prefix`, or of any.
+    /// A transaction on several keys, all with `prefix` if there is one.
     fn multi(&mut self, prefix: Option<&str>) -> TxnRequest {
         let count = self.rng.random_range(2..=4);
         let mut keys = Vec::with_capacity(count);
@@ -479,7 +481,7 @@ impl Draw {
         }
         let compare = match (self.rng.random_range(0..10), prefix) {
             (0..5, _) => vec![self.guard(&keys[0])],
-            (5, Some(prefix)) => vec![self.guard_of_all(prefix)],
+            (5, Some(prefix)) => vec![self.prefix_guard(prefix)],
             _ => vec![],
         };
         let mut success = Vec::with_capacity(keys.len());
@@ -539,7 +541,7 @@ impl Draw {
         }
     }
 
-    /// Takes in what an answer shows.
+    /// Updates the client's knowledge from the outcome of a request.
     pub(super) fn learn(&mut self, request: &Request, outcome: &Outcome) {
         self.lists.learn(outcome);
         self.tombstone.learn(request, outcome);
@@ -552,24 +554,24 @@ impl Draw {
             self.seen_revision = self.seen_revision.max(header.revision);
         }
         match (request, response) {
-            (Request::Range(r), Response::Range(answer)) if r.revision == 0 && !r.count_only => {
-                self.see_range(r, &answer.kvs);
+            (Request::Range(r), Response::Range(reply)) if r.revision == 0 && !r.count_only => {
+                self.see_range(r, &reply.kvs);
             }
-            (Request::Put(put), Response::Put(answer)) => {
-                let header = &answer.header;
+            (Request::Put(put), Response::Put(reply)) => {
+                let header = &reply.header;
                 self.see_put(put, header.revision);
             }
-            (Request::Txn(txn), Response::Txn(answer)) => {
-                let branch = if answer.succeeded {
+            (Request::Txn(txn), Response::Txn(reply)) => {
+                let branch = if reply.succeeded {
                     &txn.success
                 } else {
                     &txn.failure
                 };
-                for (op, answer_op) in branch.iter().zip(&answer.responses) {
-                    match (op, answer_op) {
+                for (op, op_response) in branch.iter().zip(&reply.responses) {
+                    match (op, op_response) {
                         (TxnOp::Range(r), TxnOpResponse::Range(a)) => self.see_range(r, &a.kvs),
                         (TxnOp::Put(put), TxnOpResponse::Put(_)) => {
-                            self.see_put(put, answer.header.revision);
+                            self.see_put(put, reply.header.revision);
                         }
                         (TxnOp::Delete(delete), _) => {
                             self.seen.remove(&delete.key);

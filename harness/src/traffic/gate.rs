@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
-/// Lets clients send requests, or not. Watches go on.
+/// Blocks or admits client requests. Watches are not affected.
 #[derive(Clone, Default)]
 pub struct Gate {
     sending: Arc<RwLock<()>>,
@@ -12,12 +12,12 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Waits until it is open; it is not shut before what this gives is dropped.
+    /// Waits until the gate is open. It cannot shut until the returned guard is dropped.
     pub(super) async fn pass(&self) -> OwnedRwLockReadGuard<()> {
         self.sending.clone().read_owned().await
     }
 
-    /// Lets nobody send any more, and comes back when the last request is answered or given up.
+    /// Blocks new requests, and waits until those in flight have completed or timed out.
     pub async fn shut(&self) {
         let mut shut = self.shut.lock().await;
         if shut.is_none() {
@@ -25,7 +25,7 @@ impl Gate {
         }
     }
 
-    /// Lets everybody send again.
+    /// Admits requests again.
     pub async fn open(&self) {
         self.shut.lock().await.take();
     }
@@ -42,10 +42,13 @@ mod tests {
         let gate = Gate::default();
         let request = gate.pass().await;
         let mut shut = Box::pin(gate.shut());
-        assert!((&mut shut).now_or_never().is_none(), "one is under way");
+        assert!(
+            (&mut shut).now_or_never().is_none(),
+            "a request is in flight"
+        );
         assert!(
             gate.pass().now_or_never().is_none(),
-            "nobody passes any more"
+            "new requests are blocked"
         );
         drop(request);
         shut.await;

@@ -1,8 +1,8 @@
-//! Sends the requests of Kubernetes' API server, one after the other.
+//! Imitates the request sequences of the Kubernetes API server.
 //!
-//! An object is written on the condition that it is as the server knows it. Where it is not, the answer shows
-//! it, and the server tries again. Pages of a list are all of the first one's revision. Servers take turns at
-//! compacting: the version of one key says whether another was there first.
+//! An object is written on the condition that its mod revision is the one the server knows. On a conflict, the
+//! response contains the current object and the server retries. All pages of a list use the first page's revision.
+//! Servers take turns compacting: the version of one key shows whether another server compacted first.
 
 use std::time::{Duration, Instant};
 
@@ -11,56 +11,56 @@ use checker::history::{
     Request, Response, TxnOp, TxnOpResponse, TxnRequest,
 };
 
-/// Keys that share a lease, at most.
+/// Maximum number of keys that share a lease.
 const KEYS_PER_LEASE: u32 = 1_000;
 
-/// Seconds for which a lease is given to further keys, at most; and which part of the time to live.
+/// A lease is reused for at most this many seconds, and at most 1/`LEASE_SHARED_PART` of the TTL.
 const LEASE_SHARED_S: i64 = 60;
 const LEASE_SHARED_PART: i64 = 20;
 
-/// The key that counts turns at compacting.
+/// The key whose version counts the compactions.
 pub(super) const TURNS: &str = "compact_rev_key";
 
-/// What a server remembers between requests.
+/// The state that an API server keeps between requests.
 #[derive(Default)]
 pub(super) struct ApiServer {
-    /// What the last request was for, while its answer is awaited.
-    asked: Option<Asked>,
+    /// The purpose of the request in flight.
+    pending: Option<PendingRequest>,
     next: Option<Request>,
-    /// Turns at compacting that anybody had had at this server's last one.
+    /// The version of the compaction key at this server's last attempt.
     turns: i64,
-    /// The revision at that time; 0 before the first.
+    /// The store's revision at that attempt, or 0 before the first.
     turn_at: i64,
-    /// The lease for further keys.
+    /// The lease to reuse for further keys.
     lease: Option<Lease>,
 }
 
 struct Lease {
     id: i64,
-    /// For how many keys more, and until when: each is to live for as long as was asked for.
+    /// How many more keys may use the lease, and until when. The deadline ensures that each key gets its full TTL.
     left: u32,
     until: Instant,
 }
 
-enum Asked {
-    /// An object that is to be deleted and that this server does not know.
+enum PendingRequest {
+    /// A read of an object that is to be deleted, because the server does not know its revision.
     Find(Bytes),
-    Write(Write),
-    /// A lease for this object, which was last written at a revision, and how long others may have it too.
-    Lease(Write, i64, Duration),
+    Write(ObjectWrite),
+    /// A lease grant for this write, with the object's known revision and how long the lease may be reused.
+    Lease(ObjectWrite, i64, Duration),
     Page(RangeRequest),
     Turn,
 }
 
-/// An object as it is to be; without a value it is to be gone.
-struct Write {
+/// The desired state of an object. No value means deletion.
+struct ObjectWrite {
     key: Bytes,
     value: Option<Bytes>,
     lease: i64,
 }
 
-impl Write {
-    fn gone(key: Bytes) -> Self {
+impl ObjectWrite {
+    fn deletion(key: Bytes) -> Self {
         Self {
             key,
             value: None,
@@ -70,12 +70,12 @@ impl Write {
 }
 
 impl ApiServer {
-    /// The request that follows from the last answer, if one does.
+    /// Takes the follow-up request to the last response, if any.
     pub(super) fn take(&mut self) -> Option<Request> {
         self.next.take()
     }
 
-    /// Makes an object that is not there.
+    /// Creates an object if it does not exist.
     pub(super) fn create(key: Bytes, value: Bytes) -> Request {
         let put = PutRequest {
             key: key.clone(),
@@ -90,9 +90,9 @@ impl ApiServer {
         })
     }
 
-    /// Writes an object that was last written at the revision `known`; 0 if it is not there.
+    /// Updates an object whose known mod revision is `known` (0 if it does not exist).
     pub(super) fn update(&mut self, key: Bytes, value: Bytes, known: i64) -> Request {
-        let write = Write {
+        let write = ObjectWrite {
             key,
             value: Some(value),
             lease: 0,
@@ -100,13 +100,12 @@ impl ApiServer {
         self.guarded(write, known)
     }
 
-    /// Deletes an object that was last written at the revision `known`. Of one that it does not know it reads
-    /// that first.
+    /// Deletes an object whose known mod revision is `known`. If that is 0, reads the object first.
     pub(super) fn delete(&mut self, key: Bytes, known: i64) -> Request {
         if known > 0 {
-            return self.guarded(Write::gone(key), known);
+            return self.guarded(ObjectWrite::deletion(key), known);
         }
-        self.asked = Some(Asked::Find(key.clone()));
+        self.pending = Some(PendingRequest::Find(key.clone()));
         Request::Range(RangeRequest {
             key,
             limit: 1,
@@ -116,7 +115,7 @@ impl ApiServer {
 
     /// Writes an object that expires.
     pub(super) fn expiring(&mut self, key: Bytes, value: Bytes, known: i64, ttl: i64) -> Request {
-        let mut write = Write {
+        let mut write = ObjectWrite {
             key,
             value: Some(value),
             lease: 0,
@@ -129,8 +128,8 @@ impl ApiServer {
             }
             _ => {
                 let shared = LEASE_SHARED_S.min(ttl / LEASE_SHARED_PART);
-                let others = Duration::from_secs(shared.unsigned_abs());
-                self.asked = Some(Asked::Lease(write, known, others));
+                let reuse_for = Duration::from_secs(shared.unsigned_abs());
+                self.pending = Some(PendingRequest::Lease(write, known, reuse_for));
                 let ttl = ttl + shared;
                 Request::LeaseGrant { id: 0, ttl }
             }
@@ -139,14 +138,14 @@ impl ApiServer {
 
     /// Lists in pages of the request's limit.
     pub(super) fn list(&mut self, page: RangeRequest) -> Request {
-        self.asked = Some(Asked::Page(page.clone()));
+        self.pending = Some(PendingRequest::Page(page.clone()));
         Request::Range(page)
     }
 
-    /// Takes a turn at compacting, unless somebody was there since this server's last one.
+    /// Claims the next compaction, unless another server has compacted since this server's last attempt.
     pub(super) fn compact(&mut self) -> Request {
         let key = Bytes::from(TURNS);
-        self.asked = Some(Asked::Turn);
+        self.pending = Some(PendingRequest::Turn);
         Request::Txn(TxnRequest {
             compare: vec![compare(key.clone(), CompareTarget::Version(self.turns))],
             success: vec![TxnOp::Put(PutRequest {
@@ -159,7 +158,7 @@ impl ApiServer {
         })
     }
 
-    fn guarded(&mut self, write: Write, known: i64) -> Request {
+    fn guarded(&mut self, write: ObjectWrite, known: i64) -> Request {
         let key = write.key.clone();
         let change = match &write.value {
             Some(value) => TxnOp::Put(PutRequest {
@@ -173,7 +172,7 @@ impl ApiServer {
                 ..Default::default()
             }),
         };
-        self.asked = Some(Asked::Write(write));
+        self.pending = Some(PendingRequest::Write(write));
         Request::Txn(TxnRequest {
             compare: vec![compare(key.clone(), CompareTarget::Mod(known))],
             success: vec![change],
@@ -182,63 +181,66 @@ impl ApiServer {
         })
     }
 
-    /// Takes in an answer. Nothing follows from what is unknown.
+    /// Processes the outcome of a request. An error has no follow-up request.
     pub(super) fn learn(&mut self, outcome: &Outcome) {
-        let Some(asked) = self.asked.take() else {
+        let Some(pending) = self.pending.take() else {
             return;
         };
         let Some(response) = outcome.response() else {
-            // The lease may be what is wrong.
-            if matches!(asked, Asked::Write(Write { lease: 1.., .. })) {
+            // The lease may have caused the error, so stop using it.
+            if matches!(
+                pending,
+                PendingRequest::Write(ObjectWrite { lease: 1.., .. })
+            ) {
                 self.lease = None;
             }
             return;
         };
-        match (asked, response) {
-            (Asked::Find(key), Response::Range(answer)) => {
-                let found = answer.kvs.first().map(|kv| kv.mod_revision);
-                self.next = found.map(|known| self.guarded(Write::gone(key), known));
+        match (pending, response) {
+            (PendingRequest::Find(key), Response::Range(reply)) => {
+                let found = reply.kvs.first().map(|kv| kv.mod_revision);
+                self.next = found.map(|known| self.guarded(ObjectWrite::deletion(key), known));
             }
-            (Asked::Write(write), Response::Txn(answer)) if !answer.succeeded => {
-                if let [TxnOpResponse::Range(now)] = answer.responses.as_slice()
+            (PendingRequest::Write(write), Response::Txn(reply)) if !reply.succeeded => {
+                if let [TxnOpResponse::Range(now)] = reply.responses.as_slice()
                     && let Some(kv) = now.kvs.first()
                 {
                     self.next = Some(self.guarded(write, kv.mod_revision));
                 }
             }
-            (Asked::Lease(write, known, others), Response::LeaseGrant { id, .. }) => {
+            (PendingRequest::Lease(write, known, reuse_for), Response::LeaseGrant { id, .. }) => {
                 self.lease = Some(Lease {
                     id: *id,
                     left: KEYS_PER_LEASE - 1,
-                    until: Instant::now() + others,
+                    until: Instant::now() + reuse_for,
                 });
                 let lease = *id;
-                self.next = Some(self.guarded(Write { lease, ..write }, known));
+                self.next = Some(self.guarded(ObjectWrite { lease, ..write }, known));
             }
-            (Asked::Page(page), Response::Range(answer)) if answer.more => {
-                if let Some(last) = answer.kvs.last() {
+            (PendingRequest::Page(page), Response::Range(reply)) if reply.more => {
+                if let Some(last) = reply.kvs.last() {
                     let after = [last.key.as_slice(), &[0]].concat();
                     self.next = Some(self.list(RangeRequest {
                         key: Bytes::from(after),
                         revision: match page.revision {
-                            0 => answer.header.revision,
+                            0 => reply.header.revision,
                             first => first,
                         },
                         ..page
                     }));
                 }
             }
-            (Asked::Turn, Response::Txn(answer)) => {
-                if answer.succeeded {
+            (PendingRequest::Turn, Response::Txn(reply)) => {
+                if reply.succeeded {
                     self.turns += 1;
                     self.next = (self.turn_at > 0).then_some(Request::Compact {
                         revision: self.turn_at,
                         physical: false,
                     });
-                } else if let [TxnOpResponse::Range(now)] = answer.responses.as_slice() {
+                } else if let [TxnOpResponse::Range(now)] = reply.responses.as_slice() {
                     self.turns = now.kvs.first().map_or(0, |kv| kv.version);
                 }
-                self.turn_at = answer.header.revision;
+                self.turn_at = reply.header.revision;
             }
             _ => {}
         }
@@ -308,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_tried_again_with_what_its_answer_shows() {
+    fn a_write_is_retried_with_the_revision_in_its_response() {
         let mut server = ApiServer::default();
         let first = server.update("a".into(), "1".into(), 0);
         assert_eq!(guard(Some(first)), CompareTarget::Mod(0));
@@ -409,7 +411,7 @@ mod tests {
             origin: ErrorOrigin::Server,
         });
         assert_eq!(write(&mut server), grant, "it is gone");
-        // A twentieth of a short time to live is nothing: each key has a lease of its own.
+        // A twentieth of a short TTL rounds to 0, so each key gets its own lease.
         let short = |server: &mut ApiServer| server.expiring("e".into(), "1".into(), 0, 2);
         for _ in 0..2 {
             assert_eq!(short(&mut server), Request::LeaseGrant { id: 0, ttl: 2 });

@@ -1,10 +1,9 @@
-//! Transactions that append to lists: values as in `checker::transactions::parse`.
+//! Generates list-append transactions. Values use the format of `checker::transactions::parse`.
 //!
-//! A client reads some lists in one transaction. If that is answered, it appends to one or two of
-//! them in another, guarded by the mod revisions that it was shown: of these, or of all it read.
-//! Where a guard does not hold, the transaction reads instead. An element is appended once in the
-//! run: its number is made of the client's and a count. A list that has grown long is left for a
-//! new one, so that what is read and put does not grow with the run.
+//! A client reads a few lists in one transaction. If that succeeds, a second transaction appends to one or two of
+//! them, guarded by the mod revisions of either those lists or all that were read. If a guard fails, the transaction
+//! reads instead. Each element is unique in the run, because it combines the client ID and a counter. A long list is
+//! replaced by a new one, so that request sizes do not grow during the run.
 
 use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, Outcome, PutRequest, RangeRequest, Response,
@@ -15,19 +14,19 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha20Rng;
 use scenarios::stream::Stream;
 
-/// Elements after which a list is left.
+/// Length at which a list is replaced by a new one.
 const LENGTH_MAX: usize = 64;
-/// Appends of a client at most, so that elements of two clients differ.
+/// Maximum number of appends per client, which keeps different clients' elements distinct.
 const APPENDS_MAX: u64 = 1_000_000_000;
 
-/// A client's lists, and its own stream of choices about them.
+/// A client's list-append state, with its own random number generator.
 pub(super) struct Lists {
     rng: ChaCha20Rng,
     client: u32,
     appends: u64,
-    /// How many lists this client has seen grow long, by their place.
-    left: Vec<u32>,
-    /// The places that are being read.
+    /// For each list slot, how many full lists this client has abandoned.
+    generations: Vec<u32>,
+    /// The slots of the read in flight.
     reading: Vec<usize>,
     next: Option<TxnRequest>,
 }
@@ -38,54 +37,54 @@ impl Lists {
             rng: Stream::new(seed, "lists").into_rng(),
             client,
             appends: 0,
-            left: vec![0; count.max(1) as usize],
+            generations: vec![0; count.max(1) as usize],
             reading: Vec::new(),
             next: None,
         }
     }
 
-    /// The transaction that follows from the last answer, if one does.
+    /// Takes the follow-up transaction to the last response, if any.
     pub(super) fn take(&mut self) -> Option<TxnRequest> {
         self.next.take()
     }
 
     /// A read of one to three lists.
     pub(super) fn read(&mut self) -> TxnRequest {
-        let first = self.rng.random_range(0..self.left.len());
-        let count = self.rng.random_range(1..=3.min(self.left.len()));
+        let first = self.rng.random_range(0..self.generations.len());
+        let count = self.rng.random_range(1..=3.min(self.generations.len()));
         self.reading = (first..first + count)
-            .map(|place| place % self.left.len())
+            .map(|slot| slot % self.generations.len())
             .collect();
-        let reads = self.reading.iter().map(|place| self.get(*place));
+        let reads = self.reading.iter().map(|slot| self.get(*slot));
         TxnRequest {
             success: reads.collect(),
             ..Default::default()
         }
     }
 
-    fn key(&self, place: usize) -> Bytes {
-        Bytes::from(format!("lists/{place}-{}", self.left[place]))
+    fn key(&self, slot: usize) -> Bytes {
+        Bytes::from(format!("lists/{slot}-{}", self.generations[slot]))
     }
 
-    fn get(&self, place: usize) -> TxnOp {
+    fn get(&self, slot: usize) -> TxnOp {
         TxnOp::Range(RangeRequest {
-            key: self.key(place),
+            key: self.key(slot),
             ..Default::default()
         })
     }
 
-    /// Takes in the result of the read of lists, if one was sent.
+    /// Processes the outcome of the list read, if one was sent.
     pub(super) fn learn(&mut self, outcome: &Outcome) {
         let reading = std::mem::take(&mut self.reading);
-        let Some(Response::Txn(answer)) = outcome.response() else {
+        let Some(Response::Txn(reply)) = outcome.response() else {
             return;
         };
         let mut shown = Vec::new();
-        for (place, answer) in reading.into_iter().zip(&answer.responses) {
-            let TxnOpResponse::Range(answer) = answer else {
+        for (slot, reply) in reading.into_iter().zip(&reply.responses) {
+            let TxnOpResponse::Range(reply) = reply else {
                 continue;
             };
-            let (revision, list) = match answer.kvs.first() {
+            let (revision, list) = match reply.kvs.first() {
                 None => (0, Vec::new()),
                 Some(kv) => match parse(&kv.value) {
                     Some(list) => (kv.mod_revision, list),
@@ -93,9 +92,9 @@ impl Lists {
                 },
             };
             if list.len() < LENGTH_MAX {
-                shown.push((place, revision, list));
+                shown.push((slot, revision, list));
             } else {
-                self.left[place] += 1;
+                self.generations[slot] += 1;
             }
         }
         if !shown.is_empty() && self.appends < APPENDS_MAX {
@@ -111,19 +110,19 @@ impl Lists {
             shown.truncate(appended);
         }
         let mut txn = TxnRequest::default();
-        for (nth, (place, revision, mut list)) in shown.into_iter().enumerate() {
+        for (nth, (slot, revision, mut list)) in shown.into_iter().enumerate() {
             txn.compare.push(Compare {
-                key: self.key(place),
+                key: self.key(slot),
                 range_end: Bytes::default(),
                 result: CompareResult::Equal,
                 target: CompareTarget::Mod(revision),
             });
-            txn.failure.push(self.get(place));
+            txn.failure.push(self.get(slot));
             if nth < appended {
                 self.appends += 1;
                 list.push(u64::from(self.client) * APPENDS_MAX + self.appends);
                 txn.success.push(TxnOp::Put(PutRequest {
-                    key: self.key(place),
+                    key: self.key(slot),
                     value: format(&list),
                     ..Default::default()
                 }));
@@ -139,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(txn: &TxnRequest, list: &[u64]) -> Outcome {
+    fn reply(txn: &TxnRequest, list: &[u64]) -> Outcome {
         let kv = |op: &TxnOp| match op {
             TxnOp::Range(range) => KeyValue {
                 key: range.key.clone(),
@@ -172,7 +171,7 @@ mod tests {
             assert_eq!(lists.take(), None);
             let read = lists.read();
             assert!((1..=3).contains(&read.success.len()));
-            lists.learn(&answer(&read, &[5, 6]));
+            lists.learn(&reply(&read, &[5, 6]));
             let append = lists.take().expect("an append follows");
             let (guards, puts) = (append.compare.len(), append.success.len());
             assert!((1..=2).contains(&puts) && puts <= guards && guards <= read.success.len());
@@ -187,8 +186,8 @@ mod tests {
                 assert_eq!((&put.key, &list[..2]), (&guard.key, &[5, 6][..]));
                 assert!(list[2] > 3 * APPENDS_MAX && list[2] <= 3 * APPENDS_MAX + 2 * n);
             }
-            // The answer to an append leads to nothing.
-            lists.learn(&answer(&read, &[5, 6]));
+            // An append has no follow-up.
+            lists.learn(&reply(&read, &[5, 6]));
         }
         assert!(sizes[1] > 20 && sizes[2] > 20, "{sizes:?}");
     }
@@ -204,7 +203,7 @@ mod tests {
         });
         assert_eq!(lists.take(), None);
         assert_eq!(lists.read(), read);
-        lists.learn(&answer(&read, &[1; LENGTH_MAX]));
+        lists.learn(&reply(&read, &[1; LENGTH_MAX]));
         assert_eq!(lists.take(), None);
         assert_ne!(lists.read(), read);
     }

@@ -1,9 +1,9 @@
 //! Recorded client traffic: many concurrent clients, each pinned to one member.
 //!
-//! A client is closed-loop (or held to a rate): one unary request at a time, drawn from its own
-//! sub-seed and what it has seen, recorded before it is sent. It never retries. After a result
-//! that is unknown it only reads until a read succeeds, so that an outage costs at most one
-//! unknown write a client.
+//! A client sends one unary request at a time, optionally rate-limited. Requests are generated from the client's own
+//! seed and the responses it has seen, and are recorded before they are sent. A client never retries. After an
+//! unknown outcome it only reads until a read succeeds, so an outage causes at most one indeterminate write per
+//! client.
 
 mod client;
 mod compaction;
@@ -42,7 +42,7 @@ impl Counters {
     }
 }
 
-/// The newest revisions that anybody has seen.
+/// The newest revision and compaction revision that any client has seen.
 #[derive(Debug, Default)]
 pub struct Seen {
     revision: AtomicI64,
@@ -58,7 +58,7 @@ impl Seen {
         self.compacted.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// The store's, and the last that was compacted (0 before that), as far as was seen.
+    /// Returns the newest revision seen, and the newest compaction revision (0 if none).
     fn revisions(&self) -> (i64, i64) {
         let newest = self.revision.load(Ordering::Relaxed).max(1);
         (newest, self.compacted.load(Ordering::Relaxed))
@@ -67,24 +67,24 @@ impl Seen {
 
 #[derive(Clone)]
 pub struct Shared {
-    /// Turns true when traffic ends, or the member is gone that the client is pinned to.
+    /// Becomes true when traffic ends or the client's member is removed.
     pub stop: watch::Receiver<bool>,
-    /// What requests of clients pass.
+    /// The gate that every client request must pass.
     pub gate: Gate,
     pub counters: Arc<Counters>,
-    /// Every lease asked for, granted or unknown: they are revoked when the run winds down.
+    /// Every requested lease, whether or not the grant was acknowledged. They are revoked at the end of the run.
     pub leases: Arc<Mutex<Vec<i64>>>,
-    /// The lease whose revocation was acknowledged last.
+    /// The most recently revoked lease.
     pub revoked: watch::Sender<i64>,
     /// Revisions, for watchers to start from.
     pub seen: Arc<Seen>,
-    /// The store has KV.RangeStream, as far as is known: Kubernetes lists by it then.
+    /// Whether the store is believed to support KV.RangeStream. If so, the Kubernetes workload lists with it.
     pub streams: Arc<AtomicBool>,
 }
 
 impl Shared {
-    /// Notes a lease. Where the store chooses the id it is 0 until the answer.
-    fn asked_for(&self, lease: i64) {
+    /// Remembers a lease. Ignores ID 0, which asks the store to choose the ID.
+    fn track_lease(&self, lease: i64) {
         if let Ok(mut leases) = self.leases.lock()
             && lease != 0
         {
@@ -92,7 +92,7 @@ impl Shared {
         }
     }
 
-    /// Learns from a refused stream that the store has none.
+    /// Stops using RangeStream if the store responds with `Unimplemented`.
     fn count(&self, request: &Request, outcome: &Outcome) {
         const UNIMPLEMENTED: i32 = 12;
         if let (Request::Range(range), Outcome::Error { code, .. }) = (request, outcome)

@@ -1,19 +1,19 @@
-//! A delete, a compaction at exactly its revision, and a watch of the key from there.
+//! Generates a delete, a compaction at exactly its revision, and a watch of the key from that revision.
 
 use checker::history::{
     Bytes, DeleteRequest, Outcome, PutRequest, Request, Response, TxnOp, TxnRequest, WatchRequest,
 };
 
-/// How far a client is with it.
+/// A client's progress through this sequence.
 #[derive(Default)]
 pub(super) struct Tombstone {
-    /// The key, while an answer is awaited.
+    /// The key, while a request is in flight.
     key: Option<Bytes>,
     next: Option<Request>,
 }
 
 impl Tombstone {
-    /// The delete to begin with.
+    /// Starts the sequence with a delete.
     pub(super) fn delete(&mut self, key: Bytes) -> Request {
         self.key = Some(key.clone());
         Request::Delete(DeleteRequest {
@@ -22,8 +22,8 @@ impl Tombstone {
         })
     }
 
-    /// A transaction to begin with, that deletes a key and puts it again. etcd takes that for a change of one
-    /// key by two operations, and refuses it, unless all keys from this one on are deleted.
+    /// Starts the sequence with a transaction that deletes a key and puts it again. etcd rejects that as a duplicate
+    /// key, unless the delete covers all keys from this one onwards.
     pub(super) fn rewrite(&mut self, put: PutRequest) -> Request {
         self.key = Some(put.key.clone());
         let delete = DeleteRequest {
@@ -37,23 +37,21 @@ impl Tombstone {
         })
     }
 
-    /// The request that follows from the last answer, if one does.
+    /// Takes the follow-up request to the last response, if any.
     pub(super) fn take(&mut self) -> Option<Request> {
         self.next.take()
     }
 
-    /// Takes in an answer. What deleted nothing, or is unknown, leads to nothing.
+    /// Processes the outcome of a request. The sequence stops after an error, or if nothing was deleted.
     pub(super) fn learn(&mut self, request: &Request, outcome: &Outcome) {
         self.next = None;
         let Some((key, response)) = self.key.take().zip(outcome.response()) else {
             return;
         };
         let (watched, revision) = match (request, response) {
-            (_, Response::Delete(answer)) if answer.deleted > 0 => {
-                (Some(key), answer.header.revision)
-            }
-            // What was put again is read by others, and not watched.
-            (_, Response::Txn(answer)) => (None, answer.header.revision),
+            (_, Response::Delete(reply)) if reply.deleted > 0 => (Some(key), reply.header.revision),
+            // A rewritten key is not watched; other clients read it.
+            (_, Response::Txn(reply)) => (None, reply.header.revision),
             (Request::Compact { revision, .. }, Response::Compact { .. }) => {
                 self.next = Some(Request::Watch(WatchRequest {
                     key,
@@ -112,7 +110,11 @@ mod tests {
         };
         assert_eq!((watch.key, watch.start_revision), ("k/1".into(), 7));
         tombstone.learn(&delete, &deleted(1));
-        assert_eq!(tombstone.take(), None, "another delete is none of it");
+        assert_eq!(
+            tombstone.take(),
+            None,
+            "an unrelated delete has no follow-up"
+        );
     }
 
     #[test]
@@ -122,10 +124,10 @@ mod tests {
             message: String::new(),
             origin: ErrorOrigin::Deadline,
         };
-        for answer in [deleted(0), unknown.clone()] {
+        for reply in [deleted(0), unknown.clone()] {
             let mut tombstone = Tombstone::default();
             let delete = tombstone.delete("k/1".into());
-            tombstone.learn(&delete, &answer);
+            tombstone.learn(&delete, &reply);
             assert_eq!(tombstone.take(), None);
         }
         let mut tombstone = Tombstone::default();

@@ -127,7 +127,7 @@ fn a_build_that_fails_says_why_and_what_to_do() {
     );
     let other = Machine::with("go1.30", &builds("3.9.3")).refuses("3.9.4");
     assert!(
-        other.contains("holds etcd 3.9.3, not the version asked for"),
+        other.contains("contains etcd 3.9.3, not the requested version"),
         "{other}"
     );
     let unknown = Machine::with("go1.30", "exit 1").refuses("3.9.5");
@@ -136,7 +136,7 @@ fn a_build_that_fails_says_why_and_what_to_do() {
         "{unknown}"
     );
     let older = Machine::with("go1.30", "exit 1").refuses("3.4.30");
-    assert!(older.contains("such a module since 3.5.0"), "{older}");
+    assert!(older.contains("exists only since etcd 3.5.0"), "{older}");
 }
 
 #[test]

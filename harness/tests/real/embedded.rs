@@ -72,7 +72,7 @@ fn a_run_whose_step_waited_in_vain_is_not_green() {
     let witness = text(&dir_of(&lines[0]).join("witness.txt"));
     let words: Vec<_> = witness.split_whitespace().collect();
     let words = words.join(" ");
-    assert!(words.contains("did not come within 100 ms"), "{witness}");
+    assert!(words.contains("did not occur within 100 ms"), "{witness}");
 }
 
 /// The first step makes m1 run another binary from its next start on, so that nobody looks before.

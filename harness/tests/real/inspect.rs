@@ -88,11 +88,7 @@ fn sound_members_are_the_same_and_damage_is_reported_and_ends_nothing() {
     assert_eq!(inspect(&gauntlet, &[&snapshot]).1, 0);
     let cut = [&database[..database.len() / 2], &[7; 32]].concat();
     fs::write(&snapshot, cut).unwrap();
-    assert_eq!(
-        inspect(&gauntlet, &[&snapshot]).1,
-        1,
-        "its checksum is wrong"
-    );
+    assert_eq!(inspect(&gauntlet, &[&snapshot]).1, 1, "checksum is wrong");
 
     // Whatever byte is wrong, there is an answer.
     for place in 0..40 {

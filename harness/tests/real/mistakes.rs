@@ -320,7 +320,7 @@ fn a_watch_that_goes_on_too_late_is_observed() {
 
 #[test]
 fn a_lease_that_is_used_after_its_end_is_observed() {
-    is_observed("keeps-old-lease", OUTAGE, "used a lease after its end");
+    is_observed("keeps-old-lease", OUTAGE, "used a lease that had expired");
 }
 
 #[test]

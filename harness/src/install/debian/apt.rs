@@ -1,4 +1,4 @@
-//! `apt-get` with a state, a cache and a configuration of its own.
+//! Runs `apt-get` with a private state directory, cache and configuration.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,64 +8,69 @@ use std::time::Duration;
 
 use crate::install::InstallError;
 use crate::install::command::{self, CommandError};
-use crate::install::error::{Doing, Failure};
+use crate::install::error::{IoContext, SourceError};
 
-const ASK_WITHIN: Duration = Duration::from_secs(30);
-const UPDATE_WITHIN: Duration = Duration::from_secs(180);
-const DOWNLOAD_WITHIN: Duration = Duration::from_secs(300);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(180);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The keys of every release of Debian, where the package debian-archive-keyring is installed.
-const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+/// The keyring for all Debian releases, present if the package debian-archive-keyring is installed.
+const DEBIAN_KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
-/// Names under which sources may mean a Debian release without its codename.
+/// Suite names that an apt source may use in place of a codename.
 const ALIASES: [&str; 4] = ["stable", "oldstable", "oldoldstable", "testing"];
 
 pub(super) struct Apt {
     config: PathBuf,
 }
 
-/// The mirrors of this machine that serve Debian `codename`, as sources of `suite`; empty if there is
-/// none.
+/// Returns apt source entries for `suite` on this machine's mirrors of Debian `codename`. Empty if it has no such
+/// mirror.
 pub(super) fn sources(codename: &str, suite: &str) -> Result<String, CommandError> {
-    let mut ask = Command::new("apt-get");
-    ask.env("LC_ALL", "C")
+    let mut query = Command::new("apt-get");
+    query
+        .env("LC_ALL", "C")
         .args(["indextargets", "--no-release-info"])
         .args(["--format", "$(REPO_URI) $(RELEASE) $(SOURCESENTRY)"])
         .args(["Created-By: Packages", "Component: main"]);
-    let listed = command::run_ok(&mut ask, ASK_WITHIN)?.stdout;
-    Ok(moved(&listed, codename, suite))
+    let listed = command::run_ok(&mut query, QUERY_TIMEOUT)?.stdout;
+    Ok(entries_for_suite(&listed, codename, suite))
 }
 
-fn moved(listed: &str, codename: &str, suite: &str) -> String {
+fn entries_for_suite(listed: &str, codename: &str, suite: &str) -> String {
     let entries = listed.lines().filter_map(|line| {
         let (mirror, rest) = line.split_once(' ')?;
         let (release, entry) = rest.split_once(' ').unwrap_or((rest, ""));
-        let suite = moved_suite(release, codename, suite)?;
-        let usual = || Path::new(KEYS).is_file().then(|| KEYS.to_owned());
-        let keys = own_keys(entry).or_else(usual);
+        let suite = target_suite(release, codename, suite)?;
+        let usual = || {
+            Path::new(DEBIAN_KEYRING)
+                .is_file()
+                .then(|| DEBIAN_KEYRING.to_owned())
+        };
+        let keys = entry_keyring(entry).or_else(usual);
         let keys = keys.map_or_else(String::new, |keys| format!("Signed-By: {keys}\n"));
         Some(format!(
             "Types: deb\nURIs: {mirror}\nSuites: {suite}\nComponents: main\n{keys}\n"
         ))
     });
-    // One for each architecture.
+    // apt lists each entry once per architecture, so remove duplicates.
     BTreeSet::from_iter(entries).into_iter().collect()
 }
 
-/// The keyring that a source names, given as `file:number`: a mirror may have keys of its own.
-fn own_keys(entry: &str) -> Option<String> {
+/// Returns the `Signed-By` keyring of the source entry at `file:number`. A mirror may use its own keys.
+fn entry_keyring(entry: &str) -> Option<String> {
     let (file, number) = entry.rsplit_once(':')?;
     let text = fs::read_to_string(file).ok()?;
-    // The number is that of a line in a file of lines, and of a paragraph in others.
+    // The number counts lines in a `.list` file, and paragraphs in other files.
     let only = number
         .parse::<usize>()
         .ok()
         .filter(|_| file.ends_with(".list"));
-    let lines = text
+    let mut lines = text
         .lines()
         .zip(1..)
-        .filter(|(_, at)| only.is_none_or(|only| only == *at));
-    let mut lines = lines.filter(|(line, _)| !line.trim_start().starts_with('#'));
+        .filter(|(_, at)| only.is_none_or(|only| only == *at))
+        .filter(|(line, _)| !line.trim_start().starts_with('#'));
     lines.find_map(|(line, _)| {
         let at = line.to_ascii_lowercase().find("signed-by")? + "signed-by".len();
         let value = line[at..].trim_start_matches([':', '=', ' ']);
@@ -74,8 +79,8 @@ fn own_keys(entry: &str) -> Option<String> {
     })
 }
 
-fn moved_suite(one: &str, codename: &str, suite: &str) -> Option<String> {
-    let (release, pocket) = one.split_once('-').unwrap_or((one, ""));
+fn target_suite(listed: &str, codename: &str, suite: &str) -> Option<String> {
+    let (release, pocket) = listed.split_once('-').unwrap_or((listed, ""));
     if release != codename && !ALIASES.contains(&release) {
         return None;
     }
@@ -87,14 +92,14 @@ fn moved_suite(one: &str, codename: &str, suite: &str) -> Option<String> {
 }
 
 impl Apt {
-    /// Lays out a private apt in `dir` whose sources are `entries`.
+    /// Sets up a private apt in `dir` with `entries` as its sources.
     ///
-    /// Of the machine's configuration only the `Acquire` options (proxies, certificates and
-    /// the like) are taken over: its hooks run commands on the machine's own caches.
-    pub(super) fn prepare(dir: &Path, entries: &str) -> Result<Self, Failure> {
+    /// Only the `Acquire` options (such as proxies and certificates) are copied from the system configuration,
+    /// because its hooks run commands on the system's caches.
+    pub(super) fn prepare(dir: &Path, entries: &str) -> Result<Self, SourceError> {
         let make = |name: &str| -> Result<PathBuf, InstallError> {
             let path = dir.join(name);
-            fs::create_dir_all(&path).doing("create", &path)?;
+            fs::create_dir_all(&path).io_context("create", &path)?;
             Ok(path)
         };
         let lists = make("state/lists/partial")?;
@@ -102,7 +107,7 @@ impl Apt {
         make("cache/archives/partial")?;
         let write = |name: &str, text: &str| -> Result<PathBuf, InstallError> {
             let path = dir.join(name);
-            fs::write(&path, text).doing("write", &path)?;
+            fs::write(&path, text).io_context("write", &path)?;
             Ok(path)
         };
         let status = write("state/status", "")?;
@@ -131,20 +136,19 @@ impl Apt {
         })
     }
 
-    /// Fetches the package lists. Lists that could be fetched are usable even if this fails
-    /// because of others.
+    /// Fetches the package lists. Even if this fails, the lists that were fetched are usable.
     pub(super) fn update(&self) -> Result<(), CommandError> {
         let mut update = self.command("apt-get");
         update.args(["-q", "update"]);
-        command::run_ok(&mut update, UPDATE_WITHIN).map(drop)
+        command::run_ok(&mut update, UPDATE_TIMEOUT).map(drop)
     }
 
-    /// The versions of `package` that the lists offer.
+    /// Lists the available versions of `package`.
     pub(super) fn versions(&self, package: &str) -> Result<Vec<String>, CommandError> {
         let mut madison = self.command("apt-cache");
         madison.args(["madison", package]);
-        let answer = command::run_ok(&mut madison, ASK_WITHIN)?.stdout;
-        let mut versions: Vec<String> = answer
+        let output = command::run_ok(&mut madison, QUERY_TIMEOUT)?.stdout;
+        let mut versions: Vec<String> = output
             .lines()
             .filter_map(|line| Some(line.split('|').nth(1)?.trim().to_owned()))
             .collect();
@@ -158,21 +162,21 @@ impl Apt {
         package: &str,
         version: &str,
         into: &Path,
-    ) -> Result<PathBuf, Failure> {
+    ) -> Result<PathBuf, SourceError> {
         let mut download = self.command("apt-get");
         download
             .args(["-q", "download"])
             .arg(format!("{package}={version}"))
             .current_dir(into);
-        command::run_ok(&mut download, DOWNLOAD_WITHIN)?;
-        for entry in fs::read_dir(into).doing("read", into)? {
-            let path = entry.doing("read", into)?.path();
+        command::run_ok(&mut download, DOWNLOAD_TIMEOUT)?;
+        for entry in fs::read_dir(into).io_context("read", into)? {
+            let path = entry.io_context("read", into)?.path();
             if path.extension().is_some_and(|extension| extension == "deb") {
                 return Ok(path);
             }
         }
-        Err(Failure::Next(format!(
-            "apt-get left no package {package} {version}"
+        Err(SourceError::Next(format!(
+            "apt-get did not download {package} {version}"
         )))
     }
 
@@ -183,12 +187,12 @@ impl Apt {
     }
 }
 
-/// The machine's own `Acquire` options, as lines of a configuration file; but not the kinds of
-/// index it fetches beside the package lists, which are of no use here.
+/// Returns the system's `Acquire` options as configuration lines, except for extra index targets, which are not
+/// needed here.
 fn acquire_options() -> Result<String, CommandError> {
     let mut dump = Command::new("apt-config");
     dump.arg("dump").env("LC_ALL", "C");
-    let dumped = command::run_ok(&mut dump, ASK_WITHIN)?.stdout;
+    let dumped = command::run_ok(&mut dump, QUERY_TIMEOUT)?.stdout;
     Ok(dumped
         .lines()
         .filter(|line| {
@@ -213,16 +217,20 @@ http://mirror.example/debian/ bookworm-backports
 http://mirror.example/security/ stable-security
 http://other.example/product/ nodistro
 ";
-        let moved = moved(listed, "bookworm", "trixie");
+        let entries_for_suite = entries_for_suite(listed, "bookworm", "trixie");
         let has = |mirror: &str, suite: &str| {
             let entry = format!("URIs: http://mirror.example/{mirror}/\nSuites: {suite}\n");
-            moved.contains(&entry)
+            entries_for_suite.contains(&entry)
         };
         assert!(
             has("debian", "trixie") && has("security", "trixie-security"),
-            "{moved}"
+            "{entries_for_suite}"
         );
-        assert_eq!(moved.matches("URIs").count(), 2, "{moved}");
+        assert_eq!(
+            entries_for_suite.matches("URIs").count(),
+            2,
+            "{entries_for_suite}"
+        );
 
         let dir = tempfile::tempdir().unwrap();
         let list = dir.path().join("own.list");
@@ -233,8 +241,8 @@ http://other.example/product/ nodistro
             "http://mirror.example/debian/ bookworm {}:2",
             list.display()
         );
-        let own = super::moved(&listed, "bookworm", "trixie");
+        let own = super::entries_for_suite(&listed, "bookworm", "trixie");
         assert!(own.contains("Signed-By: /keys/own.gpg\n"), "{own}");
-        assert_eq!(super::moved("", "bookworm", "trixie"), "");
+        assert_eq!(super::entries_for_suite("", "bookworm", "trixie"), "");
     }
 }

@@ -1,4 +1,4 @@
-//! Debian's packages, of the release this machine runs and of the next one.
+//! Installs etcd from the packages of this machine's Debian release or the next release.
 
 mod apt;
 
@@ -11,13 +11,13 @@ use semver::Version;
 
 use super::cache::Staging;
 use super::command;
-use super::error::{Doing, Failure};
+use super::error::{IoContext, SourceError};
 use super::{Installable, Source};
 use apt::Apt;
 
-const UNPACK_WITHIN: Duration = Duration::from_secs(60);
+const UNPACK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Debian's releases, oldest first, and the etcd each is known to have.
+/// Debian releases, oldest first, with the etcd version that each is known to ship.
 static RELEASES: [(&str, Option<Version>); 5] = [
     ("bullseye", Some(Version::new(3, 3, 25))),
     ("bookworm", Some(Version::new(3, 4, 23))),
@@ -30,23 +30,23 @@ pub(super) fn fetch(
     version: &Version,
     staging: &Staging,
     progress: &mut dyn FnMut(&str),
-) -> Result<String, Failure> {
-    let codename = codename().map_err(Failure::Next)?;
+) -> Result<String, SourceError> {
+    let codename = codename().map_err(SourceError::Next)?;
     let mut reasons = Vec::new();
     for suite in likeliest_first(suites(&codename), version) {
         progress(&format!(
             "etcd {version}: reading the package lists of Debian {suite}"
         ));
         match fetch_from(&suite, &codename, version, staging, progress) {
-            Err(Failure::Fatal(error)) => return Err(error.into()),
+            Err(SourceError::Fatal(error)) => return Err(error.into()),
             Err(failure) => reasons.push(format!("{suite}: {failure}")),
             outcome => return outcome,
         }
     }
-    Err(Failure::Next(reasons.join("; ")))
+    Err(SourceError::Next(reasons.join("; ")))
 }
 
-/// What the releases within reach are known to have.
+/// The etcd versions known to ship with this Debian release and the next.
 pub(super) fn installable() -> Vec<Installable> {
     let Ok(codename) = codename() else {
         return Vec::new();
@@ -63,16 +63,16 @@ pub(super) fn installable() -> Vec<Installable> {
         .collect()
 }
 
-/// Why they cannot have a version, as far as that is known without asking.
-pub(super) fn lacks(version: &Version) -> Option<String> {
+/// Returns the reason if Debian is known not to provide `version`. Does not use the network.
+pub(super) fn unavailable_reason(version: &Version) -> Option<String> {
     let suites = match codename() {
         Ok(codename) => suites(&codename),
         Err(reason) => return Some(reason),
     };
-    let known = suites
+    let known: Vec<_> = suites
         .iter()
-        .map(|suite| known_version(suite).zip(Some(suite)));
-    let known: Vec<_> = known.collect::<Option<_>>()?;
+        .map(|suite| known_version(suite).zip(Some(suite)))
+        .collect::<Option<_>>()?;
     let known_names = known
         .iter()
         .map(|(version, suite)| format!("{version} ({suite})"));
@@ -85,7 +85,7 @@ pub(super) fn lacks(version: &Version) -> Option<String> {
     })
 }
 
-/// Asks apt for the package of the release that this machine runs.
+/// Queries apt for the etcd package of this machine's Debian release.
 pub(super) fn probe() -> Result<String, String> {
     let codename = codename()?;
     let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
@@ -101,11 +101,11 @@ pub(super) fn probe() -> Result<String, String> {
     }
 }
 
-/// An apt of its own for one release of Debian.
-fn prepare(dir: &Path, codename: &str, suite: &str) -> Result<Apt, Failure> {
+/// Sets up a private apt for one Debian release.
+fn prepare(dir: &Path, codename: &str, suite: &str) -> Result<Apt, SourceError> {
     let entries = apt::sources(codename, suite)?;
     if entries.is_empty() {
-        return Err(Failure::Next(format!(
+        return Err(SourceError::Next(format!(
             "this machine's apt sources name no mirror that has Debian {codename}"
         )));
     }
@@ -118,68 +118,68 @@ fn fetch_from(
     version: &Version,
     staging: &Staging,
     progress: &mut dyn FnMut(&str),
-) -> Result<String, Failure> {
+) -> Result<String, SourceError> {
     let scratch = staging.scratch().join(suite);
-    fs::create_dir_all(&scratch).doing("create", &scratch)?;
+    fs::create_dir_all(&scratch).io_context("create", &scratch)?;
     let apt = prepare(&scratch, codename, suite)?;
     let lists = apt.update();
     let offered = apt.versions("etcd-server")?;
     let Some(server) = offered
         .iter()
-        .find(|one| upstream(one) == version.to_string())
+        .find(|package| upstream(package) == version.to_string())
     else {
         return Err(match lists {
             Err(error) if offered.is_empty() => error.into(),
-            _ if offered.is_empty() => Failure::Next("it has no etcd-server".to_owned()),
-            _ => Failure::Next(format!("it has etcd-server {}", offered.join(", "))),
+            _ if offered.is_empty() => SourceError::Next("it has no etcd-server".to_owned()),
+            _ => SourceError::Next(format!("it has etcd-server {}", offered.join(", "))),
         });
     };
     let tree = staging.tree();
     progress(&format!(
         "etcd {version}: downloading etcd-server {server} of Debian {suite}"
     ));
-    take(&apt, &scratch, "etcd-server", server, "etcd", &tree)?;
+    extract_program(&apt, &scratch, "etcd-server", server, "etcd", &tree)?;
     let client = apt.versions("etcd-client")?;
     match client
         .iter()
-        .find(|one| upstream(one) == version.to_string())
+        .find(|package| upstream(package) == version.to_string())
     {
-        Some(client) => take(&apt, &scratch, "etcd-client", client, "etcdctl", &tree)?,
+        Some(client) => extract_program(&apt, &scratch, "etcd-client", client, "etcdctl", &tree)?,
         None => progress(&format!(
-            "etcd {version}: Debian {suite} has no etcdctl to go with it"
+            "etcd {version}: Debian {suite} has no matching etcdctl"
         )),
     }
     Ok(format!("Debian {suite}'s package etcd-server {server}"))
 }
 
-/// Downloads one package, unpacks it and keeps one program of it.
-fn take(
+/// Downloads a package and extracts one program from it.
+fn extract_program(
     apt: &Apt,
     scratch: &Path,
     package: &str,
     version: &str,
     program: &str,
     tree: &Path,
-) -> Result<(), Failure> {
+) -> Result<(), SourceError> {
     let into = scratch.join(package);
-    fs::create_dir_all(&into).doing("create", &into)?;
+    fs::create_dir_all(&into).io_context("create", &into)?;
     let deb = apt.download(package, version, &into)?;
     let unpacked = into.join("unpacked");
     command::run_ok(
         Command::new("dpkg-deb").arg("-x").arg(deb).arg(&unpacked),
-        UNPACK_WITHIN,
+        UNPACK_TIMEOUT,
     )?;
     let binary = unpacked.join("usr/bin").join(program);
     if !binary.is_file() {
-        return Err(Failure::Next(format!(
+        return Err(SourceError::Next(format!(
             "{package} {version} has no /usr/bin/{program}"
         )));
     }
-    fs::rename(&binary, tree.join(program)).doing("move", binary)?;
+    fs::rename(&binary, tree.join(program)).io_context("move", binary)?;
     Ok(())
 }
 
-/// The codename of the Debian release this machine runs, or why there is none.
+/// Returns the codename of this machine's Debian release.
 fn codename() -> Result<String, String> {
     let text = fs::read_to_string("/etc/os-release")
         .map_err(|error| format!("this is not a Debian machine (/etc/os-release: {error})"))?;
@@ -194,14 +194,14 @@ fn codename_in(os_release: &str) -> Result<String, String> {
         value.map_or("", |value| value.trim().trim_matches('"'))
     };
     match (field("ID"), field("VERSION_CODENAME")) {
-        ("debian", "") => Err("/etc/os-release gives no codename of this Debian".to_owned()),
+        ("debian", "") => Err("/etc/os-release does not state the Debian codename".to_owned()),
         ("debian", codename) => Ok(codename.to_owned()),
         ("", _) => Err("this is not a Debian machine".to_owned()),
         (other, _) => Err(format!("this is not a Debian machine but `{other}`")),
     }
 }
 
-/// The release itself and the one after it, if that is known.
+/// Returns this release and, if known, the next.
 fn suites(codename: &str) -> Vec<String> {
     let at = RELEASES.iter().position(|(name, _)| *name == codename);
     let next = at.and_then(|at| RELEASES.get(at + 1));

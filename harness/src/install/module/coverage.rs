@@ -1,4 +1,4 @@
-//! Reads the counters of a release built with coverage (`coverage.go`) by Go's own tool.
+//! Reads the counters of a coverage build (see `coverage.go`) with `go tool covdata`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,55 +7,55 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::super::command;
-use super::{alone, toolchain};
+use super::{outside_workspace, toolchain};
 
-/// Both of the tool's documented forms: blocks of statements, and names of functions. `$1` names directories.
-const READ: &str =
+/// Writes both of the tool's documented formats: statement blocks and function names. `$1` lists the input
+/// directories.
+const COVDATA_SCRIPT: &str =
     r#"go tool covdata textfmt -i="$1" -o=blocks && exec go tool covdata func -i="$1" >functions"#;
 /// Go builds the tool when it is first called.
-const READ_WITHIN: Duration = Duration::from_secs(5 * 60);
+const COVDATA_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Statements that run one after the other.
+/// A basic block: statements that always run in sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The file, from its module's path on.
+    /// The file's path, starting with its module path.
     pub file: String,
-    /// Where it begins and ends, as Go writes it: unique in its file.
+    /// The start and end position in Go's notation. Unique within the file.
     pub place: String,
-    /// The function that it is in, as `(*authStore).UserAdd`, and the line where that begins.
+    /// The enclosing function, such as `(*authStore).UserAdd`, and its first line.
     pub function: (String, u32),
     pub statements: u64,
     pub reached: bool,
 }
 
-/// Whether there is a Go that can build with coverage, and read it.
+/// Checks that the installed Go can build with coverage and read the counters.
 pub fn coverage_tool() -> Result<(), String> {
     toolchain(Path::new(".")).map(drop)
 }
 
-/// Everything that the release has, and what of it ran in any of the processes that wrote to these
-/// directories.
-/// The error: Go's own message, or what of its output could not be read.
+/// Returns every block of the release, and whether it ran in any process that wrote counters to `dirs`. Fails with
+/// Go's error message, or with the output line that could not be parsed.
 pub fn reached(dirs: &[PathBuf]) -> Result<Vec<Block>, String> {
     let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
     let dir = scratch.path();
-    // The tool takes a list with commas, and paths may hold some.
+    // The tool takes a comma-separated list, and paths may contain commas.
     let names: Vec<_> = (0..dirs.len()).map(|number| number.to_string()).collect();
     for (name, target) in names.iter().zip(dirs) {
         symlink(target, dir.join(name)).map_err(|error| error.to_string())?;
     }
-    let mut read = alone("/bin/sh", dir);
-    read.args(["-c", READ, "sh", &names.join(",")]);
-    command::run_bound(&read, READ_WITHIN).map_err(|error| error.to_string())?;
+    let mut read = outside_workspace("/bin/sh", dir);
+    read.args(["-c", COVDATA_SCRIPT, "sh", &names.join(",")]);
+    command::run_tied_to_parent(&read, COVDATA_TIMEOUT).map_err(|error| error.to_string())?;
     let text = |name| fs::read_to_string(dir.join(name)).map_err(|error| error.to_string());
     blocks(&text("blocks")?, &functions(&text("functions")?))
 }
 
-/// Where functions begin, by file and line.
+/// Function names by file and first line.
 type Functions<'a> = BTreeMap<&'a str, BTreeMap<u32, &'a str>>;
 
-/// Lines as `go.etcd.io/raft/v3/node.go:12: *node.run 97.0%`, with tabs. A function stands there again after each
-/// closure within it.
+/// Parses tab-separated lines such as `go.etcd.io/raft/v3/node.go:12: *node.run 97.0%`. A function is listed again
+/// after each closure that it contains.
 fn functions(text: &str) -> Functions<'_> {
     let mut all = Functions::new();
     for line in text.lines() {
@@ -71,7 +71,7 @@ fn functions(text: &str) -> Functions<'_> {
     all
 }
 
-/// Lines as `go.etcd.io/raft/v3/node.go:12.34,15.2 3 1`: from, to, statements, and how often they ran.
+/// Parses lines such as `go.etcd.io/raft/v3/node.go:12.34,15.2 3 1`: start, end, statement count and execution count.
 fn blocks(text: &str, functions: &Functions<'_>) -> Result<Vec<Block>, String> {
     let lines = text.lines().filter(|line| !line.starts_with("mode: "));
     let blocks = lines.map(|line| {
@@ -89,26 +89,28 @@ fn blocks(text: &str, functions: &Functions<'_>) -> Result<Vec<Block>, String> {
                 reached: count != "0",
             })
         };
-        block().ok_or_else(|| format!("`go tool covdata` wrote {line:?}, which is no block"))
+        block().ok_or_else(|| {
+            format!("`go tool covdata` wrote {line:?}, which is not a coverage block")
+        })
     });
     blocks.collect()
 }
 
-/// The function that a line of a file is in, and where it begins.
+/// Returns the name and first line of the function that contains `line`.
 fn function(of_file: Option<&BTreeMap<u32, &str>>, line: u32) -> (String, u32) {
     let found = of_file.and_then(|functions| {
         let (_, name) = functions.range(..=line).next_back()?;
-        functions.iter().find(|(_, one)| *one == name)
+        functions.iter().find(|(_, other)| *other == name)
     });
     match found {
-        Some((first, name)) => (written(name), *first),
-        // The value of a variable, above all functions of the file.
+        Some((first, name)) => (stack_trace_name(name), *first),
+        // A function literal in a variable declaration, above all functions of the file.
         None => ("func".into(), line),
     }
 }
 
-/// A method's name as in stack traces: `(*node).run` of `*node.run`.
-fn written(name: &str) -> String {
+/// Formats a method name as in stack traces: `*node.run` becomes `(*node).run`.
+fn stack_trace_name(name: &str) -> String {
     match name.strip_prefix('*').and_then(|name| name.split_once('.')) {
         Some((receiver, method)) => format!("(*{receiver}).{method}"),
         None => name.to_owned(),
@@ -136,12 +138,12 @@ total\t\t(statements)\t\t60.0%
         let blocks = blocks(text, &functions(FUNCTIONS)).unwrap();
         let seen: Vec<_> = blocks
             .iter()
-            .map(|one| {
+            .map(|block| {
                 (
-                    one.function.0.as_str(),
-                    one.function.1,
-                    one.statements,
-                    one.reached,
+                    block.function.0.as_str(),
+                    block.function.1,
+                    block.statements,
+                    block.reached,
                 )
             })
             .collect();

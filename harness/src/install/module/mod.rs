@@ -1,7 +1,7 @@
-//! etcd's own Go module, built here.
+//! Builds etcd locally from its Go module.
 //!
-//! `go install` refuses it, since its `go.mod` has replace directives. A module of ours that requires
-//! it and calls its main function builds the same server, of the dependencies that etcd asks for.
+//! `go install` rejects the module because its `go.mod` has replace directives. A wrapper module that requires it and
+//! calls its main function builds the same server, with the dependency versions that etcd specifies.
 
 mod coverage;
 
@@ -16,37 +16,37 @@ use semver::{BuildMetadata, Version};
 
 use super::cache::Staging;
 use super::command::{self, CommandError, tail};
-use super::error::{Doing, Failure};
+use super::error::{IoContext, SourceError};
 use super::{InstallError, Installable, Source, names};
 
 pub use coverage::{Block, coverage_tool, reached};
 
 const MODULE: &str = "go.etcd.io/etcd/server/v3";
-/// The first release that is such a module.
+/// The first release that was published as this module.
 const FIRST: Version = Version::new(3, 5, 0);
-/// From this one on Go leaves out what nobody needs of the dependencies, and raises the line itself to
-/// etcd's own.
+/// Since 1.17, Go prunes unneeded dependencies from the module graph. Go itself raises this line to the version that
+/// etcd requires.
 const GO_LINE: &str = "go 1.17";
-/// The first Go that knows toolchains, and fetches a newer one where it is allowed to.
+/// The first Go with toolchain management, which downloads a newer Go if permitted.
 const OLDEST_GO: (u32, u32) = (1, 21);
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// Two cores took 72 s for a first server, and two minutes for one with the race detector.
-const BUILD_WITHIN: Duration = Duration::from_secs(20 * 60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// On two cores, a first build took 72 s, or two minutes with the race detector.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 pub(super) fn fetch(
     version: &Version,
     staging: &Staging,
     progress: &mut dyn FnMut(&str),
-) -> Result<String, Failure> {
+) -> Result<String, SourceError> {
     let dir = staging.scratch();
-    let found = toolchain(&dir).map_err(Failure::Next)?;
+    let found = toolchain(&dir).map_err(SourceError::Next)?;
     progress(&format!(
         "etcd {version}: building {MODULE} with {found}, which takes half a minute or more"
     ));
     let write = |name: &str, text: &str| {
         let path = dir.join(name);
-        fs::write(&path, text).doing("write", path)
+        fs::write(&path, text).io_context("write", path)
     };
     let release = format!("v{}", names::plain(version));
     let module = format!("module gauntlet/etcd\n\n{GO_LINE}\n\nrequire {MODULE} {release}\n");
@@ -56,7 +56,7 @@ pub(super) fn fetch(
         write("coverage.go", include_str!("coverage.go"))?;
     }
     let temporary = dir.join("tmp");
-    fs::create_dir(&temporary).doing("create", &temporary)?;
+    fs::create_dir(&temporary).io_context("create", &temporary)?;
 
     let mut build = go(&dir);
     build
@@ -67,26 +67,26 @@ pub(super) fn fetch(
         .arg(staging.tree().join("etcd"))
         .env("GOTMPDIR", &temporary)
         .env("CGO_ENABLED", cgo(&version.build));
-    command::run_bound(&build, BUILD_WITHIN).map_err(|error| match error {
-        CommandError::Failed { stderr, .. } => failed(version, &stderr),
+    command::run_tied_to_parent(&build, BUILD_TIMEOUT).map_err(|error| match error {
+        CommandError::Failed { stderr, .. } => build_failure(version, &stderr),
         error => error.into(),
     })?;
     let path = dir.join("go.sum");
-    let sums = fs::read_to_string(&path).doing("read", path)?;
+    let sums = fs::read_to_string(&path).io_context("read", path)?;
     let sum = listed_sum(&sums, &release).unwrap_or("no checksum");
-    // The one that Go chose for this release.
-    let used = toolchain(&dir).map_err(Failure::Next)?;
+    // The toolchain that Go selected for this release.
+    let used = toolchain(&dir).map_err(SourceError::Next)?;
     Ok(format!(
         "Go module {MODULE}@{release} ({sum}), built with {used}"
     ))
 }
 
-/// Why it cannot have a version, as far as that is known without asking.
-pub(super) fn lacks(version: &Version) -> Option<String> {
-    (*version < FIRST).then(|| "etcd is such a module since 3.5.0".to_owned())
+/// Returns the reason if the module is known not to provide `version`. Does not use the network.
+pub(super) fn unavailable_reason(version: &Version) -> Option<String> {
+    (*version < FIRST).then(|| "the module exists only since etcd 3.5.0".to_owned())
 }
 
-/// The versions that Go lists, asked once.
+/// The module versions that `go list` reports. The result is cached.
 pub(super) fn installable() -> Result<Vec<Installable>, String> {
     static LISTED: OnceLock<Result<Vec<Version>, String>> = OnceLock::new();
     let versions = LISTED.get_or_init(listed).clone()?.into_iter();
@@ -98,7 +98,7 @@ pub(super) fn installable() -> Result<Vec<Installable>, String> {
     Ok(installable.collect())
 }
 
-/// Asks for Go, and for its list.
+/// Checks that Go is installed and can list the module's versions.
 pub(super) fn probe() -> Result<String, String> {
     let go = toolchain(Path::new("."))?;
     let listed = installable()?;
@@ -110,26 +110,26 @@ pub(super) fn probe() -> Result<String, String> {
     Ok(format!("{go} lists {count} releases, {first} to {last}"))
 }
 
-/// The Go that builds what lies in `dir`, as `go1.26.8`.
+/// Returns the Go toolchain version used in `dir`, such as `go1.26.8`.
 pub(super) fn toolchain(dir: &Path) -> Result<String, String> {
-    const WANTED: &str = "install Go 1.21 or newer";
-    let mut ask = go(dir);
-    ask.args(["env", "GOVERSION"]);
-    let answer = command::run_ok(&mut ask, ANSWER_WITHIN).map_err(|error| match error {
+    const ADVICE: &str = "install Go 1.21 or newer";
+    let mut query = go(dir);
+    query.args(["env", "GOVERSION"]);
+    let output = command::run_ok(&mut query, RESPONSE_TIMEOUT).map_err(|error| match error {
         CommandError::NotStarted { source, .. } if source.kind() == ErrorKind::NotFound => {
-            format!("there is no `go` in PATH: {WANTED}")
+            format!("there is no `go` in PATH: {ADVICE}")
         }
         error => error.to_string(),
     })?;
-    let stated = answer.stdout.trim();
+    let stated = output.stdout.trim();
     match number(stated) {
         Some(number) if number >= OLDEST_GO => Ok(stated.to_owned()),
-        Some(_) => Err(format!("{stated} is too old: {WANTED}")),
-        None => Err(format!("`go env GOVERSION` says {stated:?}: {WANTED}")),
+        Some(_) => Err(format!("{stated} is too old: {ADVICE}")),
+        None => Err(format!("`go env GOVERSION` printed {stated:?}: {ADVICE}")),
     }
 }
 
-/// `(1, 26)` of `go1.26.8`.
+/// Parses `go1.26.8` into `(1, 26)`.
 fn number(stated: &str) -> Option<(u32, u32)> {
     let mut parts = stated.strip_prefix("go")?.split('.');
     let major = parts.next()?.parse().ok()?;
@@ -139,11 +139,11 @@ fn number(stated: &str) -> Option<(u32, u32)> {
 }
 
 fn go(dir: &Path) -> Command {
-    alone("go", dir)
+    outside_workspace("go", dir)
 }
 
-/// A command whose Go no workspace around `dir` has a say in.
-fn alone(program: &str, dir: &Path) -> Command {
+/// Creates a command that ignores any Go workspace enclosing `dir`.
+fn outside_workspace(program: &str, dir: &Path) -> Command {
     let mut command = Command::new(program);
     command
         .current_dir(dir)
@@ -172,23 +172,24 @@ fn flags(build: &BuildMetadata) -> &'static [&'static str] {
     }
 }
 
-/// What a failed build says, without the list of downloads before it.
-fn failed(version: &Version, stderr: &str) -> Failure {
+/// Describes a failed build, omitting Go's download progress lines.
+fn build_failure(version: &Version, stderr: &str) -> SourceError {
     let go_lines = stderr
         .lines()
         .filter(|line| !line.starts_with("go: downloading "));
     let reason = tail(&go_lines.collect::<Vec<_>>().join("\n"));
     if stderr.contains("checksum mismatch") {
-        return Failure::Fatal(InstallError::ModuleMismatch {
+        return SourceError::Fatal(InstallError::ModuleMismatch {
             version: version.clone(),
             reason,
         });
     }
-    let next = match stderr.contains("GOTOOLCHAIN=local") {
-        true => ". Install that Go, or let this one fetch it: GOTOOLCHAIN=auto",
-        false => "",
+    let next = if stderr.contains("GOTOOLCHAIN=local") {
+        ". Install that Go, or let this one fetch it: GOTOOLCHAIN=auto"
+    } else {
+        ""
     };
-    Failure::Next(format!("`go build` failed{reason}{next}"))
+    SourceError::Next(format!("`go build` failed{reason}{next}"))
 }
 
 fn listed_sum<'a>(sums: &'a str, release: &str) -> Option<&'a str> {
@@ -202,15 +203,15 @@ fn listed_sum<'a>(sums: &'a str, release: &str) -> Option<&'a str> {
 }
 
 fn listed() -> Result<Vec<Version>, String> {
-    let nowhere = tempfile::tempdir().map_err(|error| error.to_string())?;
-    toolchain(nowhere.path())?;
-    let mut list = go(nowhere.path());
+    let empty_dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+    toolchain(empty_dir.path())?;
+    let mut list = go(empty_dir.path());
     list.args(["list", "-m", "-versions", MODULE]);
-    let answer = command::run_ok(&mut list, ANSWER_WITHIN).map_err(|error| error.to_string())?;
-    Ok(versions(&answer.stdout))
+    let output = command::run_ok(&mut list, RESPONSE_TIMEOUT).map_err(|error| error.to_string())?;
+    Ok(versions(&output.stdout))
 }
 
-/// The releases of a line `MODULE v3.5.0-alpha.0 v3.5.0 …`.
+/// Parses the releases from a line such as `MODULE v3.5.0-alpha.0 v3.5.0 …`.
 fn versions(line: &str) -> Vec<Version> {
     let words = line.split_whitespace().skip(1);
     let versions = words.filter_map(|word| Version::parse(word.strip_prefix('v')?).ok());
@@ -245,8 +246,8 @@ mod tests {
     #[test]
     fn a_failed_build_says_why_and_what_to_do() {
         let version = Version::new(3, 7, 4);
-        let reason = |stderr: &str| match failed(&version, stderr) {
-            Failure::Fatal(error) => format!("nothing else is tried: {error}"),
+        let reason = |stderr: &str| match build_failure(&version, stderr) {
+            SourceError::Fatal(error) => format!("nothing else is tried: {error}"),
             failure => failure.to_string(),
         };
         let compiler = reason("go: downloading a v1\n# a\nx.go:7:2: undefined: y\n");

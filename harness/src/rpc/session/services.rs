@@ -1,4 +1,4 @@
-//! Requests by etcd's services: each becomes a message, and its answer a response.
+//! Sends each kind of request to its etcd service and decodes the response.
 
 use api::codec::Bytes;
 use api::pb::etcdserverpb::downgrade_request::DowngradeAction;
@@ -12,13 +12,13 @@ use tonic::Status;
 use tonic::codegen::http::uri::PathAndQuery;
 
 use super::super::{Until, decode, encode, recorded};
-use super::{Answering, Session, password_by_name};
+use super::{ResponseFuture, Session, password_by_name};
 
-/// The package of all services but locks and elections.
+/// The protobuf package of all services except Lock and Election.
 const ETCD: &str = "etcdserverpb";
 
 impl Session {
-    pub(super) fn send<'a>(&'a self, request: &'a Request) -> Answering<'a> {
+    pub(super) fn send<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a> {
         match request {
             Request::Txn(txn) if txn.by != Service::Kv => Box::pin(self.send_lock(txn)),
             Request::Range(_)
@@ -32,7 +32,7 @@ impl Session {
             | Request::LeaseTimeToLive { .. }
             | Request::LeaseList => Box::pin(self.send_data(request)),
             Request::Auth(change) => Box::pin(self.send_auth(change)),
-            Request::Accounts(question) => Box::pin(self.ask_accounts(question)),
+            Request::Accounts(query) => Box::pin(self.query_accounts(query)),
             Request::Cluster(call) => Box::pin(self.send_cluster(call)),
             Request::Maintenance(call) => Box::pin(self.send_maintenance(call)),
             Request::Watch(_) | Request::Authenticate { .. } => {
@@ -42,19 +42,20 @@ impl Session {
         }
     }
 
-    /// Sends a request of the services for keys and leases.
+    /// Sends a KV or Lease request.
     async fn send_data(&self, request: &Request) -> Result<Response, Status> {
         let (call, message) = match *request {
             Request::Range(ref r) if r.stream => {
                 let message = encode::range(r).encode_to_vec();
                 let path = path(ETCD, "KV/RangeStream")?;
                 let parts = self.exchange(&path, message, Until::End).await?;
-                return response("KV/RangeStream", &parts);
+                return decode_response("KV/RangeStream", &parts);
             }
             Request::Range(ref r) if r.values_dropped => {
-                let mut answer: pb::RangeResponse = self.ask("KV/Range", encode::range(r)).await?;
-                answer.kvs.iter_mut().for_each(|kv| kv.value.clear());
-                return Ok(Response::Range(decode::range(answer)));
+                let mut response: pb::RangeResponse =
+                    self.call_etcd("KV/Range", encode::range(r)).await?;
+                response.kvs.iter_mut().for_each(|kv| kv.value.clear());
+                return Ok(Response::Range(decode::range(response)));
             }
             Request::Range(ref r) => ("KV/Range", encode::range(r).encode_to_vec()),
             Request::Put(ref r) => ("KV/Put", encode::put(r).encode_to_vec()),
@@ -66,14 +67,15 @@ impl Session {
             }
             Request::LeaseGrant { id, ttl } => {
                 let message = pb::LeaseGrantRequest { id, ttl };
-                let answer: pb::LeaseGrantResponse = self.ask("Lease/LeaseGrant", message).await?;
-                if !answer.error.is_empty() {
-                    return Err(Status::unknown(answer.error));
+                let response: pb::LeaseGrantResponse =
+                    self.call_etcd("Lease/LeaseGrant", message).await?;
+                if !response.error.is_empty() {
+                    return Err(Status::unknown(response.error));
                 }
                 return Ok(Response::LeaseGrant {
-                    header: decode::header(answer.header),
-                    id: answer.id,
-                    ttl: answer.ttl,
+                    header: decode::header(response.header),
+                    id: response.id,
+                    ttl: response.ttl,
                 });
             }
             Request::LeaseRevoke { id } => (
@@ -83,24 +85,26 @@ impl Session {
             Request::LeaseKeepAlive { id } => {
                 let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
                 let path = path(ETCD, "Lease/LeaseKeepAlive")?;
-                let answers = self.exchange(&path, message, Until::First).await?;
-                if answers.is_empty() {
-                    return Err(Status::unknown("the keep-alive stream ended unanswered"));
+                let responses = self.exchange(&path, message, Until::First).await?;
+                if responses.is_empty() {
+                    return Err(Status::unknown(
+                        "the keep-alive stream closed without a response",
+                    ));
                 }
-                return response("Lease/LeaseKeepAlive", &answers);
+                return decode_response("Lease/LeaseKeepAlive", &responses);
             }
             Request::LeaseTimeToLive { id } => {
                 let message = pb::LeaseTimeToLiveRequest { id, keys: true };
                 ("Lease/LeaseTimeToLive", message.encode_to_vec())
             }
             Request::LeaseList => ("Lease/LeaseLeases", Vec::new()),
-            _ => return Err(not_of(request)),
+            _ => return Err(wrong_service(request)),
         };
-        response(call, &[self.unary(ETCD, call, message).await?])
+        decode_response(call, &[self.unary(ETCD, call, message).await?])
     }
 
-    /// Makes a unary call of one of etcd's own services, such as `KV/Range`.
-    async fn ask<A: Message + Default>(
+    /// Makes a unary call to an `etcdserverpb` service, such as `KV/Range`.
+    async fn call_etcd<A: Message + Default>(
         &self,
         call: &str,
         message: impl Message,
@@ -108,36 +112,37 @@ impl Session {
         read(&self.unary(ETCD, call, message.encode_to_vec()).await?)
     }
 
-    /// All unary calls go through here as bytes: the generated clients would compile tonic once for each.
+    /// All unary calls are sent as bytes, because the generated clients would instantiate tonic's generics for each
+    /// call.
     fn unary<'a>(
         &'a self,
         package: &'a str,
         call: &'a str,
         message: Vec<u8>,
-    ) -> Answering<'a, Result<Vec<u8>, Status>> {
+    ) -> ResponseFuture<'a, Result<Vec<u8>, Status>> {
         Box::pin(async move {
             let (request, path) = (self.with_token(message), path(package, call)?);
-            let answer = self.client().await?.unary(request, path, Bytes).await?;
-            Ok(answer.into_inner())
+            let response = self.client().await?.unary(request, path, Bytes).await?;
+            Ok(response.into_inner())
         })
     }
 
-    /// Locks a name, or campaigns for it. The record has this as the transaction that the member makes of it.
+    /// Sends a Lock or Campaign request. The history records it as the transaction that the member executes for it.
     async fn send_lock(&self, txn: &TxnRequest) -> Result<Response, Status> {
         let Some(TxnOp::Put(put)) = txn.success.first() else {
-            return Err(Status::internal("a lock puts a key"));
+            return Err(Status::internal("a lock transaction must start with a put"));
         };
         let name = put.key.as_slice().rsplitn(2, |byte| *byte == b'/').last();
         let (name, lease) = (name.unwrap_or_default().to_vec(), put.lease);
         let header = if txn.by == Service::Election {
             let value = put.value.as_slice().to_vec();
             let message = v3electionpb::CampaignRequest { name, lease, value };
-            let answer = self.unary("v3electionpb", "Election/Campaign", message.encode_to_vec());
-            read::<v3electionpb::CampaignResponse>(&answer.await?)?.header
+            let response = self.unary("v3electionpb", "Election/Campaign", message.encode_to_vec());
+            read::<v3electionpb::CampaignResponse>(&response.await?)?.header
         } else {
             let message = v3lockpb::LockRequest { name, lease };
-            let answer = self.unary("v3lockpb", "Lock/Lock", message.encode_to_vec());
-            read::<v3lockpb::LockResponse>(&answer.await?)?.header
+            let response = self.unary("v3lockpb", "Lock/Lock", message.encode_to_vec());
+            read::<v3lockpb::LockResponse>(&response.await?)?.header
         };
         Ok(Response::Txn(TxnResponse {
             header: decode::header(header),
@@ -146,34 +151,39 @@ impl Session {
         }))
     }
 
-    async fn ask_accounts(&self, question: &AccountsRequest) -> Result<Response, Status> {
-        let (header, mut listed) = match question.clone() {
+    async fn query_accounts(&self, query: &AccountsRequest) -> Result<Response, Status> {
+        let (header, mut listed) = match query.clone() {
             AccountsRequest::Users => {
                 let message = pb::AuthUserListRequest {};
-                let answer: pb::AuthUserListResponse = self.ask("Auth/UserList", message).await?;
-                (answer.header, answer.users)
+                let response: pb::AuthUserListResponse =
+                    self.call_etcd("Auth/UserList", message).await?;
+                (response.header, response.users)
             }
             AccountsRequest::User { user: name } => {
                 let message = pb::AuthUserGetRequest { name };
-                let answer: pb::AuthUserGetResponse = self.ask("Auth/UserGet", message).await?;
-                (answer.header, answer.roles)
+                let response: pb::AuthUserGetResponse =
+                    self.call_etcd("Auth/UserGet", message).await?;
+                (response.header, response.roles)
             }
             AccountsRequest::Roles => {
                 let message = pb::AuthRoleListRequest {};
-                let answer: pb::AuthRoleListResponse = self.ask("Auth/RoleList", message).await?;
-                (answer.header, answer.roles)
+                let response: pb::AuthRoleListResponse =
+                    self.call_etcd("Auth/RoleList", message).await?;
+                (response.header, response.roles)
             }
             AccountsRequest::Role { role } => {
                 let message = pb::AuthRoleGetRequest { role };
-                let answer: pb::AuthRoleGetResponse = self.ask("Auth/RoleGet", message).await?;
-                let permissions = answer.perm.into_iter().map(decode::permission);
-                (answer.header, permissions.collect())
+                let response: pb::AuthRoleGetResponse =
+                    self.call_etcd("Auth/RoleGet", message).await?;
+                let permissions = response.perm.into_iter().map(decode::permission);
+                (response.header, permissions.collect())
             }
             AccountsRequest::Status => {
                 let message = pb::AuthStatusRequest {};
-                let answer: pb::AuthStatusResponse = self.ask("Auth/AuthStatus", message).await?;
-                let on = if answer.enabled { "on" } else { "off" };
-                (answer.header, vec![on.to_owned()])
+                let response: pb::AuthStatusResponse =
+                    self.call_etcd("Auth/AuthStatus", message).await?;
+                let on = if response.enabled { "on" } else { "off" };
+                (response.header, vec![on.to_owned()])
             }
         };
         listed.sort();
@@ -271,14 +281,14 @@ impl Session {
                 .encode_to_vec(),
             ),
         };
-        response(call, &[self.unary(ETCD, call, message).await?])
+        decode_response(call, &[self.unary(ETCD, call, message).await?])
     }
 
     async fn send_cluster(&self, call: &ClusterRequest) -> Result<Response, Status> {
         macro_rules! members_of {
-            ($call:literal, $message:expr, $answer:ident) => {{
-                let answer: pb::$answer = self.ask($call, $message).await?;
-                (answer.header, answer.members)
+            ($call:literal, $message:expr, $response:ident) => {{
+                let response: pb::$response = self.call_etcd($call, $message).await?;
+                (response.header, response.members)
             }};
         }
         let (header, members) = match call {
@@ -321,39 +331,42 @@ impl Session {
         Ok(match call {
             MaintenanceRequest::Status => {
                 let message = pb::StatusRequest {};
-                let answer: pb::StatusResponse = self.ask("Maintenance/Status", message).await?;
-                Response::Status(Box::new(decode::status(answer)))
+                let response: pb::StatusResponse =
+                    self.call_etcd("Maintenance/Status", message).await?;
+                Response::Status(Box::new(decode::status(response)))
             }
             MaintenanceRequest::HashKv { revision } => {
                 let message = pb::HashKvRequest {
                     revision: *revision,
                 };
-                let answer: pb::HashKvResponse = self.ask("Maintenance/HashKV", message).await?;
-                Response::HashKv(decode::hash_kv(answer))
+                let response: pb::HashKvResponse =
+                    self.call_etcd("Maintenance/HashKV", message).await?;
+                Response::HashKv(decode::hash_kv(response))
             }
             MaintenanceRequest::Hash => {
                 let message = pb::HashRequest {};
-                let answer: pb::HashResponse = self.ask("Maintenance/Hash", message).await?;
+                let response: pb::HashResponse =
+                    self.call_etcd("Maintenance/Hash", message).await?;
                 Response::HashKv(HashKvResponse {
-                    header: decode::header(answer.header),
-                    hash: answer.hash,
+                    header: decode::header(response.header),
+                    hash: response.hash,
                     ..Default::default()
                 })
             }
             MaintenanceRequest::Defragment => {
                 let message = pb::DefragmentRequest {};
-                let answer: pb::DefragmentResponse =
-                    self.ask("Maintenance/Defragment", message).await?;
+                let response: pb::DefragmentResponse =
+                    self.call_etcd("Maintenance/Defragment", message).await?;
                 Response::Defragment {
-                    header: decode::header(answer.header),
+                    header: decode::header(response.header),
                 }
             }
             MaintenanceRequest::MoveLeader { target } => {
                 let message = pb::MoveLeaderRequest { target_id: *target };
-                let answer: pb::MoveLeaderResponse =
-                    self.ask("Maintenance/MoveLeader", message).await?;
+                let response: pb::MoveLeaderResponse =
+                    self.call_etcd("Maintenance/MoveLeader", message).await?;
                 Response::MoveLeader {
-                    header: decode::header(answer.header),
+                    header: decode::header(response.header),
                 }
             }
             MaintenanceRequest::AlarmList => {
@@ -399,10 +412,11 @@ impl Session {
             action: action.into(),
             version: version.to_owned(),
         };
-        let answer: pb::DowngradeResponse = self.ask("Maintenance/Downgrade", message).await?;
+        let response: pb::DowngradeResponse =
+            self.call_etcd("Maintenance/Downgrade", message).await?;
         Ok(Response::Downgrade {
-            header: decode::header(answer.header),
-            version: answer.version,
+            header: decode::header(response.header),
+            version: response.version,
         })
     }
 
@@ -417,14 +431,14 @@ impl Session {
             member_id: member,
             alarm: kind.into(),
         };
-        let answer: pb::AlarmResponse = self.ask("Maintenance/Alarm", message).await?;
-        let alarms = answer
+        let response: pb::AlarmResponse = self.call_etcd("Maintenance/Alarm", message).await?;
+        let alarms = response
             .alarms
             .iter()
             .map(|a| format!("{:x}: {:?}", a.member_id, a.alarm()))
             .collect();
         Ok(Response::Alarms {
-            header: decode::header(answer.header),
+            header: decode::header(response.header),
             alarms,
         })
     }
@@ -435,22 +449,26 @@ fn path(package: &str, call: &str) -> Result<PathAndQuery, Status> {
         .map_err(|error| Status::internal(error.to_string()))
 }
 
-fn read<A: Message + Default>(answer: &[u8]) -> Result<A, Status> {
-    A::decode(answer).map_err(|error| Status::internal(error.to_string()))
+fn read<A: Message + Default>(response: &[u8]) -> Result<A, Status> {
+    A::decode(response).map_err(|error| Status::internal(error.to_string()))
 }
 
-fn response(call: &str, messages: &[Vec<u8>]) -> Result<Response, Status> {
-    recorded::response(call, messages)
-        .ok_or_else(|| Status::internal(format!("cannot decode the answer to {call}")))
+fn decode_response(call: &str, messages: &[Vec<u8>]) -> Result<Response, Status> {
+    recorded::decode_response(call, messages)
+        .ok_or_else(|| Status::internal(format!("cannot decode the response to {call}")))
 }
 
 fn alarm_kind(corrupt: bool) -> pb::AlarmType {
-    match corrupt {
-        true => pb::AlarmType::Corrupt,
-        false => pb::AlarmType::Nospace,
+    if corrupt {
+        pb::AlarmType::Corrupt
+    } else {
+        pb::AlarmType::Nospace
     }
 }
 
-fn not_of(request: &Request) -> Status {
-    Status::internal(format!("{} is not of this service", request.kind()))
+fn wrong_service(request: &Request) -> Status {
+    Status::internal(format!(
+        "{} does not belong to this service",
+        request.kind()
+    ))
 }

@@ -48,8 +48,10 @@ impl Draw {
 fn lease_free_ranges(profile: &Profile) -> impl Iterator<Item = (Bytes, Bytes)> {
     let digits = profile.lease_free_digits.unwrap_or(0);
     // Kubernetes attaches leases to all keys of the last prefix.
-    let events = profile.prefixes.last();
-    let events = events.filter(|_| profile.weights.kube_event > 0);
+    let events = profile
+        .prefixes
+        .last()
+        .filter(|_| profile.weights.kube_event > 0);
     let prefixes = profile.prefixes.iter().filter(move |prefix| {
         let overlaps = |events: &String| events.starts_with(*prefix) || prefix.starts_with(events);
         digits > 0 && !events.is_some_and(overlaps)

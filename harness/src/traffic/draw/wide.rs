@@ -1,4 +1,4 @@
-//! Draws requests with rarely used fields, and invalid requests.
+//! Generates requests with rarely used fields, and invalid requests.
 
 use checker::history::{
     Bytes, Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request,
@@ -16,32 +16,35 @@ const TARGETS: [SortTarget; 5] = [
     SortTarget::Mod,
     SortTarget::Value,
 ];
-/// How likely a range has a limit, each of the four bounds, and a revision of its own.
+/// Probabilities that a range has a limit, each of the four revision filters, and a past revision.
 const LIMITED: f64 = 0.5;
 const BOUNDED: f64 = 0.2;
 const PAST: f64 = 0.2;
-/// Revisions that bounds and past reads go back, at most.
-const BACK: i64 = 60;
+/// Maximum number of revisions that filters and past reads go back.
+const MAX_LOOKBACK: i64 = 60;
 
-/// Operations of a transaction that etcd takes.
+/// etcd's limit on the operations in a transaction.
 const OPERATIONS_MAX: usize = 128;
-/// Seconds that a lease may be granted for.
+/// etcd's maximum lease TTL, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 
 impl Draw {
-    /// A range of a prefix in some order, with some of a limit, bounds by revision, and a past revision.
+    /// A prefix range with a random sort order, and possibly a limit, revision filters and a past revision.
     pub(super) fn ordered(&mut self) -> RangeRequest {
         let limit = self.profile.range_limit;
-        let mut some = |likely| match self.rng.random_bool(likely) {
-            true => (self.seen_revision - self.rng.random_range(0..BACK)).max(1),
-            false => 0,
+        let mut some = |likely| {
+            if self.rng.random_bool(likely) {
+                (self.seen_revision - self.rng.random_range(0..MAX_LOOKBACK)).max(1)
+            } else {
+                0
+            }
         };
         let (min_mod_revision, max_mod_revision) = (some(BOUNDED), some(BOUNDED));
         let (min_create_revision, max_create_revision) = (some(BOUNDED), some(BOUNDED));
         let revision = some(PAST);
         let limit = if some(LIMITED) > 0 { limit } else { 0 };
         let sort_order = ORDERS[self.rng.random_range(0..ORDERS.len())];
-        // Without an order etcd takes the first keys, and sorts only these.
+        // Without a sort order, etcd applies the limit first and sorts only the remaining keys.
         let targets = match sort_order {
             SortOrder::None => 1,
             _ => TARGETS.len(),
@@ -60,29 +63,31 @@ impl Draw {
         }
     }
 
-    /// A put that leaves the value or the lease as it is; where there is no key it is refused.
-    pub(super) fn put_of_half(&mut self) -> PutRequest {
+    /// A put with `ignore_value` or `ignore_lease`. etcd rejects it if the key does not exist.
+    pub(super) fn partial_put(&mut self) -> PutRequest {
         let put = self.put(0);
-        match self.rng.random_bool(0.5) {
-            true => PutRequest {
+        if self.rng.random_bool(0.5) {
+            PutRequest {
                 value: Bytes::default(),
                 ignore_value: true,
                 ..put
-            },
-            false => PutRequest {
+            }
+        } else {
+            PutRequest {
                 ignore_lease: true,
                 ..put
-            },
+            }
         }
     }
 
-    /// A guard on all keys of a prefix.
-    pub(super) fn guard_of_all(&mut self, prefix: &str) -> Compare {
+    /// A comparison over all keys of a prefix.
+    pub(super) fn prefix_guard(&mut self, prefix: &str) -> Compare {
         let key = Bytes::from(prefix);
         let range_end = key.prefix_end();
-        let result = match self.rng.random_bool(0.5) {
-            true => CompareResult::Greater,
-            false => CompareResult::Less,
+        let result = if self.rng.random_bool(0.5) {
+            CompareResult::Greater
+        } else {
+            CompareResult::Less
         };
         Compare {
             key,
@@ -92,10 +97,10 @@ impl Draw {
         }
     }
 
-    /// A request that etcd has to refuse, whatever it holds.
+    /// A request that etcd must reject in any state.
     pub(super) fn wrong(&mut self) -> Request {
-        let nobodys = i64::MAX - i64::from(self.client);
-        let far = self.seen_revision + 1_000_000_000;
+        let unused_lease = i64::MAX - i64::from(self.client);
+        let future_revision = self.seen_revision + 1_000_000_000;
         let put = self.put(0);
         let read = RangeRequest {
             key: put.key.clone(),
@@ -108,7 +113,7 @@ impl Draw {
         match self.rng.random_range(0..16) {
             0 => range(RangeRequest::default()),
             1 => range(RangeRequest {
-                revision: far,
+                revision: future_revision,
                 ..read
             }),
             2 => Request::Put(PutRequest {
@@ -121,11 +126,11 @@ impl Draw {
             }),
             4 => Request::Put(PutRequest {
                 ignore_lease: true,
-                lease: nobodys,
+                lease: unused_lease,
                 ..put
             }),
             5 => Request::Put(PutRequest {
-                lease: nobodys,
+                lease: unused_lease,
                 ..put
             }),
             6 => Request::Delete(DeleteRequest::default()),
@@ -138,7 +143,7 @@ impl Draw {
                 ..Default::default()
             }),
             9 => Request::Txn(txn_of(TxnOp::Range(RangeRequest {
-                revision: far,
+                revision: future_revision,
                 ..read
             }))),
             10 | 11 => self.written_twice(delete, TxnOp::Put(put)),
@@ -157,22 +162,23 @@ impl Draw {
                 ..Default::default()
             }),
             14 => Request::Compact {
-                revision: far,
+                revision: future_revision,
                 physical: false,
             },
             _ => Request::LeaseGrant {
-                id: nobodys,
+                id: unused_lease,
                 ttl: TTL_MAX + 1,
             },
         }
     }
 
-    /// Two writes of one key, at least one of them in a transaction within.
+    /// A transaction that writes one key twice, at least once in a nested transaction.
     fn written_twice(&mut self, delete: TxnOp, put: TxnOp) -> Request {
-        let within = |ops, otherwise| {
-            let (success, failure) = match otherwise {
-                true => (Vec::new(), ops),
-                false => (ops, Vec::new()),
+        let nested = |ops, in_failure_branch| {
+            let (success, failure) = if in_failure_branch {
+                (Vec::new(), ops)
+            } else {
+                (ops, Vec::new())
             };
             TxnOp::Txn(TxnRequest {
                 success,
@@ -180,14 +186,14 @@ impl Draw {
                 ..Default::default()
             })
         };
-        let otherwise = self.rng.random_bool(0.5);
+        let in_failure_branch = self.rng.random_bool(0.5);
         let success = match self.rng.random_range(0..3) {
-            0 => vec![delete, within(vec![put], otherwise)],
+            0 => vec![delete, nested(vec![put], in_failure_branch)],
             1 => vec![
-                within(vec![put.clone()], false),
-                within(vec![put], otherwise),
+                nested(vec![put.clone()], false),
+                nested(vec![put], in_failure_branch),
             ],
-            _ => vec![within(vec![put.clone(), put], otherwise)],
+            _ => vec![nested(vec![put.clone(), put], in_failure_branch)],
         };
         Request::Txn(TxnRequest {
             success,
