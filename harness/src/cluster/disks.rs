@@ -1,7 +1,7 @@
-//! Members' data on disks that lose power and fail.
+//! Puts members' data on simulated disks that can lose power and fail.
 //!
-//! A disk is mounted over its own data directory, in the mount namespace that members are started
-//! in: they see the mount there, and everybody else the plain files below, whole at any time.
+//! A disk is mounted over the member's data directory, in the mount namespace in which members run. Only members see
+//! the mount. Other processes see the underlying files, which are always complete.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,12 +15,12 @@ use failpoints::process::SignalError;
 use scenarios::plan::DiskFault;
 use tokio::sync::Mutex;
 
-use super::ends::Failing;
+use super::ends::InjectedDiskFault;
 use super::processes::make_private;
 use super::{Cluster, find_mut};
 
-/// How long a killed member may take to end once its disk has lost power.
-const END_LIMIT: Duration = Duration::from_secs(20);
+/// How long a killed member may take to exit after its disk has lost power.
+const EXIT_LIMIT: Duration = Duration::from_secs(20);
 
 /// A store that writes less than this and never syncs keeps no data on its disk, at most a pid file.
 const USED_FROM_BYTES: u64 = 512;
@@ -48,9 +48,9 @@ impl Disks {
         self.server.namespace()
     }
 
-    /// Puts a disk below a member's data directory.
+    /// Mounts a simulated disk on a member's data directory.
     pub(super) async fn mount(&self, member: &str, data: &Path) -> anyhow::Result<()> {
-        // etcd wants its data directory to be nobody else's business.
+        // etcd expects its data directory to have mode 0700.
         make_private(data)?;
         let disk = self.server.mount(member, data, data, self.options).await?;
         self.mounted.lock().await.insert(member.to_owned(), disk);
@@ -63,7 +63,7 @@ impl Disks {
         disk.ok_or_else(|| anyhow!("{member} has no disk"))
     }
 
-    /// Takes every fault back and makes everything durable.
+    /// Clears every fault and makes all writes durable.
     pub(super) async fn heal(&self) -> anyhow::Result<()> {
         let mounted: Vec<Disk> = self.mounted.lock().await.values().cloned().collect();
         for disk in mounted {
@@ -119,8 +119,8 @@ impl Cluster {
         Ok(false)
     }
 
-    /// Takes the power from members at the same time: all their disks are frozen, all are killed,
-    /// and then what was not synced is lost. Gives what each lost.
+    /// Cuts the power to these members at once: freezes their disks, kills them, and then discards unsynced data.
+    /// Returns what each member lost.
     pub async fn power_loss(
         &self,
         names: &[String],
@@ -137,7 +137,7 @@ impl Cluster {
         }
         let mut ends = Vec::new();
         for name in names {
-            // One that does not run loses what it left un-synced all the same.
+            // A member that is not running still loses its unsynced data.
             let Ok(handle) = self.plan_end(name, How::Killed, "power_loss").await else {
                 continue;
             };
@@ -153,21 +153,20 @@ impl Cluster {
             lost.push((name.clone(), lost_here));
         }
         for (name, handle) in ends {
-            let end = tokio::time::timeout(END_LIMIT, handle.exit()).await;
-            end.with_context(|| format!("{name} did not end after its disk had lost power"))?;
+            let end = tokio::time::timeout(EXIT_LIMIT, handle.exit()).await;
+            end.with_context(|| format!("{name} did not exit after its disk had lost power"))?;
         }
         Ok(lost)
     }
 
-    /// Makes a member's disk fail as the fault says. Once it has, the member may end by itself: that is what an
-    /// error of its disk is for.
+    /// Injects a fault into a member's disk. Once the fault has been triggered, an exit of the member is expected.
     pub async fn arm_disk(&self, name: &str, fault: &DiskFault) -> anyhow::Result<RuleId> {
         let disk = self.disks()?.of(name).await?;
         let mut members = self.inner.members.lock().await;
         let member = find_mut(&mut members, name)?;
-        let doings = member.running.as_ref().map(|running| &running.doings);
-        let _injecting = match doings {
-            Some(doings) => Some(doings.injecting().await),
+        let injected = member.running.as_ref().map(|running| &running.injected);
+        let _injecting = match injected {
+            Some(injected) => Some(injected.injecting().await),
             None => None,
         };
         let rule = disk.arm(fault.rule.clone()).await?;
@@ -180,47 +179,46 @@ impl Cluster {
             Effect::BitFlip { .. } => How::Damaged,
             Effect::Eio { .. } | Effect::Enospc { .. } => How::Failed,
         };
-        let failing = Arc::new(Failing {
+        let failing = Arc::new(InjectedDiskFault {
             how,
             by: fault.fault.clone(),
             disk,
             rule,
-            over: OnceLock::new(),
+            final_hits: OnceLock::new(),
         });
-        if let Some(doings) = doings {
-            doings.disk(failing.clone());
+        if let Some(injected) = injected {
+            injected.disk(failing.clone());
         }
         member.failing.push(failing);
         Ok(rule)
     }
 
-    /// Takes a fault of a disk back. Gives how many operations it acted on; none where it was taken
-    /// back before.
+    /// Clears a disk fault. Returns the number of operations it affected, or `None` if it was already cleared.
     pub async fn clear_disk(&self, name: &str, rule: RuleId) -> anyhow::Result<Option<u64>> {
-        self.note_failing(|member, failing| member == name && failing.rule == rule)
+        self.save_disk_fault_hits(|member, failing| member == name && failing.rule == rule)
             .await;
         Ok(self.disks()?.of(name).await?.clear(rule).await?)
     }
 
-    /// Keeps what faults that are taken back have acted on.
-    async fn note_failing(&self, which: impl Fn(&str, &Failing) -> bool) {
+    /// Saves when the matching faults were triggered, before they are cleared.
+    async fn save_disk_fault_hits(&self, which: impl Fn(&str, &InjectedDiskFault) -> bool) {
         for (name, member) in &*self.inner.members.lock().await {
-            for failing in member.failing.iter().filter(|one| which(name, one)) {
-                failing.is_over().await;
+            for failing in member.failing.iter().filter(|fault| which(name, fault)) {
+                failing.mark_cleared().await;
             }
         }
     }
 
-    /// How many operations a fault of a disk acted on so far.
+    /// The number of operations that a disk fault has affected so far.
     pub async fn disk_hits(&self, name: &str, rule: RuleId) -> anyhow::Result<u64> {
         let hits = self.disks()?.of(name).await?.hits(rule).await?;
         Ok(hits.unwrap_or(0))
     }
 
-    /// Takes every fault of every disk back, and makes everything durable.
+    /// Clears all disk faults and makes all writes durable.
     pub async fn heal_disks(&self) -> anyhow::Result<()> {
         if let Some(disks) = &self.inner.disks {
-            self.note_failing(|_, _| true).await;
+            self.save_disk_fault_hits(|_, _| true).await;
             disks.heal().await?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Ends of members' processes: what the plan did that can end one, and which end is its doing.
+//! Tracks the faults injected into a member's process, to decide whether they explain its exit.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,47 +15,48 @@ use tokio::sync::{Mutex as AsyncMutex, watch};
 use super::{exhaustion, logs};
 use crate::recorder::Recorder;
 
-/// How long a process may take to end that was killed, and one that cannot read or write its files.
-const DIES_WITHIN: Duration = Duration::from_secs(5);
-const GIVES_UP_WITHIN: Duration = Duration::from_secs(3);
+/// How long a process may take to exit after it was killed, and after an I/O error.
+const KILL_EXIT_LIMIT: Duration = Duration::from_secs(5);
+const ERROR_EXIT_LIMIT: Duration = Duration::from_secs(3);
 
-/// Lines kept of the end of its log.
+/// Number of lines kept from the end of a process's log.
 const LAST_LINES: usize = 10;
 
-/// How an armed fault can end a process, if it can.
+/// How an armed fault can terminate a process, if it can.
 pub(super) fn how(act: &Act) -> Option<How> {
-    match act.kills() {
-        true => Some(How::Killed),
-        false => act.can_end().then_some(How::Failed),
+    if act.kills() {
+        Some(How::Killed)
+    } else {
+        act.can_end().then_some(How::Failed)
     }
 }
 
-/// Everything that the plan does to one process and that can end it. Nothing is taken off it: what has acted has
-/// acted, whatever is healed later.
-pub(super) struct Doings {
+/// The injected faults that can terminate one process. Entries are never removed, because healing does not undo a
+/// fault that was already triggered.
+pub(super) struct InjectedFaults {
     pub(super) pid: u32,
     pub(super) started: Instant,
     recorder: Recorder,
-    list: Mutex<Vec<Doing>>,
+    list: Mutex<Vec<Injection>>,
     injecting: AsyncMutex<()>,
     has_armed_fault: AtomicBool,
-    /// The process's end, once it is written down.
+    /// The process's exit event, once it is recorded.
     end: watch::Sender<Option<ProcessEvent>>,
 }
 
-enum Doing {
+enum Injection {
     Done(Cause),
-    /// By a tracer, who knows whether it has acted.
+    /// A fault armed through a tracer, which knows whether it has been triggered.
     Armed {
         how: How,
         by: String,
         id: ArmId,
         tracer: Arc<Tracer>,
     },
-    Disk(Arc<Failing>),
+    Disk(Arc<InjectedDiskFault>),
 }
 
-impl Doings {
+impl InjectedFaults {
     pub(super) fn new(pid: u32, started: Instant, recorder: Recorder) -> Self {
         Self {
             pid,
@@ -68,26 +69,26 @@ impl Doings {
         }
     }
 
-    fn list(&self) -> MutexGuard<'_, Vec<Doing>> {
+    fn list(&self) -> MutexGuard<'_, Vec<Injection>> {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something is done to it now.
-    pub(super) fn done(&self, how: How, by: &str) {
+    /// Records a fault that takes effect now.
+    pub(super) fn record(&self, how: How, by: &str) {
         let at = self.recorder.clock().now();
         let by = by.to_owned();
-        self.list().push(Doing::Done(Cause { at, how, by }));
+        self.list().push(Injection::Done(Cause { at, how, by }));
     }
 
-    /// To be held from before a fault is armed until it is listed here. It may end the process before the helper
-    /// that arms it has answered, and that end must not be taken for a crash.
+    /// Hold this guard from before a fault is armed until it is added to this list. The fault may terminate the
+    /// process before the arming helper responds, and that exit must not be mistaken for a crash.
     pub(super) async fn injecting(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.injecting.lock().await
     }
 
     pub(super) fn armed(&self, how: How, by: &str, id: ArmId, tracer: &Arc<Tracer>) {
         let (by, tracer) = (by.to_owned(), tracer.clone());
-        self.list().push(Doing::Armed {
+        self.list().push(Injection::Armed {
             how,
             by,
             id,
@@ -110,20 +111,20 @@ impl Doings {
         causes.iter().any(|cause| cause.how == How::Failed)
     }
 
-    pub(super) fn disk(&self, failing: Arc<Failing>) {
-        self.list().push(Doing::Disk(failing));
+    pub(super) fn disk(&self, failing: Arc<InjectedDiskFault>) {
+        self.list().push(Injection::Disk(failing));
     }
 
-    /// What has acted on it so far, in the order of time.
+    /// The faults triggered so far, in chronological order.
     async fn causes(&self) -> Vec<Cause> {
         drop(self.injecting().await);
         let clock = self.recorder.clock();
         let mut causes = Vec::new();
         let mut disks = Vec::new();
-        for doing in &*self.list() {
-            match doing {
-                Doing::Done(cause) => causes.push(cause.clone()),
-                Doing::Armed {
+        for injection in &*self.list() {
+            match injection {
+                Injection::Done(cause) => causes.push(cause.clone()),
+                Injection::Armed {
                     how,
                     by,
                     id,
@@ -133,7 +134,7 @@ impl Doings {
                     how: *how,
                     by: by.clone(),
                 })),
-                Doing::Disk(failing) => disks.push(failing.clone()),
+                Injection::Disk(failing) => disks.push(failing.clone()),
             }
         }
         for failing in disks {
@@ -148,18 +149,20 @@ impl Doings {
         causes
     }
 
-    /// Waits for the end of a process that has been dealt what it should not survive. Says whether it runs on.
+    /// Whether the process keeps running. If a fatal fault is pending, first waits for it to take effect.
     pub(super) async fn runs_on(&self, process: &Handle) -> bool {
         let causes = match process.exited() {
             Some(_) => return false,
             None => self.causes().await,
         };
-        let dealt = |how| causes.iter().any(|cause| cause.how == how);
-        let limit = match dealt(How::Killed) {
-            true => DIES_WITHIN,
-            false if dealt(How::Failed) => GIVES_UP_WITHIN,
-            // It finds that as it starts, or goes on.
-            false if dealt(How::Damaged) => GIVES_UP_WITHIN.saturating_sub(self.started.elapsed()),
+        let has_cause = |how| causes.iter().any(|cause| cause.how == how);
+        let limit = match has_cause(How::Killed) {
+            true => KILL_EXIT_LIMIT,
+            false if has_cause(How::Failed) => ERROR_EXIT_LIMIT,
+            // A member either detects corruption at startup or keeps running.
+            false if has_cause(How::Damaged) => {
+                ERROR_EXIT_LIMIT.saturating_sub(self.started.elapsed())
+            }
             false => return true,
         };
         tokio::time::timeout(limit, process.exit()).await.is_err()
@@ -176,7 +179,7 @@ impl Doings {
         let status = process.exit().await;
         let at = self.recorder.clock().now();
         if tracers.forget(&process).await {
-            self.done(How::Stopped, "the end of its tracer");
+            self.record(How::Stopped, "the end of its tracer");
         }
         let mut end = ProcessEvent {
             at,
@@ -193,7 +196,7 @@ impl Doings {
         let signalled = |cause: &Cause| matches!(cause.how, How::Killed | How::Stopped);
         let (path, from) = log;
         if !end.excuse().is_some_and(signalled) {
-            end.last_lines = logs::last_words(&path, from, LAST_LINES);
+            end.last_lines = logs::final_lines(&path, from, LAST_LINES);
         }
         end.planned = end.excuse().is_some();
         if end.may_be_machine_problem()
@@ -214,60 +217,59 @@ impl Doings {
         let _ = self.recorder.observe(ObservationRecord::Process(end)).await;
     }
 
-    /// How the process ended, where it has.
+    /// The exit event, if the process has exited.
     pub(super) async fn end(&self, process: &Handle) -> Option<ProcessEvent> {
         process.exited()?;
-        let mut end = self.end.subscribe();
-        let end = end.wait_for(Option::is_some).await.ok()?;
+        let end = self.end.subscribe().wait_for(Option::is_some).await.ok()?;
         end.clone()
     }
 
-    /// When it ended, as far as that is known.
+    /// The time of the exit, if known.
     pub(super) fn ended_at(&self) -> Option<u64> {
         self.end.borrow().as_ref().map(|end| end.at)
     }
 }
 
-/// A fault of a member's disk, in force or not.
-pub(super) struct Failing {
+/// A fault injected into a member's disk, whether active or cleared.
+pub(super) struct InjectedDiskFault {
     pub(super) how: How,
     pub(super) by: String,
     pub(super) disk: Disk,
     pub(super) rule: RuleId,
-    /// When it had acted first, and last, by the time it was taken back.
-    pub(super) over: OnceLock<Option<(Instant, Instant)>>,
+    /// When it was first and last triggered. Set when the fault is cleared.
+    pub(super) final_hits: OnceLock<Option<(Instant, Instant)>>,
 }
 
-impl Failing {
-    /// When it acted first on a process that was started then. What was read wrongly once may have been written
-    /// down: that acts on every later process, too.
+impl InjectedDiskFault {
+    /// When it first affected a process that started at `started`. Corrupt data that was read once may have been
+    /// written back, so it also affects every later process.
     async fn acted_on(&self, started: Instant) -> Option<Instant> {
         let (first, last) = self.acted().await?;
         (self.how == How::Damaged || last >= started).then_some(first.max(started))
     }
 
     pub(super) async fn acted(&self) -> Option<(Instant, Instant)> {
-        if let Some(over) = self.over.get() {
-            return *over;
+        if let Some(final_hits) = self.final_hits.get() {
+            return *final_hits;
         }
         let now = Instant::now();
         let before = |ago| now.checked_sub(ago).unwrap_or(now);
         match self.disk.acted(self.rule).await {
             Ok(acted) => acted.map(|(first, last)| (before(first), before(last))),
-            // Without its server the disk fails in everything.
+            // Without its server, every operation on the disk fails.
             Err(_) => Some((now, now)),
         }
     }
 
-    /// It is about to be taken back.
-    pub(super) async fn is_over(&self) {
+    /// Saves the trigger times. Called just before the fault is cleared.
+    pub(super) async fn mark_cleared(&self) {
         let acted = self.acted().await;
-        let _ = self.over.set(acted);
+        let _ = self.final_hits.set(acted);
     }
 
-    /// Whether it can still act on a process that is started now.
+    /// Whether it can still affect a process that starts now.
     pub(super) fn lasts(&self) -> bool {
-        match self.over.get() {
+        match self.final_hits.get() {
             None => true,
             Some(acted) => self.how == How::Damaged && acted.is_some(),
         }
@@ -283,14 +285,14 @@ mod tests {
     async fn an_end_is_explained_by_a_fault_that_was_still_being_armed() {
         let dir = tempfile::tempdir().unwrap();
         let (recorder, _writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
-        let doings = Doings::new(1, Instant::now(), recorder);
-        let injecting = doings.injecting().await;
+        let injected = InjectedFaults::new(1, Instant::now(), recorder);
+        let injecting = injected.injecting().await;
         let arm = async {
             tokio::task::yield_now().await;
-            doings.done(How::Killed, "torn record");
+            injected.record(How::Killed, "torn record");
             drop(injecting);
         };
-        let (causes, ()) = tokio::join!(biased; doings.causes(), arm);
+        let (causes, ()) = tokio::join!(biased; injected.causes(), arm);
         assert_eq!(
             Vec::from_iter(causes.iter().map(|cause| cause.by.as_str())),
             ["torn record"]

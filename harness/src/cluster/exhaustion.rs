@@ -37,11 +37,11 @@ impl Cluster {
         for (name, member) in &*self.inner.members.lock().await {
             if let Some(running) = member.running.as_ref().filter(|_| member.is_running()) {
                 let log = (member.log(), running.log_from);
-                processes.push((name.clone(), log, running.doings.clone()));
+                processes.push((name.clone(), log, running.injected.clone()));
             }
         }
-        for (member, (log, from), doings) in processes {
-            if doings.had_injected_errors().await {
+        for (member, (log, from), injected) in processes {
+            if injected.had_injected_errors().await {
                 continue;
             }
             if let Some((problem, evidence)) = find_problem(&log, from) {
@@ -49,7 +49,7 @@ impl Cluster {
                 let exhausted = ObservationRecord::Exhausted(Exhaustion {
                     at: recorder.clock().now(),
                     member,
-                    pid: doings.pid,
+                    pid: injected.pid,
                     problem,
                     evidence,
                 });

@@ -1,4 +1,4 @@
-//! Links between members, and between clients and members, broken and healed by their proxies.
+//! Injects and heals faults on peer and client links.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,16 +8,16 @@ use failpoints::network::{CLIENTS, Effect, Imposed, Link, LinkStats, PeerProxies
 use super::member::Member;
 use super::{Cluster, find_mut};
 
-/// An effect on links that a step has put in force.
-pub(super) struct Broken {
-    /// Whom the step named: a heal of any of them takes it back.
+/// An active fault that a step has put on some links.
+pub(super) struct LinkFault {
+    /// The step's target members. Healing any of them removes the fault.
     subjects: Vec<String>,
     links: BTreeSet<Link>,
     severed: bool,
     imposed: Option<Imposed>,
-    /// Those whose packets are dropped.
+    /// The links whose packets are dropped between network namespaces.
     dropped: BTreeSet<Link>,
-    /// What had been counted by then.
+    /// The links' counters when the fault began.
     before: BTreeMap<Link, LinkStats>,
 }
 
@@ -29,13 +29,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Resets the connections that these links have now.
+    /// Resets the current connections on these links.
     pub async fn drop_connections(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
         self.proxies()?.drop_connections(links).await?;
         Ok(())
     }
 
-    /// Puts an effect on links, until one of the subjects is healed.
+    /// Applies a fault to links until one of `subjects` is healed.
     pub async fn break_links(
         &self,
         subjects: &[String],
@@ -45,7 +45,7 @@ impl Cluster {
         let dropped: BTreeSet<Link> = match &self.inner.namespaces {
             Some(_) => links
                 .iter()
-                .filter(|link| is_of_members(link))
+                .filter(|link| is_peer_link(link))
                 .cloned()
                 .collect(),
             None => BTreeSet::new(),
@@ -58,11 +58,12 @@ impl Cluster {
         if let (Some(namespaces), false) = (&self.inner.namespaces, dropped.is_empty()) {
             namespaces.cut(&dropped).await?;
         }
-        let imposed = match proxied.is_empty() {
-            true => None,
-            false => Some(self.proxies()?.impose(effect, proxied).await?),
+        let imposed = if proxied.is_empty() {
+            None
+        } else {
+            Some(self.proxies()?.impose(effect, proxied).await?)
         };
-        self.broken_links()?.push(Broken {
+        self.broken_links()?.push(LinkFault {
             subjects: subjects.to_vec(),
             links,
             severed: !matches!(effect, Effect::Slow(_)),
@@ -73,8 +74,7 @@ impl Cluster {
         self.mark_cut().await
     }
 
-    /// Undoes what [`Cluster::cut`] and [`Cluster::break_links`] did to a member, and says what
-    /// came of it.
+    /// Undoes [`Cluster::cut`] and [`Cluster::break_links`] for a member, and describes the effect that they had.
     pub async fn heal_network(&self, name: &str) -> anyhow::Result<String> {
         let stats = || match &self.inner.proxies {
             Some(proxies) => proxies.stats(),
@@ -86,7 +86,8 @@ impl Cluster {
         find_mut(&mut *self.inner.members.lock().await, name)?.cut = false;
         let healed: Vec<_> = {
             let mut broken = self.broken_links()?;
-            let named = |broken: &mut Broken| broken.subjects.iter().any(|one| one == name);
+            let named =
+                |broken: &mut LinkFault| broken.subjects.iter().any(|subject| subject == name);
             broken.extract_if(.., named).collect()
         };
         let mut details = Vec::new();
@@ -108,7 +109,7 @@ impl Cluster {
         Ok(details.join("; "))
     }
 
-    /// Fails if two members at the ends of one of these links have served, and did so without their peer proxies.
+    /// Fails if the members at both ends of one of these links have served requests without using their peer proxies.
     /// With `needs_dialler`, connections count only if the proxy knows which member dialled them.
     pub(crate) async fn check_links_are_used(
         &self,
@@ -120,7 +121,7 @@ impl Cluster {
             return Ok(());
         }
         let mut used = self.proxies()?.stats();
-        used.retain(|link, stats| is_of_members(link) && stats.bytes > 0);
+        used.retain(|link, stats| is_peer_link(link) && stats.bytes > 0);
         // Followers need not talk to each other, so any traffic of a member shows that it uses the proxies.
         let has_traffic = |member: &String, is_identified: bool| {
             used.keys().any(|link| {
@@ -128,7 +129,7 @@ impl Cluster {
                 ends.contains(&Some(member)) && ends.iter().all(Option::is_some) == is_identified
             })
         };
-        let served = self.those(|member| member.has_served).await;
+        let served = self.names_where(|member| member.has_served).await;
         for link in links {
             let ends = || link.from.iter().chain(&link.to);
             if !ends().all(|end| served.contains(end)) {
@@ -156,7 +157,7 @@ impl Cluster {
     /// Whether a link has a fault, or a member is paused.
     pub(super) async fn has_unreachable_member(&self) -> anyhow::Result<bool> {
         let is_unreachable = |member: &Member| member.is_present() && (member.cut || member.paused);
-        Ok(!self.those(is_unreachable).await.is_empty() || !self.broken_links()?.is_empty())
+        Ok(!self.names_where(is_unreachable).await.is_empty() || !self.broken_links()?.is_empty())
     }
 
     fn proxies(&self) -> anyhow::Result<&PeerProxies> {
@@ -165,13 +166,12 @@ impl Cluster {
         })
     }
 
-    fn broken_links(&self) -> anyhow::Result<std::sync::MutexGuard<'_, Vec<Broken>>> {
+    fn broken_links(&self) -> anyhow::Result<std::sync::MutexGuard<'_, Vec<LinkFault>>> {
         let broken = self.inner.broken_links.lock();
         broken.map_err(|_| anyhow!("the list of broken links is poisoned"))
     }
 
-    /// Marks the members that broken links leave without a majority that hears them and that they
-    /// hear.
+    /// Marks the members that can no longer exchange messages with a majority in both directions.
     async fn mark_cut(&self) -> anyhow::Result<()> {
         let severed: BTreeSet<Link> = {
             let broken = self.broken_links()?;
@@ -193,7 +193,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Undoes every cut and every other effect on links.
+    /// Heals all link faults.
     pub async fn heal_all_links(&self) -> anyhow::Result<()> {
         if let Some(proxies) = &self.inner.proxies {
             proxies.heal_all();
@@ -210,14 +210,14 @@ impl Cluster {
     }
 }
 
-/// Whether neither end is clients.
-fn is_of_members(link: &Link) -> bool {
+/// Whether the link is between two members.
+fn is_peer_link(link: &Link) -> bool {
     [&link.from, &link.to]
         .iter()
         .all(|end| end.as_deref() != Some(CLIENTS))
 }
 
-/// What an effect did to a link, in words; none if nothing.
+/// Describes a fault's effect on a link. Returns `None` if it had none.
 fn outcome_of(link: &Link, before: LinkStats, now: LinkStats) -> Option<String> {
     let counts = [
         ("bytes passed", now.bytes - before.bytes),
@@ -227,8 +227,9 @@ fn outcome_of(link: &Link, before: LinkStats, now: LinkStats) -> Option<String> 
         ("connections reset", now.reset - before.reset),
         ("dials refused", now.refused - before.refused),
     ];
-    let counts = counts.iter().filter(|(_, count)| *count > 0);
     let counts: Vec<_> = counts
+        .iter()
+        .filter(|(_, count)| *count > 0)
         .map(|(what, count)| format!("{count} {what}"))
         .collect();
     (!counts.is_empty()).then(|| format!("{link}: {}", counts.join(", ")))

@@ -161,7 +161,7 @@ fn zone_of(local: u64, start: u64) -> i64 {
 
 /// At most `max` lines from the end of a process's log, which starts at `from`. They start at the last fatal line, if
 /// there is one, and include no usage text.
-pub(super) fn last_words(path: &Path, from: u64, max: usize) -> Vec<String> {
+pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
     let read = || -> std::io::Result<Vec<String>> {
         let mut log = File::open(path)?;
         log.seek(SeekFrom::Start(from))?;
@@ -206,7 +206,7 @@ pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
 
 /// Returns the error message if the process whose log starts at `from` exited because of one of `flags`. etcd prints
 /// it either first, or last through its logger.
-pub(super) fn refused_flag(path: &Path, from: u64, flags: &[String]) -> Option<String> {
+pub(super) fn rejected_flag(path: &Path, from: u64, flags: &[String]) -> Option<String> {
     let mut log = File::open(path).ok()?;
     log.seek(SeekFrom::Start(from)).ok()?;
     let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
@@ -272,7 +272,7 @@ mod tests {
             .unwrap();
         let rejected = |from, flags: &[&str]| {
             let flags: Vec<_> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-            refused_flag(log.path(), from, &flags)
+            rejected_flag(log.path(), from, &flags)
         };
         let refusal = "flag provided but not defined: -foo";
         assert_eq!(
@@ -330,7 +330,7 @@ mod tests {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         log.write_all(b"no licence file\nUsage:\n  etcd\n\n  etcd gateway\n")
             .unwrap();
-        assert_eq!(last_words(log.path(), 0, 2), ["no licence file"]);
+        assert_eq!(final_lines(log.path(), 0, 2), ["no licence file"]);
     }
 
     #[test]
@@ -339,10 +339,10 @@ mod tests {
         let panic = "panic: runtime error: index out of range\n\ngoroutine 1 [running]:\n";
         let text = format!("panic: of before\nfine\n{{\"level\":\"panic\"}}\n{panic}a\nb\nc\nd\n");
         log.write_all(text.as_bytes()).unwrap();
-        let words = last_words(log.path(), 17, 4);
+        let words = final_lines(log.path(), 17, 4);
         assert_eq!(words[0], r#"{"level":"panic"}"#);
         assert_eq!(words[1], "panic: runtime error: index out of range");
         assert_eq!(words.len(), 4);
-        assert_eq!(last_words(log.path(), text.len() as u64 - 4, 1), ["d"]);
+        assert_eq!(final_lines(log.path(), text.len() as u64 - 4, 1), ["d"]);
     }
 }

@@ -12,16 +12,16 @@ use failpoints::ports::PortLease;
 use failpoints::process::{ExitStatus, Process};
 
 use super::Program;
-use super::ends::{Doings, Failing};
+use super::ends::{InjectedDiskFault, InjectedFaults};
 
-/// Where a member is in its life.
+/// A member's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// Its process runs, or is paused.
+    /// Its process is running or paused.
     Up,
     /// Its process was stopped by the plan.
     Down,
-    /// It has left the cluster for good.
+    /// It has permanently left the cluster.
     Removed,
 }
 
@@ -29,40 +29,40 @@ pub(super) struct Member {
     pub(super) client: PortLease,
     pub(super) peer: PortLease,
     pub(super) proxy: Option<PortLease>,
-    /// Where clients dial, if not the member itself.
-    pub(super) door: Option<PortLease>,
+    /// The port of its client proxy, if it has one.
+    pub(super) client_proxy: Option<PortLease>,
     pub(super) address: Ipv4Addr,
-    /// Its network namespace; ours if none.
+    /// Its network namespace. `None` means the harness's own.
     pub(super) namespace: Option<PathBuf>,
     pub(super) dir: PathBuf,
-    /// Where it serves its failpoints.
+    /// The port of its gofail HTTP endpoint.
     pub(super) gofail: Option<PortLease>,
-    /// What it runs from its next start on.
+    /// The program for its next start.
     pub(super) program: Program,
     pub(super) id: u64,
     pub(super) learner: bool,
     pub(super) life: Life,
     pub(super) paused: bool,
     pub(super) cut: bool,
-    /// Without a majority, by broken links that are no cut of its own.
+    /// Whether link faults other than `cut` separate it from the majority.
     pub(super) severed: bool,
-    /// Faults of its disk that can act on processes to come, too.
-    pub(super) failing: Vec<Arc<Failing>>,
-    /// Bits of its log that are not as they were: files, and where in them.
+    /// Disk faults that can also affect its future processes.
+    pub(super) failing: Vec<Arc<InjectedDiskFault>>,
+    /// The flipped bits in its WAL, by file and offset.
     pub(super) flipped: BTreeSet<(PathBuf, usize)>,
-    /// It has run on such a log.
+    /// Whether it has been started with a corrupted WAL.
     pub(super) damaged: bool,
-    /// A write of its may have been cut short.
+    /// Whether one of its writes may have been torn.
     pub(super) cut_short: bool,
     /// It has been ready at least once.
     pub(super) has_served: bool,
     /// The `slow_fsync` faults that have been put on its disk, with their delays.
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
-    /// It joins while others do not know it yet.
+    /// Whether it is joining while some members do not know about it yet.
     pub(super) unknown_to_some: bool,
-    /// Its processes so far: where the part of the log of each begins, in bytes.
-    pub(super) processes: Vec<(u64, Arc<Doings>)>,
-    /// What it is started with, again after a kill.
+    /// Its processes so far, each with the byte offset at which its part of the log starts.
+    pub(super) processes: Vec<(u64, Arc<InjectedFaults>)>,
+    /// The value of `--initial-cluster`, which is reused for restarts.
     pub(super) initial_cluster: String,
     pub(super) existing: bool,
     pub(super) running: Option<Running>,
@@ -71,9 +71,9 @@ pub(super) struct Member {
 pub(super) struct Running {
     pub(super) process: Process,
     pub(super) binary: PathBuf,
-    /// Where its part of the log begins, in bytes.
+    /// The byte offset at which its part of the log starts.
     pub(super) log_from: u64,
-    pub(super) doings: Arc<Doings>,
+    pub(super) injected: Arc<InjectedFaults>,
 }
 
 impl Running {
@@ -81,14 +81,14 @@ impl Running {
         self.process.exited()
     }
 
-    /// Whether it runs, and has been dealt nothing that it is just about to end of.
+    /// Whether it is running and has no fatal fault pending.
     pub(super) async fn runs_on(&self) -> bool {
-        self.doings.runs_on(&self.process.handle()).await
+        self.injected.runs_on(&self.process.handle()).await
     }
 
-    /// How it ended, if it has.
+    /// Its exit event, if it has exited.
     pub(super) async fn end(&self) -> Option<ProcessEvent> {
-        self.doings.end(&self.process.handle()).await
+        self.injected.end(&self.process.handle()).await
     }
 
     pub(super) async fn ended_by_plan(&self) -> bool {
@@ -114,18 +114,18 @@ impl Member {
         self.cut || self.severed
     }
 
-    /// What is wrong with it already when a process of it starts.
-    pub(super) fn begin(&mut self, doings: &Doings) {
+    /// Registers the faults that already affect the member when a new process starts.
+    pub(super) fn begin(&mut self, injected: &InjectedFaults) {
         self.failing.retain(|failing| failing.lasts());
         for failing in &self.failing {
-            doings.disk(failing.clone());
+            injected.disk(failing.clone());
         }
         self.damaged |= !self.flipped.is_empty();
         if self.damaged {
-            doings.done(How::Damaged, "flip_bit");
+            injected.record(How::Damaged, "flip_bit");
         }
         if self.unknown_to_some {
-            doings.done(How::Unheard, "member_add");
+            injected.record(How::Unheard, "member_add");
         }
     }
 
@@ -133,7 +133,7 @@ impl Member {
         self.proxy.as_ref().unwrap_or(&self.peer).port()
     }
 
-    /// The address that its peers get.
+    /// The advertised peer URL.
     pub(super) fn peer_url(&self, tls: bool) -> String {
         let scheme = if tls { "https" } else { "http" };
         format!(

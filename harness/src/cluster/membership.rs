@@ -1,4 +1,4 @@
-//! Adds, promotes and removes members, and keeps the ids that the cluster gives them.
+//! Adds, promotes and removes members, and tracks their member IDs.
 
 use std::path::PathBuf;
 
@@ -6,18 +6,18 @@ use anyhow::{anyhow, bail};
 use checker::history::{How, MemberInfo, ObservationRecord};
 
 use super::member::Life;
-use super::{Cluster, add_proxy, find, find_mut, new_member, settle};
+use super::{Cluster, add_proxy, assign_namespace, find, find_mut, new_member};
 use crate::sparse::make_sparse;
 
 impl Cluster {
-    /// Notes the member ids that the cluster has given, and records the membership.
+    /// Stores the member IDs from a member list, and records the membership.
     pub async fn learn_ids(&self, listed: &[checker::history::Member]) -> anyhow::Result<()> {
         {
             let mut members = self.inner.members.lock().await;
-            for one in listed {
-                if let Some(member) = members.get_mut(&one.name) {
-                    member.id = one.id;
-                    member.learner = one.learner;
+            for entry in listed {
+                if let Some(member) = members.get_mut(&entry.name) {
+                    member.id = entry.id;
+                    member.learner = entry.learner;
                 }
             }
         }
@@ -25,8 +25,11 @@ impl Cluster {
     }
 
     pub(super) async fn record_membership(&self) -> anyhow::Result<()> {
-        let members = self.inner.members.lock().await;
-        let members = members
+        let members = self
+            .inner
+            .members
+            .lock()
+            .await
             .iter()
             .filter(|(_, m)| m.is_present())
             .map(|(name, m)| MemberInfo {
@@ -44,12 +47,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Prepares a member that is about to join: ports, directory, proxy. Gives the peer address to
-    /// put into the MemberAdd request.
+    /// Prepares the ports, directory and proxy of a member that is about to join. Returns the peer URL for the
+    /// MemberAdd request.
     pub async fn prepare(&self, name: &str, learner: bool) -> anyhow::Result<String> {
         let mut members = self.inner.members.lock().await;
         if members.contains_key(name) {
-            bail!("there already is, or was, a member {name}");
+            bail!("the member name {name} has already been used");
         }
         let mut member = {
             let mut ports = self
@@ -59,7 +62,7 @@ impl Cluster {
                 .map_err(|_| anyhow!("ports are poisoned"))?;
             new_member(&self.inner.options, name, &mut ports)?
         };
-        // It runs what the others do by then.
+        // It runs the same program as the current members.
         if let Some(other) = members.values().find(|other| other.is_present()) {
             member.program.clone_from(&other.program);
         }
@@ -70,7 +73,7 @@ impl Cluster {
             add_proxy(proxies, name, &member).await?;
         }
         if let Some(namespaces) = &self.inner.namespaces {
-            settle(namespaces, name, &mut member).await?;
+            assign_namespace(namespaces, name, &mut member).await?;
         }
         if let Some(disks) = &self.inner.disks {
             disks.mount(name, &member.data_dir()).await?;
@@ -80,8 +83,8 @@ impl Cluster {
         Ok(url)
     }
 
-    /// Starts a prepared member once the cluster has accepted it; `listed` is MemberAdd's answer. `unheard`: not
-    /// every member that it may ask knows it.
+    /// Starts a prepared member after the cluster has accepted it. `listed` is the MemberAdd response.
+    /// `unknown_to_some` is true if some members may not know about it yet.
     pub async fn join(
         &self,
         name: &str,
@@ -110,7 +113,7 @@ impl Cluster {
         self.record_membership().await
     }
 
-    /// A newcomer has joined: nobody asks who it is any more.
+    /// Notes that a new member has joined, so that a failure to join no longer explains its exit.
     pub async fn wait_until_known(&self, name: &str) -> anyhow::Result<()> {
         find_mut(&mut *self.inner.members.lock().await, name)?.unknown_to_some = false;
         Ok(())
@@ -127,12 +130,11 @@ impl Cluster {
         self.record_membership().await
     }
 
-    /// Expects a member to end by itself from now on: it is about to be removed, and a removed
-    /// member stops.
+    /// Expects the member to exit from now on, because it is about to be removed.
     pub async fn expect_end(&self, name: &str) -> anyhow::Result<()> {
         let members = self.inner.members.lock().await;
         if let Some(running) = &find(&members, name)?.running {
-            running.doings.done(How::Removed, "member_remove");
+            running.injected.record(How::Removed, "member_remove");
         }
         Ok(())
     }

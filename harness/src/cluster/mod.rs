@@ -1,9 +1,8 @@
-//! A cluster of real processes on loopback, driven member by member.
+//! A cluster of real processes on loopback, with control over each member.
 //!
-//! Members are called `m1`, `m2`, …; each has its own client port, peer port and, where the plan
-//! wants links that can be cut, a peer proxy whose address is the one that is advertised. Ports
-//! are leased outside the kernel's ephemeral range for the whole run, so that a dead member's port
-//! cannot be taken by somebody's outgoing connection.
+//! Members are named `m1`, `m2`, and so on. Each has a client port and a peer port. If the plan cuts links, each also
+//! has a peer proxy, whose address it advertises. Ports are reserved outside the kernel's ephemeral range for the
+//! whole run, so that an outgoing connection cannot take the port of a member that is down.
 
 mod disks;
 mod ends;
@@ -50,29 +49,29 @@ use std::time::Duration;
 pub use template::{Program, Template, TemplateError};
 pub use tracing::{Armed, Happenings, tracer_killed};
 
-/// What a cluster is made of.
+/// The configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub program: Program,
-    /// What the plan says of it.
+    /// The store's identity, as recorded in the plan.
     pub store: StorePin,
-    /// Further stores that members may be swapped to, by what the plan calls them.
+    /// Other stores that members may be swapped to, by their names in the plan.
     pub swaps: BTreeMap<String, Program>,
-    /// The executable that starts members: this one.
+    /// The executable through which members are started: gauntlet itself.
     pub launcher: PathBuf,
-    /// The plan's part about members.
+    /// The plan's cluster settings.
     pub plan: ClusterPlan,
-    /// The bug that is put into every member.
+    /// The bug to plant in every member.
     pub planted: Option<Planted>,
-    /// Members serve failpoints: those of the embedded store, or that gofail built into them.
+    /// Whether members serve failpoints, either the embedded store's or gofail's.
     pub failpoints: bool,
     /// Whether auth will be on.
     pub auth: bool,
-    /// Users that get certificates to show; none where members ask for none.
+    /// The users that get client certificates. Empty if members do not require them.
     pub users: Vec<String>,
     /// The run directory; members live under `members/`.
     pub dir: PathBuf,
-    /// Take ports from here upwards; without it, free ones are found.
+    /// The first port of a consecutive range to use. If `None`, free ports are chosen.
     pub first_port: Option<u16>,
 }
 
@@ -91,11 +90,11 @@ struct Inner {
     namespaces: Option<Namespaces>,
     recorder: Recorder,
     tracing: tracing::Tracing,
-    /// The function that is skipped in every member from its start on.
+    /// The function that is skipped in every member to plant a bug.
     skip: Option<tracing::Skip>,
     members: Mutex<BTreeMap<String, Member>>,
-    broken_links: std::sync::Mutex<Vec<links::Broken>>,
-    /// After the members: they end before their disks.
+    broken_links: std::sync::Mutex<Vec<links::LinkFault>>,
+    /// Declared after `members`, so that members are dropped before their disks.
     disks: Option<disks::Disks>,
     ports: std::sync::Mutex<Ports>,
     /// Tasks that wait for removed members to exit.
@@ -105,11 +104,11 @@ struct Inner {
 }
 
 impl Drop for Inner {
-    /// A cluster that is dropped in mid-run kills its members: that is no end by themselves.
+    /// Dropping a cluster kills its members. Record that, so that it is not mistaken for a crash.
     fn drop(&mut self) {
         for member in self.members.get_mut().values() {
             if let Some(running) = &member.running {
-                running.doings.done(How::Killed, "the end of the run");
+                running.injected.record(How::Killed, "the end of the run");
             }
         }
     }
@@ -118,13 +117,14 @@ impl Drop for Inner {
 impl Cluster {
     /// Starts the plan's members, all at once. They are not ready yet.
     pub async fn start(options: Options, recorder: Recorder) -> anyhow::Result<Self> {
-        let tls = match options.plan.tls {
-            true => Some(tls::make(
+        let tls = if options.plan.tls {
+            Some(tls::make(
                 &options.dir.join("tls"),
                 &addresses(&options.plan),
                 &options.users,
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         let plan = &options.plan;
         let proxies = (plan.peer_proxies || plan.client_proxies).then(PeerProxies::new);
@@ -143,7 +143,7 @@ impl Cluster {
         };
         if let Some(namespaces) = &namespaces {
             for (name, member) in &mut members {
-                settle(namespaces, name, member).await?;
+                assign_namespace(namespaces, name, member).await?;
             }
         }
         let initial_cluster = members
@@ -162,7 +162,7 @@ impl Cluster {
         let disks = match options.plan.disk {
             Some(plan) => {
                 let started = disks::Disks::start(&options.launcher, plan).await;
-                Some(started.context("the plan puts members' data on disks of ours")?)
+                Some(started.context("the plan puts members' data on simulated disks")?)
             }
             None => None,
         };
@@ -204,25 +204,25 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Follows the names of members that have been started, and not removed.
+    /// Subscribes to the names of the members that have been started and not removed.
     pub fn present(&self) -> watch::Receiver<Vec<String>> {
         self.inner.present.subscribe()
     }
 
-    /// Where a member serves the harness itself, past all proxies.
+    /// A member's direct endpoint, which the harness uses to bypass all proxies.
     pub async fn endpoint(&self, name: &str) -> anyhow::Result<Endpoint> {
         let members = self.inner.members.lock().await;
         Ok(self.endpoint_at(&find(&members, name)?.client))
     }
 
-    /// Where a member serves clients: by its client proxy, where the plan wants one.
+    /// The endpoint for clients: the member's client proxy, if the plan has one.
     pub async fn client_endpoint(&self, name: &str) -> anyhow::Result<Endpoint> {
         let members = self.inner.members.lock().await;
         let member = find(&members, name)?;
-        Ok(self.endpoint_at(member.door.as_ref().unwrap_or(&member.client)))
+        Ok(self.endpoint_at(member.client_proxy.as_ref().unwrap_or(&member.client)))
     }
 
-    /// Has somebody see what clients send by client proxies, before it goes on.
+    /// Shows the traffic of the client proxies to `observer` before it is forwarded.
     pub(crate) fn observe_clients(&self, observer: Arc<dyn Observer>) {
         if let Some(proxies) = &self.inner.proxies {
             proxies.observe_clients(observer);
@@ -239,58 +239,58 @@ impl Cluster {
         }
     }
 
-    /// The names of those members, in order.
-    async fn those(&self, which: impl Fn(&Member) -> bool) -> Vec<String> {
+    /// The names of the matching members, in order.
+    async fn names_where(&self, which: impl Fn(&Member) -> bool) -> Vec<String> {
         let members = self.inner.members.lock().await;
         let found = members.iter().filter(|(_, member)| which(member));
         found.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Something of a member, if there is one of this name.
+    /// Applies a function to the member with this name, if it exists.
     async fn of<T>(&self, name: &str, what: impl Fn(&Member) -> T) -> Option<T> {
         self.inner.members.lock().await.get(name).map(what)
     }
 
     /// The members that have not been removed, in name order.
     pub async fn names(&self) -> Vec<String> {
-        self.those(Member::is_present).await
+        self.names_where(Member::is_present).await
     }
 
     pub async fn voters(&self) -> Vec<String> {
-        self.those(Member::is_voter).await
+        self.names_where(Member::is_voter).await
     }
 
-    /// Whether the processes of most voters run.
+    /// Whether a majority of the voters is running.
     pub async fn has_quorum(&self) -> bool {
-        let running = self.those(|m| m.is_voter() && m.is_running()).await;
+        let running = self.names_where(|m| m.is_voter() && m.is_running()).await;
         2 * running.len() > self.voters().await.len()
     }
 
-    /// The voters that nothing is wrong with as far as the plan goes: up, not paused, not cut off.
+    /// The voters that the plan has left able to serve: running, not paused and not partitioned.
     pub async fn serving(&self) -> Vec<String> {
         let serves = |m: &Member| {
             let up = m.is_running() && m.life == Life::Up && !m.paused;
             up && !m.learner && !m.is_cut_off()
         };
-        self.those(serves).await
+        self.names_where(serves).await
     }
 
-    /// Whether the member's process runs.
+    /// Whether the member's process is running.
     pub async fn is_running(&self, name: &str) -> bool {
         self.of(name, Member::is_running).await == Some(true)
     }
 
-    /// Whether the plan has stopped the member's process for a while.
+    /// Whether the plan has paused the member.
     pub async fn is_paused(&self, name: &str) -> bool {
         self.of(name, |member| member.paused).await == Some(true)
     }
 
-    /// Whether broken links keep the member from a majority.
+    /// Whether link faults separate the member from the majority.
     pub async fn is_cut_off(&self, name: &str) -> bool {
         self.of(name, Member::is_cut_off).await == Some(true)
     }
 
-    /// The member's process, as long as it has one.
+    /// The member's process, if it has one.
     pub(crate) async fn process(&self, name: &str) -> Option<Handle> {
         let process = |member: &Member| Some(member.running.as_ref()?.process.handle());
         self.of(name, process).await?
@@ -312,12 +312,12 @@ impl Cluster {
         }
     }
 
-    /// The id that the cluster gave to a member; 0 while unknown.
+    /// The member's ID, or 0 if it is not known yet.
     pub async fn id(&self, name: &str) -> u64 {
         self.of(name, |member| member.id).await.unwrap_or(0)
     }
 
-    /// The port that its peers dial; 0 for no member.
+    /// The member's advertised peer port, or 0 if there is no such member.
     pub(crate) async fn peer_port(&self, name: &str) -> u16 {
         let port = self.of(name, |member| member.advertised_peer_port()).await;
         port.unwrap_or(0)
@@ -326,7 +326,7 @@ impl Cluster {
     /// The name of the member with this id, unless it has been removed.
     pub async fn name_of(&self, id: u64) -> Option<String> {
         let named = self
-            .those(|m| m.id == id && id != 0 && m.is_present())
+            .names_where(|m| m.id == id && id != 0 && m.is_present())
             .await;
         named.into_iter().next()
     }
@@ -359,7 +359,7 @@ fn new_member(options: &Options, name: &str, ports: &mut Ports) -> anyhow::Resul
         client: ports.lease()?,
         peer: ports.lease()?,
         proxy: ports.lease_if(options.plan.peer_proxies)?,
-        door: ports.lease_if(options.plan.client_proxies)?,
+        client_proxy: ports.lease_if(options.plan.client_proxies)?,
         address: Ipv4Addr::LOCALHOST,
         namespace: None,
         dir: absolute(&dir)?,
@@ -385,27 +385,31 @@ fn new_member(options: &Options, name: &str, ports: &mut Ports) -> anyhow::Resul
     })
 }
 
-/// How many members may have joined at the end, at most, in a namespace under TLS.
-const SETTLED_MAX: u8 = 20;
+/// Maximum number of members, including later additions, with both network namespaces and TLS.
+const MAX_NAMESPACED_MEMBERS: u8 = 20;
 
-/// Addresses that members' certificates have to be for.
+/// The addresses that the member certificate must cover.
 fn addresses(plan: &ClusterPlan) -> Vec<String> {
     match plan.network {
         Network::Proxies => Vec::new(),
-        Network::Namespaces => addresses_of(SETTLED_MAX)
-            .map(|one| one.to_string())
+        Network::Namespaces => addresses_of(MAX_NAMESPACED_MEMBERS)
+            .map(|address| address.to_string())
             .collect(),
     }
 }
 
-/// Gives a member its network namespace.
-async fn settle(namespaces: &Namespaces, name: &str, member: &mut Member) -> anyhow::Result<()> {
+/// Creates a member's network namespace.
+async fn assign_namespace(
+    namespaces: &Namespaces,
+    name: &str,
+    member: &mut Member,
+) -> anyhow::Result<()> {
     let points = member.gofail.as_ref().map(PortLease::port);
     let ports: Vec<_> = [member.client.port()].into_iter().chain(points).collect();
     let home = namespaces
         .add(name, &ports)
         .await
-        .with_context(|| format!("cannot make a network namespace for {name}"))?;
+        .with_context(|| format!("cannot create a network namespace for {name}"))?;
     member.address = home.address;
     member.namespace = Some(home.namespace);
     Ok(())
@@ -418,9 +422,9 @@ async fn add_proxy(proxies: &PeerProxies, name: &str, member: &Member) -> anyhow
             .await
             .with_context(|| format!("cannot start the peer proxy of {name}"))?;
     }
-    if let Some(door) = &member.door {
+    if let Some(client_proxy) = &member.client_proxy {
         proxies
-            .add_clients(name, door.port(), member.client.port())
+            .add_clients(name, client_proxy.port(), member.client.port())
             .await
             .with_context(|| format!("cannot start the client proxy of {name}"))?;
     }
@@ -428,7 +432,8 @@ async fn add_proxy(proxies: &PeerProxies, name: &str, member: &Member) -> anyhow
 }
 
 fn absolute(path: &Path) -> anyhow::Result<PathBuf> {
-    std::path::absolute(path).with_context(|| format!("no absolute path of {}", path.display()))
+    std::path::absolute(path)
+        .with_context(|| format!("cannot resolve the absolute path of {}", path.display()))
 }
 
 fn find<'a>(members: &'a BTreeMap<String, Member>, name: &str) -> anyhow::Result<&'a Member> {
@@ -446,18 +451,18 @@ fn find_mut<'a>(
         .ok_or_else(|| anyhow!("there is no member {name}"))
 }
 
-/// What happens to an armed fault.
+/// An event of an armed fault.
 #[derive(Clone, Debug)]
 pub enum Happening {
     Hit {
         /// The number of the last hit, counted from 1 in this process.
         number: u64,
-        /// On how many hits it acted since the last report.
+        /// The number of hits that triggered the fault since the last event.
         times: u64,
-        /// The thread, and the path of a system call, where they are known.
+        /// The thread ID and the system call's path argument, if known.
         at: Option<(i32, Option<String>)>,
     },
-    /// A thread that was held runs on.
+    /// A held thread resumed.
     Released {
         /// How long it was held.
         held: Duration,
@@ -465,6 +470,6 @@ pub enum Happening {
         advanced: bool,
         why: ReleasedBy,
     },
-    /// What held it was killed.
+    /// The tracer process was killed.
     TracerKilled,
 }

@@ -1,5 +1,5 @@
-//! Failpoints that a member serves, set by gofail's terms or by an armed fault: a thread sleeps there
-//! while it is held, and how often it got there is asked for.
+//! Sets failpoints in members, from gofail terms or from an armed fault. A thread is held by making it sleep at the
+//! failpoint, and hits are detected by polling the failpoint's count.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,38 +15,38 @@ use scenarios::plan::{Act, Arm};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use super::ends::Doings;
+use super::ends::InjectedFaults;
 use super::member::Member;
 use super::{Cluster, Happening, find};
 
-/// How often a point's count is asked for. A request on loopback takes less.
+/// Interval for polling a failpoint's hit count. A loopback request takes less time than this.
 const POLL: Duration = Duration::from_millis(2);
 
-/// How long a member that has just been started may take to serve its points.
-const SERVES_WITHIN: Duration = Duration::from_secs(5);
+/// How long a newly started member may take to serve its failpoints.
+const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a thread sleeps that is about to be killed: for good.
+/// How long a thread sleeps while it waits to be killed. In effect, forever.
 const UNTIL_KILLED: Duration = Duration::from_secs(60);
 
-/// How long a process may take to be gone after its connections are.
-const ENDS_WITHIN: Duration = Duration::from_millis(500);
+/// How long a process may take to exit after its connections have closed.
+const EXIT_LIMIT: Duration = Duration::from_millis(500);
 
-/// Hits that may wait to be written down.
+/// Maximum number of hits waiting to be recorded.
 const QUEUE: usize = 64;
 
-/// A point that is set in one process.
+/// A failpoint that is set in one process.
 pub(super) struct Point {
-    over: Mutex<Option<Followed>>,
+    stop: Mutex<Option<PollerHandle>>,
 }
 
 impl Point {
-    /// Sets a point as the fault says, and follows its count until it is cleared.
+    /// Sets the failpoint for a fault, and polls its hit count until it is cleared.
     pub(super) async fn set(
         gofail: Gofail,
         name: &str,
         arm: &Arm,
         process: &Handle,
-        doings: Arc<Doings>,
+        injected: Arc<InjectedFaults>,
     ) -> anyhow::Result<(Self, mpsc::Receiver<Happening>)> {
         let terms = terms(arm)?;
         let start = Instant::now();
@@ -54,7 +54,7 @@ impl Point {
             match gofail.set(name, &terms).await {
                 Ok(()) => break,
                 Err(GofailError::Unreachable { .. })
-                    if start.elapsed() < SERVES_WITHIN && process.is_running() =>
+                    if start.elapsed() < STARTUP_LIMIT && process.is_running() =>
                 {
                     tokio::time::sleep(POLL).await;
                 }
@@ -62,43 +62,46 @@ impl Point {
             }
         }
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let (over, is_over) = oneshot::channel();
-        let follower = Follower {
+        let (stop, stopped) = oneshot::channel();
+        let poller = HitPoller {
             gofail,
             name: name.to_owned(),
             fault: arm.fault.clone(),
             kills: arm.act.kills(),
-            doings,
+            injected,
             before: arm.hit - 1,
             seen: 0,
             process: process.clone(),
             sender,
         };
-        let follower = tokio::spawn(follower.follow(is_over));
-        let over = Mutex::new(Some((over, follower)));
-        Ok((Self { over }, receiver))
+        let poller = tokio::spawn(poller.run(stopped));
+        let stop = Mutex::new(Some((stop, poller)));
+        Ok((Self { stop }, receiver))
     }
 
-    /// Clears it, when every hit so far has been reported.
+    /// Clears the failpoint after reporting all hits so far.
     pub(super) async fn clear(&self) -> anyhow::Result<()> {
-        match self.over.lock().await.take() {
-            Some((over, follower)) => {
-                drop(over);
-                follower.await?
+        match self.stop.lock().await.take() {
+            Some((stop, poller)) => {
+                drop(stop);
+                poller.await?
             }
             None => Ok(()),
         }
     }
 }
 
-/// A fault in gofail's terms: nothing happens before its first hit, then it acts so many times.
+/// Translates a fault into gofail terms: off until hit number `hit`, then active for `times` hits.
 fn terms(arm: &Arm) -> anyhow::Result<Terms> {
     let action = match &arm.act {
         Act::Kill => format!("sleep({})", UNTIL_KILLED.as_millis()),
         Act::Hold { for_ms } => format!("sleep({for_ms})"),
         Act::Report => "off".into(),
         Act::Skip { .. } | Act::Fail { .. } | Act::Short { .. } => {
-            bail!("{:?}: a failpoint can kill, hold and report", arm.fault)
+            bail!(
+                "{:?}: a failpoint can only kill, hold and report",
+                arm.fault
+            )
         }
     };
     let before = match arm.hit - 1 {
@@ -112,55 +115,55 @@ fn terms(arm: &Arm) -> anyhow::Result<Terms> {
     Ok(format!("{before}{times}{action}").parse()?)
 }
 
-/// What ends a follower, and the follower.
-type Followed = (oneshot::Sender<()>, JoinHandle<anyhow::Result<()>>);
+/// The polling task, and the sender whose drop stops it.
+type PollerHandle = (oneshot::Sender<()>, JoinHandle<anyhow::Result<()>>);
 
-struct Follower {
+struct HitPoller {
     gofail: Gofail,
     name: String,
     fault: String,
     kills: bool,
-    doings: Arc<Doings>,
-    /// Hits that it does not act on.
+    injected: Arc<InjectedFaults>,
+    /// The number of initial hits that do not trigger the fault.
     before: u64,
-    /// Those that it acted on, as far as they were reported.
+    /// The number of triggering hits reported so far.
     seen: u64,
     process: Handle,
     sender: mpsc::Sender<Happening>,
 }
 
-impl Follower {
-    /// Until it is over, the process has ended, or nobody listens.
-    async fn follow(mut self, mut is_over: oneshot::Receiver<()>) -> anyhow::Result<()> {
+impl HitPoller {
+    /// Polls until it is stopped, the process exits or the receiver is dropped.
+    async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> anyhow::Result<()> {
         loop {
             let last = tokio::select! {
-                _ = &mut is_over => true,
+                _ = &mut stopped => true,
                 () = tokio::time::sleep(POLL) => false,
             };
-            if !self.look().await? {
+            if !self.poll_once().await? {
                 return Ok(());
             }
             if last {
                 let cleared = self.gofail.clear(&self.name).await;
                 return match cleared {
                     Err(_) if self.has_ended().await => Ok(()),
-                    cleared => cleared.map(drop).with_context(|| self.doing()),
+                    cleared => cleared.map(drop).with_context(|| self.error_context()),
                 };
             }
         }
     }
 
-    /// Asks for the count once; false where the process has ended.
-    async fn look(&mut self) -> anyhow::Result<bool> {
+    /// Polls the count once. Returns false if the process has exited.
+    async fn poll_once(&mut self) -> anyhow::Result<bool> {
         if !self.process.is_running() {
             return Ok(false);
         }
         let count = match self.gofail.count(&self.name).await {
             Ok(count) => count.unwrap_or(0),
             Err(_) if self.has_ended().await => return Ok(false),
-            // One that is paused, or has just been resumed, may not answer; the next look asks again.
+            // A member that is paused or was just resumed may not respond. The next poll retries.
             Err(GofailError::Unreachable { .. }) => return Ok(true),
-            Err(error) => return Err(error).with_context(|| self.doing()),
+            Err(error) => return Err(error).with_context(|| self.error_context()),
         };
         let acted = count.saturating_sub(self.before);
         if acted <= self.seen {
@@ -173,64 +176,70 @@ impl Follower {
         };
         self.seen = acted;
         if self.kills {
-            self.doings.done(How::Killed, &self.fault);
+            self.injected.record(How::Killed, &self.fault);
             self.process.kill()?;
         }
         Ok(self.sender.send(hit).await.is_ok() && !self.kills)
     }
 
-    /// Whether the process has ended, or does so now: a connection is gone before its process is.
+    /// Whether the process has exited or is exiting. Its connections close before it exits.
     async fn has_ended(&self) -> bool {
-        let ended = tokio::time::timeout(ENDS_WITHIN, self.process.exit()).await;
+        let ended = tokio::time::timeout(EXIT_LIMIT, self.process.exit()).await;
         ended.is_ok()
     }
 
-    fn doing(&self) -> String {
-        format!("following the failpoint {}", self.name)
+    fn error_context(&self) -> String {
+        format!("polling the failpoint {}", self.name)
     }
 }
 
 fn address(member: &Member) -> Option<SocketAddr> {
     let port = member.gofail.as_ref()?.port();
-    // Out of a namespace it is reached as clients are.
+    // A namespace's gofail port is reachable on loopback, like its client port.
     Some((Ipv4Addr::LOCALHOST, port).into())
 }
 
-/// Where a member's failpoints are set.
+/// The client for a member's gofail endpoint.
 pub(super) fn endpoint_of(member: &Member) -> Option<Gofail> {
     address(member).map(Gofail::new)
 }
 
-/// What makes a member serve its failpoints, if the plan wants that.
+/// The environment variable that enables a member's gofail endpoint, if the plan uses failpoints.
 pub(super) fn environment(member: &Member) -> Option<(OsString, OsString)> {
     address(member).map(endpoint)
 }
 
 impl Cluster {
-    /// Sets a failpoint of a member, or clears it where there are no terms.
+    /// Sets a member's failpoint, or clears it if `terms` is empty.
     pub async fn gofail(&self, name: &str, failpoint: &str, terms: &str) -> anyhow::Result<String> {
-        let (address, doings) = {
+        let (address, injected) = {
             let members = self.inner.members.lock().await;
             let member = find(&members, name)?;
-            let address = address(member);
-            let address = address.context("the plan's members do not serve failpoints")?;
+            let address = address(member).context("the plan's members do not serve failpoints")?;
             let running = member.running.as_ref();
-            (address, running.map(|running| running.doings.clone()))
+            (address, running.map(|running| running.injected.clone()))
         };
         let points = Gofail::new(address);
         if terms.is_empty() {
-            let was = points.clear(failpoint).await;
-            let was = was.with_context(|| not_built(name))?;
+            let was = points
+                .clear(failpoint)
+                .await
+                .with_context(|| not_built(name))?;
             return Ok(format!(
                 "{failpoint} was {}",
                 if was { "on" } else { "off" }
             ));
         }
         let terms: Terms = terms.parse()?;
-        doings.iter().for_each(|doings| doings.note_armed_fault());
+        injected
+            .iter()
+            .for_each(|injected| injected.note_armed_fault());
         let mut actions = terms.terms().iter().map(|term| &term.action);
-        if let (Some(doings), true) = (doings, actions.any(|one| matches!(one, Action::Panic(_)))) {
-            doings.done(How::Panicked, failpoint);
+        if let (Some(injected), true) = (
+            injected,
+            actions.any(|action| matches!(action, Action::Panic(_))),
+        ) {
+            injected.record(How::Panicked, failpoint);
         }
         let set = points.set(failpoint, &terms).await;
         set.with_context(|| not_built(name))?;
@@ -266,7 +275,7 @@ impl Cluster {
 }
 
 fn not_built(name: &str) -> String {
-    format!("no answer from the failpoints of {name}: was it built with gofail?")
+    format!("no response from the failpoints of {name}: was it built with gofail?")
 }
 
 #[cfg(test)]

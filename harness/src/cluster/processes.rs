@@ -1,4 +1,4 @@
-//! Members as processes: started, signalled, waited for, and looked at when they end.
+//! Starts, signals and waits for members' processes, and diagnoses their exits.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use checker::history::{How, ObservationRecord, ProcessEvent, ProcessEventKind};
 use failpoints::process::{Handle, SpawnSpec};
 
-use super::ends::Doings;
+use super::ends::InjectedFaults;
 use super::flags::Flags;
 use super::flip_bit::tear_at_sector;
 use super::member::{Life, Member, Running};
@@ -22,14 +22,16 @@ const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 /// How many times that limit a member gets while the machine starves it.
 const STARVED_LIMITS_MAX: u32 = 4;
 
-/// A member that should run has ended.
+/// An unexpected exit of a member.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberEnded {
-    /// It refused a flag that the scenario or the user gave.
-    #[error("{member} refuses a flag: {why}")]
+    /// It rejected a flag from the scenario or the user.
+    #[error("{member} rejected a flag: {why}")]
     FlagRefused { member: String, why: String },
-    /// It is new, and asked a member that does not know it yet.
-    #[error("{member} could not join: it ended, having asked a member that does not know of it")]
+    /// It is a new member, and contacted a member that does not know about it yet.
+    #[error(
+        "{member} could not join: it exited after contacting a member that does not know about it"
+    )]
     Unheard { member: String },
     #[error("{member} exited unexpectedly ({status}):\n    {lines}")]
     ByItself {
@@ -40,7 +42,7 @@ pub enum MemberEnded {
     },
 }
 
-/// The flag that a bug is switched on by, if it is by one.
+/// The flag that enables a planted bug, if it uses one.
 fn flag_of(planted: &Planted) -> Option<&str> {
     match &planted.by {
         PlantedBy::Flag { flag } => Some(flag),
@@ -48,7 +50,7 @@ fn flag_of(planted: &Planted) -> Option<&str> {
     }
 }
 
-/// Makes a data directory that is nobody else's business, unless it is there.
+/// Creates a data directory with mode 0700, unless it exists.
 pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     let made = std::fs::DirBuilder::new().mode(0o700).create(data);
@@ -59,7 +61,7 @@ pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
 }
 
 impl Cluster {
-    /// Starts a member; `flag` is one that only this start has.
+    /// Starts a member. `flag` is an extra flag for this start only.
     pub(super) async fn spawn(&self, name: &str, flag: Option<&str>) -> anyhow::Result<()> {
         let inner = &self.inner;
         let mut members = inner.members.lock().await;
@@ -81,7 +83,11 @@ impl Cluster {
             name,
             data_dir: &data_dir,
             client_port: member.client.port(),
-            advertised_client_port: member.door.as_ref().unwrap_or(&member.client).port(),
+            advertised_client_port: member
+                .client_proxy
+                .as_ref()
+                .unwrap_or(&member.client)
+                .port(),
             address: member.address,
             peer_port: member.peer.port(),
             initial_cluster: &member.initial_cluster,
@@ -119,11 +125,11 @@ impl Cluster {
         if let (Some(proxies), true) = (&inner.proxies, inner.options.plan.peer_proxies) {
             proxies.register(name, process.pid())?;
         }
-        let doings = Arc::new(Doings::new(pid, started, inner.recorder.clone()));
-        member.begin(&doings);
+        let injected = Arc::new(InjectedFaults::new(pid, started, inner.recorder.clone()));
+        member.begin(&injected);
         let handle = process.handle();
         if let Some(skip) = &inner.skip {
-            // Stopped in its first moments, so that it has the bug in all that it does.
+            // Pause it right after it starts, so that the bug is present from the beginning.
             handle.pause()?;
             let start = Instant::now();
             let planting = inner
@@ -143,9 +149,9 @@ impl Cluster {
             process,
             binary: member.program.binary.clone(),
             log_from,
-            doings: doings.clone(),
+            injected: injected.clone(),
         });
-        member.processes.push((log_from, doings.clone()));
+        member.processes.push((log_from, injected.clone()));
         member.life = Life::Up;
         member.paused = false;
         let log = member.log();
@@ -169,11 +175,11 @@ impl Cluster {
             new
         });
         let tracers = inner.tracing.tracers.clone();
-        tokio::spawn(doings.watch(name.to_owned(), handle, tracers, (log, log_from)));
+        tokio::spawn(injected.watch(name.to_owned(), handle, tracers, (log, log_from)));
         Ok(())
     }
 
-    /// SIGKILL, and waits for the end. Gives the former pid.
+    /// Sends SIGKILL, waits for the exit, and returns the former pid.
     pub async fn kill(&self, name: &str) -> anyhow::Result<i32> {
         let handle = self.plan_end(name, How::Killed, "kill").await?;
         handle.kill()?;
@@ -206,14 +212,14 @@ impl Cluster {
         bail!("{name} did not exit within {seconds} s of SIGTERM, and was killed")
     }
 
-    /// Marks a running member as about to be ended by the plan.
+    /// Records that the plan is about to stop a running member.
     pub(super) async fn plan_end(&self, name: &str, how: How, by: &str) -> anyhow::Result<Handle> {
         let mut members = self.inner.members.lock().await;
         let member = find_mut(&mut members, name)?;
         let Some(running) = &member.running else {
             bail!("{name} is not running")
         };
-        running.doings.done(how, by);
+        running.injected.record(how, by);
         let handle = running.process.handle();
         if member.life != Life::Removed {
             member.life = Life::Down;
@@ -221,12 +227,12 @@ impl Cluster {
         Ok(handle)
     }
 
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     pub async fn pause(&self, name: &str) -> anyhow::Result<()> {
         self.set_paused(name, true).await
     }
 
-    /// SIGCONT.
+    /// Sends SIGCONT.
     pub async fn resume(&self, name: &str) -> anyhow::Result<()> {
         self.set_paused(name, false).await
     }
@@ -247,7 +253,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a stopped member again on its data; `flag` is one that only this start has.
+    /// Restarts a stopped member with its existing data. `flag` is an extra flag for this start only.
     pub async fn restart(&self, name: &str, flag: Option<&str>) -> anyhow::Result<()> {
         if self.is_running(name).await {
             bail!("{name} is running");
@@ -255,13 +261,13 @@ impl Cluster {
         {
             let mut members = self.inner.members.lock().await;
             if find_mut(&mut members, name)?.life == Life::Removed {
-                bail!("{name} has been removed from the cluster: it cannot come back");
+                bail!("{name} has been removed from the cluster and cannot be restarted");
             }
         }
         self.spawn(name, flag).await
     }
 
-    /// The log of a member from its process's start on.
+    /// Follows a member's log from the start of its current process.
     pub async fn log_tail(&self, name: &str) -> anyhow::Result<LogTail> {
         let mut members = self.inner.members.lock().await;
         let member = find_mut(&mut members, name)?;
@@ -273,7 +279,7 @@ impl Cluster {
         LogTail::open(&log, from).with_context(|| format!("cannot read {}", log.display()))
     }
 
-    /// Members that the plan left paused or down, in name order: to be healed.
+    /// The members that the plan left paused, and those it left down, in name order.
     pub async fn broken(&self) -> (Vec<String>, Vec<String>) {
         let members = self.inner.members.lock().await;
         let up = |m: &Member| m.life == Life::Up && m.running.is_some();
@@ -302,14 +308,16 @@ impl Cluster {
         };
         let clock = self.inner.recorder.clock();
         for (member, log, processes) in logs {
-            let lives = processes.iter().map(|(from, doings)| logs::LogSegment {
-                from: *from,
-                pid: doings.pid,
-                started: clock.at(doings.started),
-                ended: doings.ended_at().unwrap_or_else(|| clock.now()),
-            });
-            let lives: Vec<_> = lives.collect();
-            let found = logs::fatal_lines(&log, &member, clock.wall_start(), &lives);
+            let segments: Vec<_> = processes
+                .iter()
+                .map(|(from, injected)| logs::LogSegment {
+                    from: *from,
+                    pid: injected.pid,
+                    started: clock.at(injected.started),
+                    ended: injected.ended_at().unwrap_or_else(|| clock.now()),
+                })
+                .collect();
+            let found = logs::fatal_lines(&log, &member, clock.wall_start(), &segments);
             for line in found.unwrap_or_default() {
                 let line = ObservationRecord::FatalLog(line);
                 self.inner.recorder.observe(line).await?;
@@ -328,9 +336,9 @@ impl Cluster {
             for name in &names {
                 let running = members.get(name).and_then(|m| m.running.as_ref());
                 if let Some(running) = running.filter(|r| r.ended().is_none()) {
-                    running.doings.done(How::Killed, "the end of the run");
-                    // SIGKILL: the data is judged by then, and a graceful stop of three members
-                    // costs a second a run.
+                    running.injected.record(How::Killed, "the end of the run");
+                    // Use SIGKILL: the final state has been read by now, and a graceful stop of three members adds a
+                    // second to each run.
                     running.process.kill()?;
                     ends.push(running.process.handle());
                 }
@@ -342,19 +350,19 @@ impl Cluster {
         self.heal_disks().await
     }
 
-    /// Whether the member's process runs, and goes on: one that has been dealt what ends it is waited for.
+    /// Whether the member's process keeps running. If a fatal fault is pending, first waits for it to take effect.
     pub async fn runs_on(&self, name: &str) -> anyhow::Result<bool> {
-        let (doings, process) = {
+        let (injected, process) = {
             let members = self.inner.members.lock().await;
             let Some(running) = &find(&members, name)?.running else {
                 return Ok(false);
             };
-            (running.doings.clone(), running.process.handle())
+            (running.injected.clone(), running.process.handle())
         };
-        Ok(doings.runs_on(&process).await)
+        Ok(injected.runs_on(&process).await)
     }
 
-    /// How a member that should run has ended; `None` while it runs.
+    /// Describes the member's exit if it was unexpected. Returns `None` while it is running.
     pub async fn unexpected_end(&self, name: &str) -> Option<MemberEnded> {
         let members = self.inner.members.lock().await;
         let member = members.get(name)?;
@@ -372,7 +380,7 @@ impl Cluster {
             None => {}
         }
         let given = &self.inner.options.plan.flags;
-        if let Some(why) = logs::refused_flag(&log, running.log_from, given) {
+        if let Some(why) = logs::rejected_flag(&log, running.log_from, given) {
             return Some(MemberEnded::FlagRefused { member, why });
         }
         let mut cause = logs::exit_cause(&log, running.log_from);

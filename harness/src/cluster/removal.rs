@@ -11,7 +11,7 @@ use checker::history::{ExitObstacle, How, NoExit, ObservationRecord};
 use failpoints::process::Handle;
 use tokio::time::timeout;
 
-use super::ends::Doings;
+use super::ends::InjectedFaults;
 use super::starved::Waits;
 use super::{Cluster, Inner, LogTail, find};
 use crate::sparse::make_sparse;
@@ -32,7 +32,7 @@ struct Removal {
     cluster: Weak<Inner>,
     member: String,
     process: Handle,
-    doings: Arc<Doings>,
+    injected: Arc<InjectedFaults>,
     log: LogTail,
     waits: Waits,
     removed_at: u64,
@@ -54,7 +54,7 @@ impl Cluster {
             cluster: Arc::downgrade(&self.inner),
             member: name.to_owned(),
             process: running.process.handle(),
-            doings: running.doings.clone(),
+            injected: running.injected.clone(),
             log,
             waits,
             removed_at: self.inner.recorder.clock().now(),
@@ -65,8 +65,11 @@ impl Cluster {
         drop(members);
         let data = self.mark_removed(name).await?;
         if let Some(removal) = removal {
-            let removals = self.inner.removals.lock();
-            let mut removals = removals.unwrap_or_else(PoisonError::into_inner);
+            let mut removals = self
+                .inner
+                .removals
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             removals.spawn(async move {
                 if removal.follow().await? {
                     // Only saves space, so nothing waits for it.
@@ -109,7 +112,7 @@ impl Removal {
                 removed_at: self.removed_at,
                 obstacle,
             });
-            self.doings.done(How::Killed, "member_remove");
+            self.injected.record(How::Killed, "member_remove");
             // It may have exited in the meantime.
             let _ = self.process.kill();
             inner.recorder.observe(no_exit).await?;
@@ -157,7 +160,7 @@ impl Removal {
         } else if is_stuck {
             // It would be stuck on any machine.
             Some(ExitObstacle::SlowFsync)
-        } else if self.doings.has_armed_fault() {
+        } else if self.injected.has_armed_fault() {
             Some(ExitObstacle::ArmedFault)
         } else if had_network_fault {
             Some(ExitObstacle::Network)

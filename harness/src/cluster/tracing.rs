@@ -1,4 +1,4 @@
-//! Faults that wait in a member's process: functions resolved to addresses, tracers kept a process.
+//! Arms faults inside members' processes: resolves functions to addresses and manages one tracer per process.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -14,33 +14,33 @@ use failpoints::trace::{self, ArmId, Event, Tracer, Tracers};
 use scenarios::plan::{Act, Arm, Binding, Edge, Place, Planted, PlantedBy, Returns};
 use tokio::sync::{Mutex, broadcast, mpsc};
 
-use super::ends::Doings;
+use super::ends::InjectedFaults;
 use super::functions::{self, first};
 use super::points::Point;
 use super::{Cluster, Happening, ends, find_mut, points};
 use crate::recorder::Recorder;
 
-/// Tracers of members, and the functions of their binaries.
+/// The members' tracers, and the state for planting bugs.
 pub(super) struct Tracing {
     pub(super) tracers: Arc<Tracers>,
-    /// Skips found possible: looking at all callers of a function takes a while.
+    /// Skips that were already verified, since examining all callers of a function is slow.
     can_skip: Mutex<HashSet<(PathBuf, u64, Returns)>>,
     planted_hits: Arc<AtomicU64>,
 }
 
-/// A function that is skipped in every process from its start on, so that a bug is back.
+/// A function that is skipped in every process from startup, to reintroduce a bug.
 #[derive(Clone, Debug)]
 pub(super) struct Skip {
     pub(super) issue: String,
-    /// The function; the first that the binary has.
+    /// Candidate function names. The first that the binary contains is used.
     pub(super) function: Vec<String>,
-    /// Only under this one.
+    /// Skip only the calls made from within this function.
     pub(super) called_from: Option<String>,
     pub(super) returns: Returns,
 }
 
 impl Skip {
-    /// What has to be skipped for a bug, if anything.
+    /// The function to skip for a planted bug, if any.
     pub(super) fn of(planted: &Planted) -> Option<Self> {
         match &planted.by {
             PlantedBy::Flag { .. } => None,
@@ -62,30 +62,30 @@ impl Skip {
 pub struct Armed {
     pub member: String,
     pub process: Handle,
-    /// How long the process took to be seized and armed.
+    /// How long it took to attach to the process and arm the fault.
     pub took: Duration,
-    by: By,
+    by: ArmedBy,
 }
 
-enum By {
+enum ArmedBy {
     Tracer { id: ArmId, tracer: Arc<Tracer> },
     Point(Point),
 }
 
-/// What happens to one armed fault, from before it was armed on.
-pub struct Happenings(Source);
+/// The events of one armed fault. The subscription starts before the fault is armed.
+pub struct Happenings(EventSource);
 
-enum Source {
+enum EventSource {
     Tracer(ArmId, broadcast::Receiver<Event>),
     Point(mpsc::Receiver<Happening>),
 }
 
 impl Happenings {
-    /// The next thing; none once the process is gone.
+    /// The next event, or `None` once the process has exited.
     pub async fn next(&mut self) -> Option<Happening> {
         let (id, events) = match &mut self.0 {
-            Source::Point(hits_seen) => return hits_seen.recv().await,
-            Source::Tracer(id, events) => (*id, events),
+            EventSource::Point(hits_seen) => return hits_seen.recv().await,
+            EventSource::Tracer(id, events) => (*id, events),
         };
         loop {
             match events.recv().await {
@@ -126,19 +126,19 @@ impl Happenings {
 }
 
 impl Armed {
-    /// Takes the fault back. Where the process has ended there is nothing to take back.
+    /// Disarms the fault. Succeeds if the process has already exited.
     pub async fn disarm(&self) -> anyhow::Result<()> {
         match &self.by {
-            By::Tracer { id, tracer } => self.ended_or(tracer.disarm(*id).await),
-            By::Point(point) => point.clear().await,
+            ArmedBy::Tracer { id, tracer } => self.ended_or(tracer.disarm(*id).await),
+            ArmedBy::Point(point) => point.clear().await,
         }
     }
 
-    /// Lets go what it holds.
+    /// Releases the threads that the fault holds.
     pub async fn release(&self) -> anyhow::Result<()> {
         match &self.by {
-            By::Tracer { id, tracer } => self.ended_or(tracer.release(*id).await),
-            By::Point(_) => bail!("who is held at a failpoint sleeps until its time is over"),
+            ArmedBy::Tracer { id, tracer } => self.ended_or(tracer.release(*id).await),
+            ArmedBy::Point(_) => bail!("a failpoint sleep cannot be released early"),
         }
     }
 
@@ -159,8 +159,8 @@ impl Tracing {
         }
     }
 
-    /// Finds out whether the plan's bug can be put into a binary, before a member runs it: a member
-    /// is to have the bug from its first moments on.
+    /// Checks that the bug can be planted in a binary. This runs before any member starts, because the bug must be
+    /// present from startup.
     pub(super) async fn prepare(&self, skip: &Skip, binary: &Path) -> anyhow::Result<()> {
         let symbols = symbols(binary).await?;
         if let Some(from) = &skip.called_from {
@@ -185,7 +185,7 @@ impl Tracing {
         Ok(())
     }
 
-    /// Puts the plan's bug into a member's process.
+    /// Plants the bug in a member's process.
     pub(super) async fn plant(
         &self,
         skip: &Skip,
@@ -226,7 +226,7 @@ impl Tracing {
         Ok(())
     }
 
-    /// Resolved for a process. It acts on every hit until the caller says otherwise.
+    /// Resolves a fault for a process. The result triggers on every hit unless the caller changes that.
     async fn arm(
         &self,
         name: &str,
@@ -272,10 +272,10 @@ impl Tracing {
     }
 }
 
-/// Why a run cannot go on whose tracer was killed.
+/// The error message for a run whose tracer was killed.
 pub fn tracer_killed(member: &str) -> String {
     format!(
-        "the tracer of {member} was killed while a fault was armed: the fault is gone, and breakpoints that are left may end {member}"
+        "the tracer of {member} was killed while a fault was armed: the fault is gone, and leftover breakpoints may crash {member}"
     )
 }
 
@@ -284,8 +284,8 @@ async fn symbols(binary: &Path) -> anyhow::Result<Arc<Symbols>> {
     Ok(tokio::task::spawn_blocking(move || functions::of(&binary)).await??)
 }
 
-/// Refuses to skip what cannot be skipped so. Results of Go before 1.17 are on the stack, where
-/// a skip cannot put them.
+/// Checks that a function can be skipped with these return values. Before 1.17, Go returns results on the stack,
+/// where a skip cannot set them.
 fn can_skip(
     symbols: &Symbols,
     function: symbol::Function<'_>,
@@ -307,7 +307,7 @@ fn can_skip(
             );
             if old {
                 bail!(
-                    "{} was built with a Go whose functions return on the stack: only functions without results can be skipped there",
+                    "{} was built with a Go version that returns results on the stack, so only functions without results can be skipped",
                     symbols.path().display()
                 );
             }
@@ -322,53 +322,54 @@ async fn arm_point(
     point: &str,
     points: Option<Gofail>,
     process: &Handle,
-    doings: Arc<Doings>,
+    injected: Arc<InjectedFaults>,
 ) -> anyhow::Result<(Armed, Happenings)> {
     let points = points.with_context(|| format!("{name} serves no failpoints"))?;
     let start = Instant::now();
-    let (set, hits_seen) = Point::set(points, point, arm, process, doings).await?;
+    let (set, hits_seen) = Point::set(points, point, arm, process, injected).await?;
     let armed = Armed {
         member: name.to_owned(),
         process: process.clone(),
         took: start.elapsed(),
-        by: By::Point(set),
+        by: ArmedBy::Point(set),
     };
-    Ok((armed, Happenings(Source::Point(hits_seen))))
+    Ok((armed, Happenings(EventSource::Point(hits_seen))))
 }
 
 impl Cluster {
-    /// Arms a fault in a member's process. Also gives what happens to the arms of that process,
-    /// from before this one on.
+    /// Arms a fault in a member's process. Also returns its events, subscribed to before the fault is armed.
     pub async fn arm(&self, name: &str, arm: &Arm) -> anyhow::Result<(Armed, Happenings)> {
-        let (process, binary, points, doings, paused) = {
+        let (process, binary, points, injected, paused) = {
             let mut members = self.inner.members.lock().await;
             let member = find_mut(&mut members, name)?;
             let Some(running) = member.running.as_ref().filter(|r| r.ended().is_none()) else {
                 bail!("{name} is not running");
             };
             let (process, binary) = (running.process.handle(), running.binary.clone());
-            let doings = running.doings.clone();
-            doings.note_armed_fault();
+            let injected = running.injected.clone();
+            injected.note_armed_fault();
             member.cut_short |= matches!(arm.act, Act::Short { .. });
             let points = points::endpoint_of(member);
-            (process, binary, points, doings, member.paused)
+            (process, binary, points, injected, member.paused)
         };
         match arm.binding(&self.inner.options.store) {
             Ok(Binding::Place(place)) => {
-                let _injecting = doings.injecting().await;
+                let _injecting = injected.injecting().await;
                 let armed = self
                     .arm_process(name, arm, place, &process, &binary)
                     .await?;
-                if let (Some(how), By::Tracer { id, tracer }) = (ends::how(&arm.act), &armed.0.by) {
-                    doings.armed(how, &arm.fault, *id, tracer);
+                if let (Some(how), ArmedBy::Tracer { id, tracer }) =
+                    (ends::how(&arm.act), &armed.0.by)
+                {
+                    injected.armed(how, &arm.fault, *id, tracer);
                 }
                 Ok(armed)
             }
             Ok(Binding::Point(_)) if paused => {
-                bail!("{name} is paused, and takes no failpoint: resume it first")
+                bail!("{name} is paused, so a failpoint cannot be set: resume it first")
             }
             Ok(Binding::Point(point)) => {
-                arm_point(name, arm, point, points, &process, doings).await
+                arm_point(name, arm, point, points, &process, injected).await
             }
             Err(why) => Err(anyhow!(why)),
         }
@@ -396,12 +397,12 @@ impl Cluster {
             member: name.to_owned(),
             process: process.clone(),
             took: start.elapsed(),
-            by: By::Tracer { id, tracer },
+            by: ArmedBy::Tracer { id, tracer },
         };
-        Ok((armed, Happenings(Source::Tracer(id, events))))
+        Ok((armed, Happenings(EventSource::Tracer(id, events))))
     }
 
-    /// How often the planted bug's function has been skipped; none where a bug needs no skip.
+    /// How often the planted bug's function has been skipped. `None` if no function is skipped.
     pub fn planted_hits(&self) -> Option<u64> {
         let hits = self.inner.tracing.planted_hits.load(Ordering::Relaxed);
         self.inner.skip.as_ref().map(|_| hits)

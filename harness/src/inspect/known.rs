@@ -1,4 +1,4 @@
-//! Matches the state of members' files with known bugs.
+//! Matches the state of members' files against known bugs.
 
 use api::pb::storagepb::InternalRequest;
 use checker::known::{DiskSymptom, writes_with_rejectable_read};
@@ -27,7 +27,7 @@ pub(super) fn name(
         return;
     };
     let branch = members.iter().find_map(|(_, member)| branch(member));
-    let possible = bugs::record()
+    let possible: Vec<_> = bugs::record()
         .iter()
         .filter(|bug| bug.on_disk.contains(&symptom))
         .filter_map(|bug| {
@@ -40,8 +40,8 @@ pub(super) fn name(
                     .find(|range| is_of(range, branch)),
             };
             Some((bug, range?))
-        });
-    let possible: Vec<_> = possible.collect();
+        })
+        .collect();
     if let [(bug, range)] = possible.as_slice() {
         found.bug = Some(Bug {
             name: bug.name(),
@@ -52,25 +52,26 @@ pub(super) fn name(
     } else if !possible.is_empty() {
         let names = possible
             .iter()
-            .map(|(bug, range)| format!("{} ({})", bug.name(), range.state()));
-        let names = names.collect::<Vec<_>>().join(", ");
-        let ask = match release {
+            .map(|(bug, range)| format!("{} ({})", bug.name(), range.state()))
+            .collect::<Vec<_>>()
+            .join(", ");
+        let hint = match release {
             Some(_) => "",
-            None => " --release VERSION leaves out those of other releases.",
+            None => " --release VERSION limits this list to one release.",
         };
         found
             .missing
-            .push(format!("Known bugs that do this: {names}.{ask}"));
+            .push(format!("Known bugs that do this: {names}.{hint}"));
     }
 }
 
-/// The branch of the oldest release in a member's cluster.
+/// The cluster version (major and minor) that the member has stored.
 pub(super) fn branch(member: &Member) -> Option<(u64, u64)> {
     let version = Version::parse(&member.meta.cluster_version).ok()?;
     Some((version.major, version.minor))
 }
 
-/// Whether some release of a branch is in a range.
+/// Whether any release of the branch is in the range.
 fn is_of(range: &Range, branch: Option<(u64, u64)>) -> bool {
     branch.is_none_or(|branch| {
         let from = (range.from.major, range.from.minor);
@@ -87,8 +88,11 @@ fn symptom(
 ) -> Option<DiskSymptom> {
     let logs = || members.iter().filter_map(|(_, member)| member.log.as_ref());
     let request = |index: u64| logs().find_map(|log| log.entries.get(&index)?.request());
-    let since = found.since.as_ref().and_then(|since| since.entry);
-    let since = since.and_then(request);
+    let since = found
+        .since
+        .as_ref()
+        .and_then(|since| since.entry)
+        .and_then(request);
     // Permissions decide the effect of a user's request.
     let by_user = since.as_ref().is_some_and(|request| {
         let header = request.header.as_ref();
@@ -119,26 +123,27 @@ fn symptom(
     })
 }
 
-/// The lease that a request ends or binds a key to; 0 where it has none.
+/// The lease that a request revokes or attaches to a key, or 0 if there is none.
 fn lease_of(request: &InternalRequest) -> i64 {
     let revoked = request.lease_revoke.as_ref().map(|revoke| revoke.id);
     let bound = replay::puts(request).into_iter().map(|put| put.lease);
     revoked.into_iter().chain(bound).min().unwrap_or(0)
 }
 
-/// Several bugs leave that behind: those of the release are named, and none is accused.
+/// Lists the release's known bugs that can make members diverge. The symptom is too general to blame one of them.
 fn list(found: &mut Inspection, release: Option<&Version>) {
     let Some(release) = release else {
-        let ask = "--release VERSION lists the known bugs of that release that can do this.";
-        return found.missing.push(ask.into());
+        let hint = "--release VERSION lists the known bugs of that release that can do this.";
+        return found.missing.push(hint.into());
     };
     let can = |bug: &bugs::Bug| {
         bug.severity == bugs::Severity::Data && bug.breaks.contains(&Guarantee::Converges)
     };
-    let names = bugs::of_release(release)
+    let names: Vec<_> = bugs::of_release(release)
         .into_iter()
-        .filter(|(bug, _)| can(bug));
-    let names: Vec<_> = names.map(|(bug, _)| bug.name()).collect();
+        .filter(|(bug, _)| can(bug))
+        .map(|(bug, _)| bug.name())
+        .collect();
     if !names.is_empty() {
         let list = names.join(", ");
         found

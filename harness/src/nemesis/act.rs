@@ -62,7 +62,7 @@ impl Nemesis {
             }
             Action::Arm(arm) => self.arm(step, arm, targets).await,
             Action::Disarm { fault } if self.has_disk_fault(fault).await => {
-                self.take_back_disk_fault(fault).await
+                self.clear_disk_fault(fault).await
             }
             Action::Disarm { fault } => self.disarm(fault).await,
             Action::Release { fault } => self.release(fault).await,
@@ -124,7 +124,7 @@ impl Nemesis {
 }
 
 impl Nemesis {
-    /// Those that run, of several that are to end: who is down already need not end again.
+    /// Filters the targets of a kill to those that are running. Returns all targets if none is running.
     async fn running(&self, targets: &[String]) -> Vec<String> {
         let mut running = Vec::new();
         for target in targets {
@@ -132,14 +132,15 @@ impl Nemesis {
                 running.push(target.clone());
             }
         }
-        match running.is_empty() {
-            true => targets.to_vec(),
-            false => running,
+        if running.is_empty() {
+            targets.to_vec()
+        } else {
+            running
         }
     }
 }
 
-/// Whom a step is aimed at.
+/// The targets of a step.
 struct Targets<'a> {
     action: &'static str,
     members: &'a [String],
@@ -147,7 +148,7 @@ struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
-    /// Does something to all of them at the same time, and gives what there is to say of it.
+    /// Runs `act` on all targets concurrently, and joins the details that it returns.
     async fn each<F>(&self, act: impl Fn(&'a str) -> F) -> anyhow::Result<String>
     where
         F: Future<Output = anyhow::Result<String>>,
@@ -167,7 +168,7 @@ impl<'a> Targets<'a> {
     }
 }
 
-/// Something that there is nothing to say of.
+/// Adapts an action that has no detail to record.
 async fn silent(done: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<String> {
     done.await.map(|()| String::new())
 }

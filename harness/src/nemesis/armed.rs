@@ -17,17 +17,17 @@ use super::Nemesis;
 use crate::cluster::{Armed, Happening, Happenings, tracer_killed};
 use crate::recorder::Recorder;
 
-/// Hits recorded of each arm; the rest is counted.
+/// Maximum number of hits recorded per armed fault. Further hits are only counted.
 const HITS_RECORDED_MAX: u64 = 20;
 
-/// How long a member may take to end that was killed.
+/// How long a killed member may take to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
 /// The faults that steps have armed, by name.
 #[derive(Clone)]
 pub(super) struct Faults {
     table: Arc<Mutex<BTreeMap<String, Fault>>>,
-    /// Counts every hit of any fault, to wait for.
+    /// Counts the hits of all faults, to wake waiting steps.
     hits: watch::Sender<u64>,
 }
 
@@ -43,24 +43,24 @@ impl Default for Faults {
 #[derive(Default)]
 struct Fault {
     step: usize,
-    /// Some step that arms it counts on a hit.
+    /// Whether any step that arms it requires a hit.
     needed: bool,
-    armed: Vec<Watched>,
-    /// Hits that were acted on, in the whole run.
+    armed: Vec<WatchedFault>,
+    /// Hits that triggered the fault in the whole run.
     acted: u64,
-    /// Those since it was last armed.
+    /// Hits that triggered the fault since it was last armed.
     acted_since: u64,
-    /// Holds that are over, and those of them in which other threads of the process ran.
+    /// Completed holds, and how many of them let other threads of the process run.
     holds: u64,
     advanced: u64,
     /// Processes that it has killed.
     killed: Vec<Handle>,
 }
 
-/// A fault armed in one process, and the task that writes down what happens to it.
-struct Watched {
+/// A fault armed in one process, and the task that records its events.
+struct WatchedFault {
     armed: Arc<Armed>,
-    over: oneshot::Sender<()>,
+    stop: oneshot::Sender<()>,
     watcher: JoinHandle<()>,
 }
 
@@ -80,7 +80,7 @@ impl Nemesis {
             fault.killed.clear();
             std::mem::take(&mut fault.armed)
         };
-        self.take_back(before).await?;
+        self.disarm_and_drain(before).await?;
         let mut took = Duration::ZERO;
         let cluster = self.admin.cluster();
         for target in targets {
@@ -90,7 +90,7 @@ impl Nemesis {
             let (armed, happenings) = cluster.arm(target, arm).await?;
             took = took.max(armed.took);
             let armed = Arc::new(armed);
-            let watcher = Watcher {
+            let watcher = FaultWatcher {
                 step,
                 fault: arm.fault.clone(),
                 kills: arm.act.kills(),
@@ -98,11 +98,11 @@ impl Nemesis {
                 faults: self.faults.clone(),
                 recorder: self.admin.recorder().clone(),
             };
-            let (over, is_over) = oneshot::channel();
-            let watched = Watched {
+            let (stop, stopped) = oneshot::channel();
+            let watched = WatchedFault {
                 armed,
-                over,
-                watcher: tokio::spawn(watcher.watch(happenings, is_over)),
+                stop,
+                watcher: tokio::spawn(watcher.watch(happenings, stopped)),
             };
             let mut table = self.faults.table.lock().await;
             if let Some(fault) = table.get_mut(&arm.fault) {
@@ -120,16 +120,16 @@ impl Nemesis {
                 .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
             (std::mem::take(&mut fault.armed), fault.acted_since)
         };
-        self.take_back(armed).await?;
+        self.disarm_and_drain(armed).await?;
         Ok(format!("it acted on {acted} hits"))
     }
 
-    /// Disarms, and waits until everything that happened is written down.
-    async fn take_back(&self, armed: Vec<Watched>) -> anyhow::Result<()> {
-        for one in armed {
-            let disarmed = one.armed.disarm().await;
-            drop(one.over);
-            one.watcher.await?;
+    /// Disarms the faults and waits until all their events are recorded.
+    async fn disarm_and_drain(&self, armed: Vec<WatchedFault>) -> anyhow::Result<()> {
+        for watched in armed {
+            let disarmed = watched.armed.disarm().await;
+            drop(watched.stop);
+            watched.watcher.await?;
             disarmed?;
         }
         Ok(())
@@ -144,17 +144,16 @@ impl Nemesis {
             fault
                 .armed
                 .iter()
-                .map(|one| one.armed.clone())
+                .map(|watched| watched.armed.clone())
                 .collect::<Vec<_>>()
         };
-        for one in armed {
-            one.release().await?;
+        for fault in armed {
+            fault.release().await?;
         }
         Ok(String::new())
     }
 
-    /// Waits until a fault has acted since it was last armed, and, where it kills, until the
-    /// process has ended.
+    /// Waits until a fault has been triggered since it was last armed and, if it kills, until the process has exited.
     pub(super) async fn wait_hit(&self, name: &str) -> anyhow::Result<()> {
         let mut hits = self.faults.hits.subscribe();
         loop {
@@ -171,7 +170,7 @@ impl Nemesis {
                         .await
                         .is_err()
                     {
-                        bail!("the process did not end that {name:?} killed");
+                        bail!("the process survived the kill by {name:?}");
                     }
                 }
                 return Ok(());
@@ -186,7 +185,7 @@ impl Nemesis {
         if self.has_disk_faults().await {
             self.admin.cluster().wait_for_removals().await?;
         }
-        self.take_all_back().await?;
+        self.clear_all_faults().await?;
         self.verify_deferred().await?;
         let table = self.faults.table.lock().await;
         for (name, fault) in &*table {
@@ -203,8 +202,8 @@ impl Nemesis {
         self.report_idle_disk_faults().await
     }
 
-    /// Takes every fault back that is armed, in processes and on disks.
-    pub(super) async fn take_all_back(&self) -> anyhow::Result<()> {
+    /// Disarms all faults, in processes and on disks.
+    pub(super) async fn clear_all_faults(&self) -> anyhow::Result<()> {
         let names: Vec<_> = self.faults.table.lock().await.keys().cloned().collect();
         for name in &names {
             self.disarm(name).await?;
@@ -213,8 +212,8 @@ impl Nemesis {
     }
 }
 
-/// Writes down what happens to one armed fault in one process.
-struct Watcher {
+/// Records the events of one armed fault in one process.
+struct FaultWatcher {
     step: usize,
     fault: String,
     kills: bool,
@@ -223,15 +222,15 @@ struct Watcher {
     recorder: Recorder,
 }
 
-impl Watcher {
-    /// Until the process has ended, or the fault is over and nothing of it is left to report.
-    async fn watch(self, mut happenings: Happenings, mut is_over: oneshot::Receiver<()>) {
+impl FaultWatcher {
+    /// Runs until the process exits, or the fault is disarmed and all its events are recorded.
+    async fn watch(self, mut happenings: Happenings, mut stopped: oneshot::Receiver<()>) {
         let mut recorded = 0;
         loop {
             let happening = tokio::select! {
                 biased;
                 happening = happenings.next() => happening,
-                _ = &mut is_over => return,
+                _ = &mut stopped => return,
             };
             let detail_text = match happening {
                 None => return,
@@ -256,7 +255,7 @@ impl Watcher {
                     advanced,
                     why,
                 }) => {
-                    // A process that is gone has no clock that shows whether it ran.
+                    // After a process has exited, its CPU time can no longer show whether it ran.
                     let unknown = !advanced && why == ReleasedBy::Death;
                     if !unknown {
                         self.count_hold(advanced).await;

@@ -1,4 +1,4 @@
-//! Steps on members' disks.
+//! Steps that inject disk faults.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,26 +14,26 @@ use tokio::sync::Mutex;
 use super::Nemesis;
 use super::verify::Route;
 
-/// Pause between two looks at whether a disk fault has acted.
-const LOOK: Duration = Duration::from_millis(2);
+/// Interval for polling whether a disk fault has been triggered.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Of a loss so many files and changes of names are listed, each; the rest is counted.
+/// Maximum number of files, and of directory changes, listed for a power loss. The rest are only counted.
 const LISTED_MAX: usize = 12;
 
-/// Of a file so many ranges.
-const RANGES: usize = 4;
+/// Maximum number of byte ranges listed per file.
+const RANGES_MAX: usize = 4;
 
 /// The faults that steps have put on disks, by name.
 #[derive(Clone, Default)]
-pub(super) struct DiskFaults(Arc<Mutex<BTreeMap<String, Armed>>>);
+pub(super) struct DiskFaults(Arc<Mutex<BTreeMap<String, ArmedDiskFault>>>);
 
 #[derive(Default)]
-struct Armed {
+struct ArmedDiskFault {
     step: usize,
     needed: bool,
-    /// In force: whose disk, and which rule of it.
+    /// The active rules, each with the member whose disk it is on.
     rules: Vec<(String, RuleId)>,
-    /// Operations that rules acted on that are no longer in force.
+    /// The number of operations affected by rules that have since been cleared.
     acted: u64,
 }
 
@@ -67,7 +67,7 @@ impl Nemesis {
         targets: &[String],
     ) -> anyhow::Result<String> {
         if self.has_disk_fault(&fault.fault).await {
-            self.take_back_disk_fault(&fault.fault).await?;
+            self.clear_disk_fault(&fault.fault).await?;
         }
         for target in targets {
             let disk = Route::Disk(target.clone());
@@ -90,7 +90,7 @@ impl Nemesis {
         ))
     }
 
-    /// Takes back every fault on the disks of these members.
+    /// Clears every fault on these members' disks.
     pub(super) async fn disk_heal(&self, targets: &[String]) -> anyhow::Result<String> {
         let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
         let mut text = Vec::new();
@@ -109,24 +109,24 @@ impl Nemesis {
         !self.disk_faults.0.lock().await.is_empty()
     }
 
-    pub(super) async fn take_back_disk_fault(&self, name: &str) -> anyhow::Result<String> {
+    pub(super) async fn clear_disk_fault(&self, name: &str) -> anyhow::Result<String> {
         let acted = self.clear(name, |_| true).await?;
         Ok(format!("it acted on {} operations", acted.unwrap_or(0)))
     }
 
-    /// Takes a fault off the disks of some members. None where it was on none of them.
+    /// Clears a fault on the matching members' disks. Returns `None` if it was on none of them.
     async fn clear(
         &self,
         name: &str,
-        whose: impl Fn(&String) -> bool,
+        matches_member: impl Fn(&String) -> bool,
     ) -> anyhow::Result<Option<u64>> {
         let mut table = self.disk_faults.0.lock().await;
         let armed = table
             .get_mut(name)
-            .ok_or_else(|| anyhow!("{name:?} is on no disk"))?;
+            .ok_or_else(|| anyhow!("{name:?} is not a fault on any disk"))?;
         let (off, on) = std::mem::take(&mut armed.rules)
             .into_iter()
-            .partition::<Vec<_>, _>(|(member, _)| whose(member));
+            .partition::<Vec<_>, _>(|(member, _)| matches_member(member));
         armed.rules = on;
         let mut acted = None;
         for (member, rule) in off {
@@ -137,14 +137,14 @@ impl Nemesis {
         Ok(acted)
     }
 
-    /// Waits until a fault has acted on some disk.
+    /// Waits until a fault has been triggered on any disk.
     pub(super) async fn wait_disk_hit(&self, name: &str) -> anyhow::Result<()> {
         loop {
             let rules = {
                 let table = self.disk_faults.0.lock().await;
                 let armed = table
                     .get(name)
-                    .ok_or_else(|| anyhow!("{name:?} is on no disk"))?;
+                    .ok_or_else(|| anyhow!("{name:?} is not a fault on any disk"))?;
                 armed.rules.clone()
             };
             for (member, rule) in &rules {
@@ -152,11 +152,11 @@ impl Nemesis {
                     return Ok(());
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Takes every fault off every disk.
+    /// Clears every fault on every disk.
     pub(super) async fn heal_all_disks(&self) -> anyhow::Result<()> {
         let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
         for name in &names {
@@ -165,7 +165,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Records the faults that never acted though the plan counts on them.
+    /// Records the faults that the plan requires but that were never triggered.
     pub(super) async fn report_idle_disk_faults(&self) -> anyhow::Result<()> {
         let table = self.disk_faults.0.lock().await;
         for (name, armed) in &*table {
@@ -182,7 +182,7 @@ impl Nemesis {
     }
 }
 
-/// What a member lost, in words: what was not synced when the power went, and what survived of it.
+/// Describes a member's power loss: the unsynced data, and which parts of it survived.
 fn describe(member: &str, lost: &PowerLoss) -> String {
     let mut text = format!("{member}: ");
     if lost.unsynced.is_empty() {
@@ -224,9 +224,16 @@ fn of_file(file: &FileLoss) -> String {
         if ranges.is_empty() {
             continue;
         }
-        let some = ranges.iter().take(RANGES);
-        let some: Vec<_> = some.map(|(start, end)| format!("{start}..{end}")).collect();
-        let more = if ranges.len() > RANGES { ", …" } else { "" };
+        let some: Vec<_> = ranges
+            .iter()
+            .take(RANGES_MAX)
+            .map(|(start, end)| format!("{start}..{end}"))
+            .collect();
+        let more = if ranges.len() > RANGES_MAX {
+            ", …"
+        } else {
+            ""
+        };
         let _ = write!(text, " {what} {}{more}", some.join(", "));
     }
     if file.lost.is_empty() && file.survived.is_empty() {

@@ -75,12 +75,12 @@ impl Nemesis {
             }
             Event::Hit { fault } => self.wait_hit(fault).await,
             Event::Log { target, text } => {
-                let member = self.one(target).await?;
+                let member = self.resolve_one(target).await?;
                 let mut tail = self.admin.cluster().log_tail(&member).await?;
                 until(LOCAL_POLL_INTERVAL, async || tail.finds(text)).await
             }
             Event::InFlight { action, target } => {
-                let member = self.one(target).await?;
+                let member = self.resolve_one(target).await?;
                 until(LOCAL_POLL_INTERVAL, async || {
                     Ok(self.in_flight.has(action, &member))
                 })
@@ -114,7 +114,7 @@ impl Nemesis {
                 .await
             }
             Event::NeedsSnapshot { target } => {
-                let member = self.one(target).await?;
+                let member = self.resolve_one(target).await?;
                 let mut tails: Option<(String, LogTail)> = None;
                 let mut first_index = 0;
                 until(STATUS_POLL_INTERVAL, async || {
@@ -142,7 +142,7 @@ impl Nemesis {
         target: &Target,
         condition: impl Fn(u64, u64) -> bool,
     ) -> anyhow::Result<()> {
-        let member = self.one(target).await?;
+        let member = self.resolve_one(target).await?;
         until(STATUS_POLL_INTERVAL, async || {
             let own = self.admin.cluster().id(&member).await;
             let status = self.status_of(&member).await?;

@@ -11,10 +11,10 @@ use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::MemberEnded;
 use crate::wind_down;
 
-/// A member that takes longer to apply what the others have is left behind.
-const HEARSAY_LIMIT: Duration = Duration::from_secs(3);
+/// How long to wait for each member to apply a MemberAdd before the new member is started.
+const PROPAGATION_LIMIT: Duration = Duration::from_secs(3);
 
-/// Pause before a newcomer is started again that ended for asking such a member.
+/// Delay before restarting a new member that exited because a peer did not know about it yet.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
 impl Nemesis {
@@ -53,17 +53,19 @@ impl Nemesis {
         if !runs {
             self.start(member, flag).await?;
         }
-        let waited = match wait_ready {
-            true => self.serves_again(member).await?,
-            false => String::new(),
+        let waited = if wait_ready {
+            self.serves_again(member).await?
+        } else {
+            String::new()
         };
-        Ok(match runs {
-            true => format!("{member} had not ended: there was nothing to start"),
-            false => waited,
+        Ok(if runs {
+            format!("{member} had not ended: there was nothing to start")
+        } else {
+            waited
         })
     }
 
-    /// Waits for a member that was started again, unless the plan keeps it from serving.
+    /// Waits until a restarted member serves, unless it is partitioned.
     async fn serves_again(&self, member: &str) -> anyhow::Result<String> {
         if self.admin.cluster().is_cut_off(member).await {
             return Ok(format!("{member} is cut off, and was not waited for"));
@@ -72,9 +74,9 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    /// Undoes every fault, and waits until the cluster is whole.
+    /// Undoes every fault, and waits until all members serve and have caught up.
     pub(super) async fn heal(&self) -> anyhow::Result<String> {
-        self.take_all_back().await?;
+        self.clear_all_faults().await?;
         wind_down::heal(&self.admin).await?;
         self.clients.open().await;
         let names = self.admin.cluster().names().await;
@@ -92,7 +94,7 @@ impl Nemesis {
         limit: Duration,
     ) -> anyhow::Result<String> {
         if self.admin.cluster().is_paused(member).await {
-            bail!("{member} is paused, and catches up with nothing: resume it first");
+            bail!("{member} is paused and cannot catch up: resume it first");
         }
         let caught_up = self.admin.wait_caught_up(Purpose::Nemesis, member, limit);
         if !caught_up.await? {
@@ -108,7 +110,7 @@ impl Nemesis {
             peer_urls: vec![url.clone()],
             learner,
         };
-        let answer = self
+        let response = self
             .admin
             .insist_or_find_done(
                 Purpose::Nemesis,
@@ -118,8 +120,8 @@ impl Nemesis {
                 |_, message| message.contains("Peer URLs already exists"),
             )
             .await;
-        let answer = match answer {
-            Ok(Some(answer)) => answer,
+        let response = match response {
+            Ok(Some(response)) => response,
             Ok(None) => {
                 let list = Request::Cluster(ClusterRequest::List { linearizable: true });
                 self.admin
@@ -131,10 +133,10 @@ impl Nemesis {
                 return Err(error.context(format!("the cluster did not add {name}")));
             }
         };
-        let Response::Cluster { members, .. } = answer else {
-            bail!("the answer to a membership call was {answer:?}");
+        let Response::Cluster { members, .. } = response else {
+            bail!("unexpected response to a membership request: {response:?}");
         };
-        let unknown_to_some = !self.all_know().await?;
+        let unknown_to_some = !self.wait_for_member_add().await?;
         cluster.join(name, &url, &members, unknown_to_some).await?;
         let starts = self.wait_joined(name).await?;
         let role = if learner { "learner" } else { "voter" };
@@ -146,30 +148,30 @@ impl Nemesis {
         })
     }
 
-    /// Gives every member the time to learn of a new one. That asks any of them who is in the cluster, and ends
-    /// by itself where the answer lacks it: "member count is unequal". Says whether all know it; who is cut off
-    /// may not have.
-    async fn all_know(&self) -> anyhow::Result<bool> {
+    /// Waits for all running members to apply a MemberAdd, and returns whether they did. A partitioned member may
+    /// not. The new member fetches the member list from any peer, and exits with "member count is unequal" if it is
+    /// not in that list.
+    async fn wait_for_member_add(&self) -> anyhow::Result<bool> {
         let cluster = self.admin.cluster();
-        let mut asked = Vec::new();
+        let mut running = Vec::new();
         for member in cluster.names().await {
             if cluster.is_running(&member).await {
-                asked.push(member);
+                running.push(member);
             }
         }
-        if asked.len() < 2 {
+        if running.len() < 2 {
             return Ok(true);
         }
-        let answers = asked.iter().map(|member| {
+        let caught_up = running.iter().map(|member| {
             self.admin
-                .wait_caught_up(Purpose::Nemesis, member, HEARSAY_LIMIT)
+                .wait_caught_up(Purpose::Nemesis, member, PROPAGATION_LIMIT)
         });
-        let answers = try_join_all(answers).await?;
-        Ok(answers.into_iter().all(|answers| answers))
+        let caught_up = try_join_all(caught_up).await?;
+        Ok(caught_up.into_iter().all(|done| done))
     }
 
-    /// Waits until a newcomer serves, and starts it again, as an operator would, where it ended for having asked a
-    /// member that did not know it yet. Gives how often it was started.
+    /// Waits until a new member serves. Like an operator, restarts it if it exited because a peer did not know about
+    /// it yet. Returns the number of starts.
     async fn wait_joined(&self, name: &str) -> anyhow::Result<u32> {
         let cluster = self.admin.cluster();
         let start = Instant::now();
@@ -207,16 +209,16 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    /// Tells the cluster that the member's peer address has a second name, which leads to the same port.
+    /// Adds a second peer URL for the member, with another host name for the same port.
     pub(super) async fn member_update(&self, name: &str) -> anyhow::Result<String> {
         let id = self.admin.cluster().id(name).await;
         let list = Request::Cluster(ClusterRequest::List { linearizable: true });
-        let answer = self.admin.insist(Purpose::Nemesis, list, STEP_LIMIT);
-        let Response::Cluster { members, .. } = answer.await? else {
-            bail!("a member list was answered otherwise");
+        let response = self.admin.insist(Purpose::Nemesis, list, STEP_LIMIT);
+        let Response::Cluster { members, .. } = response.await? else {
+            bail!("unexpected response to MemberList");
         };
-        let Some(member) = members.into_iter().find(|one| one.id == id) else {
-            bail!("{name} is not listed");
+        let Some(member) = members.into_iter().find(|member| member.id == id) else {
+            bail!("{name} is not in the member list");
         };
         let mut peer_urls = member.peer_urls;
         let second = peer_urls
@@ -266,12 +268,12 @@ impl Nemesis {
         Ok(running)
     }
 
-    /// SIGKILL of all members at the same time, and a restart of all.
+    /// Kills all members at once with SIGKILL, and restarts them.
     pub(super) async fn power_cycle(&self, down: Duration) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         self.kill_all().await?;
         tokio::time::sleep(down).await;
-        // Also those that had ended before.
+        // This includes members that were already down.
         let members = cluster.names().await;
         for member in &members {
             self.start(member, None).await?;
@@ -286,7 +288,7 @@ impl Nemesis {
         ))
     }
 
-    /// SIGTERM and restart of one member after the other.
+    /// Stops each member in turn with SIGTERM and restarts it.
     pub(super) async fn rolling_restart(&self, members: &[String]) -> anyhow::Result<String> {
         for member in members {
             self.terminate(member).await?;

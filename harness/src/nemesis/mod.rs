@@ -1,4 +1,4 @@
-//! The nemesis: runs the plan's steps, and records what became of each.
+//! The nemesis: runs the plan's steps and records the outcome of each.
 
 mod accounts;
 mod act;
@@ -29,10 +29,10 @@ use crate::admin::Admin;
 use crate::recorder::RecorderGone;
 use crate::traffic::Gate;
 
-/// How long a step may insist on an administrative request.
+/// How long a step may retry an administrative request.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long a restarted member may take until it serves.
+/// How long a restarted member may take to serve.
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
 
 /// The nemesis of one run.
@@ -45,12 +45,12 @@ pub struct Nemesis {
     faults: armed::Faults,
     disk_faults: disk::DiskFaults,
     deferred: verify::Deferred,
-    /// The last step before which a member may still join.
+    /// The index of the last step that adds a member, or `usize::MAX` if one runs in the background.
     last_join: Option<usize>,
-    /// In one of many rounds a fault may fail to be armed.
+    /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
     one_round: bool,
     given_up: Arc<AtomicBool>,
-    /// No further round begins.
+    /// Set to prevent further rounds from starting.
     last_round: Arc<AtomicBool>,
 }
 
@@ -61,7 +61,7 @@ pub struct Tally {
     pub done: u64,
     /// Steps that were tried and failed.
     pub failed: u64,
-    /// Rounds of the steps that were begun.
+    /// The number of rounds that were started.
     pub rounds: u64,
 }
 
@@ -74,7 +74,7 @@ impl std::ops::AddAssign for Tally {
 }
 
 impl Nemesis {
-    /// The nemesis of a plan, of this cluster, and of the clients behind this gate.
+    /// Creates the nemesis for a plan. `clients` is the gate through which it can pause client requests.
     pub fn new(plan: &Plan, admin: Admin, clients: Gate) -> Self {
         Self {
             admin,
@@ -91,19 +91,19 @@ impl Nemesis {
         }
     }
 
-    /// Whether a fault that the plan counts on could not be armed: no guarantee can hold then, and the
-    /// rest of the steps is left out.
+    /// Whether a fault that the plan requires could not be armed. If so, the remaining steps are skipped and no
+    /// guarantee can be reported as holding.
     pub fn has_given_up(&self) -> bool {
         self.given_up.load(Ordering::Relaxed)
     }
 
-    /// Has the round that is under way be the last.
+    /// Makes the current round the last.
     pub(crate) fn end_rounds(&self) {
         self.last_round.store(true, Ordering::Relaxed);
     }
 
-    /// Walks the steps of a phase. A step that fails is recorded as failed, and the walk goes on:
-    /// the run is judged all the same. After `end` no further round of steps begins.
+    /// Runs the steps of a phase. A failed step is recorded and does not stop the others, and the run is still
+    /// checked. No new round starts after `end`.
     pub async fn walk(
         &self,
         plan: &Plan,
@@ -158,7 +158,7 @@ impl Nemesis {
         let begin = (FaultPhase::Begin, String::new());
         self.record(index, action, &targets, begin).await?;
         let done = self.act(index, action, &targets).await;
-        if done.is_err() && self.one_round && is_counted_on(action) {
+        if done.is_err() && self.one_round && is_required(action) {
             self.given_up.store(true, Ordering::Relaxed);
         }
         let is_done = done.is_ok();
@@ -189,8 +189,8 @@ fn last_join(plan: &Plan) -> Option<usize> {
         .max()
 }
 
-/// Whether a run says nothing without this fault.
-fn is_counted_on(action: &Action) -> bool {
+/// Whether the run is meaningless without this fault.
+fn is_required(action: &Action) -> bool {
     matches!(action, Action::Arm(arm) if !arm.optional && arm.act != Act::Report)
 }
 

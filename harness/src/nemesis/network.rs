@@ -117,7 +117,7 @@ impl Nemesis {
     }
 }
 
-/// The links that a shape means.
+/// The links that a partition shape selects.
 fn links(
     names: &[String],
     subjects: &[String],
@@ -153,12 +153,12 @@ fn links(
     links
 }
 
-/// `m1↔m2, m1→m3`.
+/// Formats links, for example `m1↔m2, m1→m3`.
 fn spell(links: &BTreeSet<Link>) -> String {
     let spelled = links.iter().filter_map(|link| {
         match links.contains(&link.reversed()) {
             false => Some(link.to_string()),
-            // Reported once.
+            // List a bidirectional link only once.
             true if link.from > link.to => None,
             true => Some(link.to_string().replace('→', "↔")),
         }

@@ -15,19 +15,19 @@ use super::{Nemesis, STEP_LIMIT};
 use crate::traffic::sorted_reads;
 use failpoints::process::Handle;
 
-/// Pause of a burst of puts after one that failed.
-const PUT_PAUSE: Duration = Duration::from_millis(100);
+/// Delay before the next request after a failure.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Time to live of the harness's own leases, in seconds: longer than a run.
+/// TTL of the harness's own leases, in seconds. Longer than a run.
 const LEASE_TTL_S: i64 = 600;
 
-/// How long a process may take to end after its connections have.
-const END_LIMIT: Duration = Duration::from_secs(2);
+/// How long a process may take to exit after its connections have closed.
+const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
-/// Whether a process that was asked has ended since.
+/// Whether the process has exited, or exits within [`EXIT_LIMIT`].
 pub(super) async fn has_ended(process: Option<Handle>) -> bool {
     match process {
-        Some(process) => timeout(END_LIMIT, process.exit()).await.is_ok(),
+        Some(process) => timeout(EXIT_LIMIT, process.exit()).await.is_ok(),
         None => false,
     }
 }
@@ -56,9 +56,10 @@ impl Nemesis {
         if class_of(&request, &outcome) == Class::Unknown && has_ended(process).await {
             return Ok(format!("{member} ended before it answered"));
         }
-        let did = match is_last_word(&request, &outcome) {
-            true => "refused",
-            false => "did not answer",
+        let did = if is_last_word(&request, &outcome) {
+            "rejected the request"
+        } else {
+            "did not respond"
         };
         bail!("{member} {did}: {}", error_text(&outcome))
     }
@@ -95,7 +96,7 @@ impl Nemesis {
                 let why = error_text(&outcome);
                 bail!("{leader} did not hand over to {to}: {why}");
             }
-            tokio::time::sleep(PUT_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         unreachable!("the loop ends by return")
     }
@@ -110,21 +111,22 @@ impl Nemesis {
         if member == 0 {
             bail!("the id of {name} is not known");
         }
-        let request = match raise {
-            true => MaintenanceRequest::AlarmRaise { member, corrupt },
-            false => MaintenanceRequest::AlarmClear { member, corrupt },
+        let request = if raise {
+            MaintenanceRequest::AlarmRaise { member, corrupt }
+        } else {
+            MaintenanceRequest::AlarmClear { member, corrupt }
         };
         let request = Request::Maintenance(request);
-        let answer = self
+        let response = self
             .admin
             .insist(Purpose::Nemesis, request, STEP_LIMIT)
             .await?;
-        Ok(match answer {
+        Ok(match response {
             Response::Alarms { alarms, .. } if raise && alarms.is_empty() => {
                 bail!("the store acknowledged the request, but raised no alarm")
             }
             Response::Alarms { alarms, .. } => format!("answered with {} alarms", alarms.len()),
-            other => bail!("the answer to an alarm call was {other:?}"),
+            other => bail!("unexpected response to an alarm request: {other:?}"),
         })
     }
 
@@ -139,9 +141,10 @@ impl Nemesis {
     }
 
     pub(super) async fn auth(&self, on: bool) -> anyhow::Result<String> {
-        let change = match on {
-            true => AuthRequest::Enable,
-            false => AuthRequest::Disable,
+        let change = if on {
+            AuthRequest::Enable
+        } else {
+            AuthRequest::Disable
         };
         self.admin
             .change_auth(Purpose::Nemesis, change, STEP_LIMIT)
@@ -149,10 +152,9 @@ impl Nemesis {
         Ok(format!("auth is {}", if on { "on" } else { "off" }))
     }
 
-    /// Does something through the members that serve until it was answered so many times: what got no
-    /// answer is made up for by another. Ends when the store would go on refusing, or answers nothing for
-    /// [`STEP_LIMIT`].
-    async fn so_many<F>(
+    /// Repeats `once` until it has succeeded `count` times. Fails on an error that a retry would not change, or after
+    /// [`STEP_LIMIT`] without a success.
+    async fn repeat_until_done<F>(
         &self,
         count: u32,
         what: &str,
@@ -161,36 +163,36 @@ impl Nemesis {
     where
         F: Future<Output = anyhow::Result<(Request, Outcome)>>,
     {
-        let mut answered = 0;
+        let mut succeeded = 0;
         let mut until = Instant::now() + STEP_LIMIT;
         for number in 0.. {
-            if answered == count {
+            if succeeded == count {
                 break;
             }
             let asked = once(number, until).await;
             let (request, outcome) =
-                asked.with_context(|| format!("{answered} of {count} {what}"))?;
+                asked.with_context(|| format!("{succeeded} of {count} {what}"))?;
             if outcome.response().is_some() {
-                answered += 1;
+                succeeded += 1;
                 until = Instant::now() + STEP_LIMIT;
             } else if is_last_word(&request, &outcome) || Instant::now() > until {
                 let why = error_text(&outcome);
-                bail!("{answered} of {count} {what}: {why}");
+                bail!("{succeeded} of {count} {what}: {why}");
             } else {
-                tokio::time::sleep(PUT_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        Ok(format!("{answered} of {count} {what}"))
+        Ok(format!("{succeeded} of {count} {what}"))
     }
 
-    /// Grants a lease, puts a key with it, revokes it, and so on.
+    /// Repeatedly grants a lease, puts a key with it and revokes it.
     pub(super) async fn lease_churn(&self, count: u32, prefix: &str) -> anyhow::Result<String> {
         let once = |number, until| self.one_lease(prefix, number, until);
         let what = "leases granted and revoked";
-        self.so_many(count, what, once).await
+        self.repeat_until_done(count, what, once).await
     }
 
-    /// Gives the last request, or the one that failed.
+    /// Returns the last request and its outcome, or the request that failed.
     async fn one_lease(
         &self,
         prefix: &str,
@@ -198,7 +200,7 @@ impl Nemesis {
         until: Instant,
     ) -> anyhow::Result<(Request, Outcome)> {
         let ttl = LEASE_TTL_S;
-        let grant = self.ask_and_give(Request::LeaseGrant { ttl, id: 0 }, number, until);
+        let grant = self.send_keeping_request(Request::LeaseGrant { ttl, id: 0 }, number, until);
         let granted = grant.await?;
         let Some(&Response::LeaseGrant { id, .. }) = granted.1.response() else {
             return Ok(granted);
@@ -209,9 +211,9 @@ impl Nemesis {
             lease: id,
             ..Default::default()
         });
-        let put = self.ask_and_give(put, number, until).await?;
+        let put = self.send_keeping_request(put, number, until).await?;
         let revoked = self
-            .ask_and_give(Request::LeaseRevoke { id }, number, until)
+            .send_keeping_request(Request::LeaseRevoke { id }, number, until)
             .await?;
         Ok(match put.1.response() {
             Some(_) => revoked,
@@ -227,9 +229,9 @@ impl Nemesis {
                 value: Bytes::from(format!("n{}.{number}", clock.now())),
                 ..Default::default()
             });
-            self.ask_and_give(put, number, until)
+            self.send_keeping_request(put, number, until)
         };
-        self.so_many(count, "puts answered", once).await
+        self.repeat_until_done(count, "puts answered", once).await
     }
 
     pub(super) async fn fill_log(&self, megabytes: u32) -> anyhow::Result<String> {
@@ -239,12 +241,12 @@ impl Nemesis {
                 value: Bytes::from(format!("{number}{}", "x".repeat(1 << 20))),
                 ..Default::default()
             });
-            self.ask_and_give(put, number, until)
+            self.send_keeping_request(put, number, until)
         };
-        self.so_many(megabytes, "MB written", once).await
+        self.repeat_until_done(megabytes, "MB written", once).await
     }
 
-    async fn ask_and_give(
+    async fn send_keeping_request(
         &self,
         request: Request,
         turn: u32,
@@ -254,8 +256,8 @@ impl Nemesis {
         Ok((request, outcome))
     }
 
-    /// Asks one of the members that serve, in turn. One that takes no connection yet is passed over; a
-    /// request that was sent is not sent again, since it may still take effect.
+    /// Sends a request to the serving member that `turn` selects, skipping members that refuse the connection. A
+    /// request that was sent is never resent, since it may still take effect.
     pub(super) async fn ask_serving(
         &self,
         turn: u32,
@@ -275,15 +277,15 @@ impl Nemesis {
             if Instant::now() > until {
                 break;
             }
-            tokio::time::sleep(PUT_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        bail!("no member took the request")
+        bail!("no member accepted a connection")
     }
 
-    /// What counts is that the member is at work: it may not be done with any in time.
+    /// Loads the member with expensive reads. Timeouts count as success, since the goal is only to keep it busy.
     pub(super) async fn sorted_reads(&self, member: &str, count: u32) -> anyhow::Result<String> {
         let clock = self.admin.recorder().clock();
-        let (mut answered, mut taken) = (0, 0);
+        let (mut succeeded, mut taken) = (0, 0);
         let mut why = String::new();
         for _ in 0..count {
             let mut txn = TxnRequest::default();
@@ -296,7 +298,7 @@ impl Nemesis {
             let txn = Request::Txn(txn);
             let asked = self.admin.ask(Purpose::Nemesis, 0, member, txn.clone());
             let outcome = asked.await?;
-            answered += u32::from(outcome.response().is_some());
+            succeeded += u32::from(outcome.response().is_some());
             match outcome {
                 Outcome::Ok { .. } => taken += 1,
                 Outcome::Error {
@@ -307,12 +309,12 @@ impl Nemesis {
             }
         }
         if taken == 0 {
-            bail!("{member} took none of {count} transactions: {why}");
+            bail!("{member} accepted none of {count} transactions: {why}");
         }
-        Ok(format!("{answered} of {count} transactions answered"))
+        Ok(format!("{succeeded} of {count} transactions answered"))
     }
 
-    /// Compacts, unless somebody else has compacted as far by then.
+    /// Compacts the store. Also succeeds if the revision has already been compacted.
     pub(super) async fn compact(&self, behind: i64, physical: bool) -> anyhow::Result<String> {
         let mut revision = 0;
         let serving = self.admin.cluster().serving().await;
@@ -322,7 +324,7 @@ impl Nemesis {
             }
         }
         if serving.is_empty() {
-            bail!("no member is up that could compact");
+            bail!("no member is available for the compaction");
         }
         let revision = revision - behind;
         if revision < 1 {
@@ -338,9 +340,12 @@ impl Nemesis {
                     return Ok(format!("{revision} was compacted already"));
                 }
                 failed if is_last_word(&request, failed) || Instant::now() > until => {
-                    bail!("no compaction at {revision}: {}", error_text(failed));
+                    bail!(
+                        "the compaction at {revision} failed: {}",
+                        error_text(failed)
+                    );
                 }
-                Outcome::Error { .. } => tokio::time::sleep(PUT_PAUSE).await,
+                Outcome::Error { .. } => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
         unreachable!("the loop ends by return")
@@ -352,16 +357,15 @@ impl Nemesis {
         prefix: &str,
         grant: bool,
     ) -> anyhow::Result<String> {
-        let change = match grant {
-            true => crate::setup::grant(user, prefix, Access::ReadWrite),
-            false => {
-                let key = Bytes::from(prefix);
-                let range_end = key.prefix_end();
-                AuthRequest::RoleRevokePermission {
-                    role: user.to_owned(),
-                    key,
-                    range_end,
-                }
+        let change = if grant {
+            crate::setup::grant(user, prefix, Access::ReadWrite)
+        } else {
+            let key = Bytes::from(prefix);
+            let range_end = key.prefix_end();
+            AuthRequest::RoleRevokePermission {
+                role: user.to_owned(),
+                key,
+                range_end,
             }
         };
         self.admin

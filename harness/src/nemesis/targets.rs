@@ -26,11 +26,11 @@ impl Nemesis {
     }
 
     pub(super) async fn resolve(&self, target: &Target) -> anyhow::Result<Vec<String>> {
-        let all_but = async |one: &str| {
+        let all_but = async |excluded: &str| {
             let names = self.admin.cluster().names().await;
             names
                 .into_iter()
-                .filter(|name| name != one)
+                .filter(|name| name != excluded)
                 .collect::<Vec<_>>()
         };
         let bound = async |name: &str| {
@@ -56,10 +56,15 @@ impl Nemesis {
                 let voters = self.admin.cluster().voters().await;
                 let at = voters.iter().position(|voter| *voter == leader);
                 let after = at.map_or(0, |at| at + 1);
-                let others = voters.iter().cycle().skip(after).take(voters.len());
-                let others: Vec<_> = others.filter(|voter| **voter != leader).collect();
+                let others: Vec<_> = voters
+                    .iter()
+                    .cycle()
+                    .skip(after)
+                    .take(voters.len())
+                    .filter(|voter| **voter != leader)
+                    .collect();
                 let mut bound = self.bound.lock().await;
-                // Whom an earlier step has named, a later one may still need as it is.
+                // Prefer a follower that no earlier step has bound, since a later step may need that one undisturbed.
                 let unnamed = |voter: &&&String| !bound.values().any(|named| named == **voter);
                 let follower = others.iter().find(unnamed).or(others.first());
                 let follower = (*follower.unwrap_or(&&leader)).clone();
@@ -69,12 +74,12 @@ impl Nemesis {
         })
     }
 
-    /// The one member that a target means; the first in name order where there are more.
-    pub(super) async fn one(&self, target: &Target) -> anyhow::Result<String> {
+    /// Resolves a target to a single member: the first in name order if it selects several.
+    pub(super) async fn resolve_one(&self, target: &Target) -> anyhow::Result<String> {
         let found = self.resolve(target).await?;
         found
             .into_iter()
             .next()
-            .ok_or_else(|| anyhow!("nobody is meant"))
+            .ok_or_else(|| anyhow!("the target selects no member"))
     }
 }
