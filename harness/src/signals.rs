@@ -37,7 +37,7 @@ static INTERCEPTED: AtomicBool = AtomicBool::new(false);
 /// Stops signals from interrupting runs. The caller of [`own`] handles them instead.
 pub(crate) fn intercept() {
     INTERCEPTED.store(true, Ordering::Relaxed);
-    heed();
+    install_handlers();
 }
 
 /// Waits for a signal that was [intercepted](intercept).
@@ -46,7 +46,7 @@ pub(crate) async fn own() {
 }
 
 /// Installs the handlers. From now on, a signal that no task is waiting for exits the process as inconclusive.
-pub(crate) fn heed() {
+pub(crate) fn install_handlers() {
     LazyLock::force(&SIGNALS);
 }
 

@@ -156,14 +156,15 @@ impl InjectedFaults {
             None => self.causes().await,
         };
         let has_cause = |how| causes.iter().any(|cause| cause.how == how);
-        let limit = match has_cause(How::Killed) {
-            true => KILL_EXIT_LIMIT,
-            false if has_cause(How::Failed) => ERROR_EXIT_LIMIT,
+        let limit = if has_cause(How::Killed) {
+            KILL_EXIT_LIMIT
+        } else if has_cause(How::Failed) {
+            ERROR_EXIT_LIMIT
+        } else if has_cause(How::Damaged) {
             // A member either detects corruption at startup or keeps running.
-            false if has_cause(How::Damaged) => {
-                ERROR_EXIT_LIMIT.saturating_sub(self.started.elapsed())
-            }
-            false => return true,
+            ERROR_EXIT_LIMIT.saturating_sub(self.started.elapsed())
+        } else {
+            return true;
         };
         tokio::time::timeout(limit, process.exit()).await.is_err()
     }
@@ -220,7 +221,8 @@ impl InjectedFaults {
     /// The exit event, if the process has exited.
     pub(super) async fn end(&self, process: &Handle) -> Option<ProcessEvent> {
         process.exited()?;
-        let end = self.end.subscribe().wait_for(Option::is_some).await.ok()?;
+        let mut events = self.end.subscribe();
+        let end = events.wait_for(Option::is_some).await.ok()?;
         end.clone()
     }
 

@@ -25,11 +25,8 @@ impl Cluster {
     }
 
     pub(super) async fn record_membership(&self) -> anyhow::Result<()> {
-        let members = self
-            .inner
-            .members
-            .lock()
-            .await
+        let members = self.inner.members.lock().await;
+        let members = members
             .iter()
             .filter(|(_, m)| m.is_present())
             .map(|(name, m)| MemberInfo {

@@ -156,12 +156,11 @@ fn links(
 /// Formats links, for example `m1↔m2, m1→m3`.
 fn spell(links: &BTreeSet<Link>) -> String {
     let spelled = links.iter().filter_map(|link| {
-        match links.contains(&link.reversed()) {
-            false => Some(link.to_string()),
-            // List a bidirectional link only once.
-            true if link.from > link.to => None,
-            true => Some(link.to_string().replace('→', "↔")),
+        if !links.contains(&link.reversed()) {
+            return Some(link.to_string());
         }
+        // List a bidirectional link only once.
+        (link.from <= link.to).then(|| link.to_string().replace('→', "↔"))
     });
     spelled.collect::<Vec<_>>().join(", ")
 }

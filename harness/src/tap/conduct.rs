@@ -195,15 +195,14 @@ impl Conduct {
                     && range.revision == 0
                     && reply.header.revision < before
                     && has < before;
-                match is_behind {
-                    true if self.stale.len() < MAX_REMEMBERED => {
-                        let how = format!(
-                            "{} had been read from a member that was behind (operation {id}): it returned revision {has}, but {before} had been acknowledged",
-                            range.key
-                        );
-                        self.stale.insert(range.key.clone(), how);
-                    }
-                    _ => drop(self.stale.remove(&range.key)),
+                if is_behind && self.stale.len() < MAX_REMEMBERED {
+                    let how = format!(
+                        "{} had been read from a member that was behind (operation {id}): it returned revision {has}, but {before} had been acknowledged",
+                        range.key
+                    );
+                    self.stale.insert(range.key.clone(), how);
+                } else {
+                    self.stale.remove(&range.key);
                 }
             }
             (write, Response::Put(_) | Response::Txn(_)) => {

@@ -83,7 +83,7 @@ pub(super) struct Args {
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (began, start) = (SystemTime::now(), Instant::now());
-    signals::heed();
+    signals::install_handlers();
     let mut uploader = Uploader::new(&args.upload, args.shard)?;
     args.known.read()?;
     let out_dir = made(&args.out)?;

@@ -162,7 +162,7 @@ pub(super) struct Summary {
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
-    signals::heed();
+    signals::install_handlers();
     args.known.read_without(&args.forget)?;
     match &args.replay {
         Some(file) => replay::main(args, file),

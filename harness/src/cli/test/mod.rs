@@ -87,7 +87,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if args.as_etcd {
         return envtest::serve(args);
     }
-    signals::heed();
+    signals::install_handlers();
     let seed = args.seed.unwrap_or_else(drawn_seed);
     let ready = args.ready(seed)?;
     let (plan, options) = (&ready.plan, &ready.options);
