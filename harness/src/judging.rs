@@ -1,4 +1,4 @@
-//! Judges a run directory, and writes its verdict, witness and report.
+//! Checks a run directory, and writes its verdict, witness and report.
 
 mod dialect;
 mod known_bugs;
@@ -22,13 +22,13 @@ use scenarios::stores::{Feature, lacks};
 use crate::output::{self, OutputKind};
 use crate::{BUILD, excerpt, inspect};
 
-/// Judges the records of a run directory. Writes nothing.
-/// Fails when a stream is malformed, or written by a newer build.
+/// Checks the records of a run directory without writing anything. Fails if a stream is malformed or was written by a
+/// newer build.
 pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
     judge_in(dir, Folder::Dir(dir))
 }
 
-/// As [`judge`], without the story.
+/// Like [`judge`], but without building the story.
 pub(crate) fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
@@ -36,7 +36,7 @@ pub(crate) fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     Ok(judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?))
 }
 
-/// As [`judge`], for a run whose files are in a folder. `dir` is what it is called.
+/// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
 pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
     let (plan, recorded) = read(dir, folder)?;
     recorded.judgeable()?;
@@ -55,7 +55,7 @@ pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, St
     Ok((judgement, story))
 }
 
-/// Counts the faults of a run that met client requests.
+/// Counts the faults of a run that overlapped with client requests.
 pub(crate) fn fault_exposure(dir: &Path) -> anyhow::Result<reports::FaultExposure> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     Ok(reports::FaultExposure::of(&Run::of(
@@ -64,13 +64,13 @@ pub(crate) fn fault_exposure(dir: &Path) -> anyhow::Result<reports::FaultExposur
     )))
 }
 
-/// How long an order is looked for of the requests of a hunt's session.
+/// The step limit of the linearizability search for a hunt session.
 const HUNT_STEPS_MAX: u64 = 300_000;
 
-/// What is broken by evidence that is not in the records: `gauntlet hunt` compares more than these have.
+/// Violations that the records cannot show, found by the additional comparisons of `gauntlet hunt`.
 pub(crate) type Evidence = Vec<(Guarantee, Finding)>;
 
-/// The file that has it.
+/// The file that stores the [`Evidence`].
 pub(crate) const EVIDENCE: &str = "evidence.json";
 
 fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
@@ -88,10 +88,11 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let seen = crate::hunt::expiry::without_expiry_effects(run, seen);
     let usual = linearizable::Options::default();
     let linearizable = linearizable::Options {
-        // Sequences are short. What takes longer is a store that is so wrong that other checks say so, too.
-        steps_max: match plan.is_hunt() {
-            true => HUNT_STEPS_MAX,
-            false => usual.steps_max,
+        // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
+        steps_max: if plan.is_hunt() {
+            HUNT_STEPS_MAX
+        } else {
+            usual.steps_max
         },
         ..usual
     };
@@ -107,8 +108,7 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     checker::judge::judge(run, &options)
 }
 
-/// Reads `plan.toml`.
-/// Fails when it is missing, no plan, or none that can be run.
+/// Reads `plan.toml`. Fails if it is missing, malformed or cannot be run.
 pub fn read_plan(dir: &Path) -> anyhow::Result<Plan> {
     plan_in(dir, Folder::Dir(dir))
 }
@@ -146,7 +146,7 @@ fn about(plan: &Plan) -> About {
     }
 }
 
-/// Whether the plan's flags let members compact on their own account, unrecorded.
+/// Whether the plan enables auto-compaction, which the history does not record.
 fn compacts_by_itself(plan: &Plan) -> bool {
     let flags = &plan.cluster.flags;
     flags.iter().any(|flag| flag.contains("auto-compaction"))
@@ -160,7 +160,7 @@ fn undelaying(plan: &Plan) -> Vec<usize> {
     undelaying.map(|(index, _)| index).collect()
 }
 
-/// The steps that flip bits of what members read.
+/// The indexes of the steps that inject bit flips.
 fn flips(plan: &Plan) -> Vec<usize> {
     let flips = |action: &Action| match action {
         Action::FlipBit { .. } => true,
@@ -172,16 +172,17 @@ fn flips(plan: &Plan) -> Vec<usize> {
     flipping.map(|(index, _)| index).collect()
 }
 
-/// The quota that the plan's flags set. 0 stands for the store's own, and less for none.
+/// The backend quota that the plan's flags set. `None` for 0 (the store's default) and for negative values (no
+/// quota).
 pub(crate) fn quota(plan: &Plan) -> Option<i64> {
     let flags = plan.cluster.flags.iter().rev();
     let mut given = flags.filter_map(|flag| flag.strip_prefix("--quota-backend-bytes="));
     given.next()?.parse().ok().filter(|quota| *quota > 0)
 }
 
-/// Judges, and writes `verdict.json`, `story.json`, `witness.txt` and `report.html`. `typed`: this user has
-/// typed all that the plan names, and may be shown it as a command.
-/// Fails as [`judge`], and when a file cannot be written.
+/// Checks a run, and writes `verdict.json`, `story.json`, `witness.txt` and `report.html`. If `typed`, the plan came
+/// from this user's own input, so the report may show a command to rerun it. Fails like [`judge`], or if a file
+/// cannot be written.
 pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
@@ -203,8 +204,7 @@ fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
     )
 }
 
-/// Reads `verdict.json`.
-/// Fails when it is missing or malformed.
+/// Reads `verdict.json`. Fails if it is missing or malformed.
 pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
     let path = dir.join("verdict.json");
     let text = read_text(&path)
@@ -212,8 +212,7 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
     Judgement::read(text.as_bytes()).with_context(|| format!("{} is malformed", path.display()))
 }
 
-/// Writes `story.json`, `witness.txt` and `report.html`.
-/// Fails when the directory cannot be read or written.
+/// Writes `story.json`, `witness.txt` and `report.html`. Fails if the directory cannot be read or written.
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     output::check_in(dir, &PAGES)?;
@@ -226,7 +225,7 @@ pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> 
     )
 }
 
-/// The story of a run, with the log of the member in the wrong at that time.
+/// Builds a run's story, with an excerpt of the faulty member's log from the time of the violation.
 fn story_of(dir: &Path, report: &Report<'_>) -> Story {
     let mut story = Story::of(report);
     let started = report.run.recorded.started_unix_ns;
@@ -236,7 +235,7 @@ fn story_of(dir: &Path, report: &Report<'_>) -> Story {
     if let Some(differ) = data_differ(report.judgement)
         && let Some(found) = inspect::of_run(dir, &report.plan.store.version)
     {
-        // What a member that does not serve is blamed for is another matter.
+        // If a member was blamed for being unavailable, its files must not override that.
         let serve = !is_broken(report.judgement, Guarantee::Live)
             && !is_broken(report.judgement, Guarantee::ProcessStaysUp);
         read_files(&mut story, differ, serve, &found);
@@ -244,12 +243,17 @@ fn story_of(dir: &Path, report: &Report<'_>) -> Story {
     story
 }
 
-/// Adds what members' files say. Where their log says who is right, that counts for more than what most answer.
+/// Adds the inspection of members' files to the story. A WAL replay overrides the majority in naming the faulty
+/// member.
 fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) {
     match found.verdict {
         inspection::Verdict::Differ => {
-            let names = found.members.iter().filter(|member| member.wrong.is_some());
-            let names: Vec<_> = names.map(|member| member.name.clone()).collect();
+            let names: Vec<_> = found
+                .members
+                .iter()
+                .filter(|member| member.wrong.is_some())
+                .map(|member| member.name.clone())
+                .collect();
             if serve
                 && found.replayed > 0
                 && !story.odd.is_empty()
@@ -270,7 +274,7 @@ fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) 
     }
 }
 
-/// Whether members hold different data at the end; none where nothing was broken that files could explain.
+/// Whether members' data differs at the end. `None` if there is no violation that their files could explain.
 fn data_differ(judgement: &Judgement) -> Option<bool> {
     let data = [
         Guarantee::Linearizable,
@@ -278,7 +282,7 @@ fn data_differ(judgement: &Judgement) -> Option<bool> {
         Guarantee::Converges,
     ];
     data.into_iter()
-        .any(|one| is_broken(judgement, one))
+        .any(|guarantee| is_broken(judgement, guarantee))
         .then(|| is_broken(judgement, Guarantee::Converges))
 }
 

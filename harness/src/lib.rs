@@ -1,16 +1,16 @@
-//! The driver: from a scenario and a seed to a run directory, and from there to a verdict.
+//! The test driver: turns a scenario and a seed into a run directory, and a run directory into a verdict.
 //!
-//! A tour, in the order of a run:
+//! The main modules, in the order of a run:
 //!
-//! * [`subject`] is the store: the embedded one, a release or build of etcd ([`install`]), or
-//!   whatever a command starts;
-//! * [`run`] is the one straight line: members up ([`cluster`]), set up ([`setup`]), clients on
-//!   ([`traffic`]), the nemesis walks its steps ([`nemesis`]), everything is healed and asked for
-//!   its state ([`wind_down`]), and all of it is recorded ([`recorder`]) on one clock ([`clock`]);
-//! * [`judging`] hands the run directory ([`run_dir`]) to the checker and writes the report;
-//! * [`cli`] is the `gauntlet` command around it.
+//! * [`subject`] resolves the store under test: the embedded store, a release or build of etcd ([`install`]), or any
+//!   store that a command starts.
+//! * [`run`] starts the members ([`cluster`]), prepares them ([`setup`]), starts the clients ([`traffic`]), injects
+//!   faults ([`nemesis`]), and finally heals them and reads the members' state ([`wind_down`]). Everything is
+//!   recorded ([`recorder`]) with one clock ([`clock`]).
+//! * [`judging`] passes the run directory ([`run_dir`]) to the checker and writes the report.
+//! * [`cli`] is the `gauntlet` command.
 #![forbid(unsafe_code)]
-// `console` prints: these panic where nobody reads any more.
+// Print through `console`: the standard macros panic on a closed pipe.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod admin;

@@ -1,5 +1,5 @@
-//! One run, from plan to verdict: members up, traffic on, faults in, everything healed, state read,
-//! members stopped, records judged, report written.
+//! Executes one run, from plan to verdict: starts members and traffic, injects faults, heals them, reads the final
+//! state, stops the members, checks the records and writes the report.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,34 +28,34 @@ use crate::sparse::make_sparse;
 use crate::traffic::{Client, Gate, Shared, Watcher};
 use crate::{judging, run_dir, setup, signals, status_poller, wind_down};
 
-/// How long clients may take to end after traffic: a request's own limit and some.
+/// How long clients may take to finish after traffic stops: a request timeout plus a margin.
 const CLIENTS_END_LIMIT: Duration = Duration::from_secs(30);
 
-/// What a run needs besides its plan.
+/// The settings of a run that are not part of its plan.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     pub program: Program,
-    /// Further stores, which steps swap members to, by what the plan calls them.
+    /// Other stores that steps swap members to, by their names in the plan.
     pub swaps: BTreeMap<String, Program>,
-    /// The executable that starts members: this one.
+    /// The executable through which members are started: gauntlet itself.
     pub launcher: PathBuf,
     pub out: PathBuf,
     /// Keep members' data whatever the verdict.
     pub keep_data: bool,
-    /// Whether this user typed all that the plan names, so that the command to run it again may repeat it;
-    /// a plan may also come from a stranger.
+    /// Whether the plan came from this user's own input, so that it is safe to print as a command to rerun it. A plan
+    /// file may be untrusted.
     pub typed: bool,
-    /// Nobody else may read the run directory: it has other people's data.
+    /// Make the run directory readable only by its owner, because it contains users' data.
     pub private: bool,
-    /// Take members' ports from here upwards; without it, free ones are found.
+    /// The first port of a consecutive range for the members. If `None`, free ports are chosen.
     pub first_port: Option<u16>,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct RunSummary {
     pub dir: PathBuf,
-    /// The verdict with everything behind it.
+    /// The verdict and the results of all checks.
     pub judgement: Judgement,
     pub story: Story,
     pub operations: u64,
@@ -64,7 +64,7 @@ pub struct RunSummary {
     pub time_to_verdict: Duration,
 }
 
-/// The run was ended from outside; its directory holds a prefix.
+/// The run was interrupted by a signal. Its directory holds a prefix of the records.
 #[derive(Debug, thiserror::Error)]
 #[error("ended by {signal}; what was recorded until then is in {}", dir.display())]
 pub struct Interrupted {
@@ -72,9 +72,8 @@ pub struct Interrupted {
     pub dir: PathBuf,
 }
 
-/// Runs a plan.
-/// Fails when the harness fails: members cannot be started or set up, the disk is full. A guarantee that the store
-/// breaks is a verdict, not an error. Whatever happens, no member outlives the call.
+/// Runs a plan. Fails if the harness fails, for example if members cannot be started or the disk is full. A violated
+/// guarantee is a verdict, not an error. No member outlives the call.
 pub async fn run(
     plan: &Plan,
     options: &RunOptions,
@@ -109,19 +108,21 @@ pub async fn run(
     })
 }
 
-/// Keeps members' data where a guarantee is broken, and points at that run; else only where the user wants them.
+/// After a violation, keeps members' data and updates `latest-violated`. Otherwise deletes the data unless
+/// `keep_data` is set.
 pub(crate) fn put_away(dir: &Path, options: &RunOptions, verdict: Verdict) -> anyhow::Result<()> {
     let violated = verdict == Verdict::Violated;
     if violated {
         run_dir::point(&options.out, "latest-violated", dir);
     }
-    match violated || options.keep_data {
-        true => Ok(make_sparse(&dir.join("members"))?),
-        false => remove_data(dir),
+    if violated || options.keep_data {
+        Ok(make_sparse(&dir.join("members"))?)
+    } else {
+        remove_data(dir)
     }
 }
 
-/// What was done with a plan's members, and recorded.
+/// A recorded run that has not been checked yet.
 pub(crate) struct Driven<T> {
     pub(crate) dir: PathBuf,
     /// How many requests clients made.
@@ -129,8 +130,7 @@ pub(crate) struct Driven<T> {
     pub(crate) result: T,
 }
 
-/// Starts the plan's members, lets `phases` do with them what it likes, and stops them. All of it is recorded in a
-/// run directory of its own.
+/// Starts the plan's members, runs `phases` and stops the members, recording everything in a new run directory.
 pub(crate) async fn record<T>(
     plan: &Plan,
     options: &RunOptions,
@@ -139,7 +139,10 @@ pub(crate) async fn record<T>(
 ) -> anyhow::Result<Driven<T>> {
     let _held = signals::held();
     require_space(&options.out, plan.cluster.members)?;
-    let seed = plan.seed.parse().context("the plan's seed is no number")?;
+    let seed = plan
+        .seed
+        .parse()
+        .context("the plan's seed is not a number")?;
     let dir = run_dir::create(&options.out, &plan.scenario, seed, options.private)?;
     let _claim = run_dir::claim(&dir)?;
     run_dir::write_whole(&dir.join("plan.toml"), plan.to_toml().as_bytes())?;
@@ -166,11 +169,12 @@ pub(crate) async fn record<T>(
             result,
         }),
         (Err(error), _) | (Ok(_), Err(error)) => {
-            // Their logs were laid out in advance, and are mostly empty.
+            // Members' WAL files are preallocated and mostly empty.
             let _ = make_sparse(&dir.join("members"));
-            Err(match error.is::<Interrupted>() {
-                true => error,
-                false => error.context(format!("run {}", dir.display())),
+            Err(if error.is::<Interrupted>() {
+                error
+            } else {
+                error.context(format!("run {}", dir.display()))
             })
         }
     }
@@ -198,7 +202,7 @@ async fn drive<T>(
                 .iter()
                 .any(|step| matches!(step.action, Action::Gofail { .. })),
         auth: plan.auth.is_some(),
-        users: shown_by_certificate(plan),
+        users: certificate_users(plan),
         dir: dir.to_owned(),
         first_port: options.first_port,
     };
@@ -220,14 +224,18 @@ async fn drive<T>(
     Ok(result)
 }
 
-/// The users that clients show certificates of, `""` for nobody; none where members ask for none.
-fn shown_by_certificate(plan: &Plan) -> Vec<String> {
+/// The users that need client certificates, with `""` for anonymous clients. Empty if members do not require
+/// certificates.
+fn certificate_users(plan: &Plan) -> Vec<String> {
     let mut flags = plan.cluster.flags.iter();
     if !flags.any(|flag| flag.starts_with("--client-cert-auth")) {
         return Vec::new();
     }
-    let users = plan.auth.iter().flat_map(|auth| &auth.users);
-    let users = users.map(|user| user.name.clone());
+    let users = plan
+        .auth
+        .iter()
+        .flat_map(|auth| &auth.users)
+        .map(|user| user.name.clone());
     users.chain(["root".into(), String::new()]).collect()
 }
 
@@ -282,7 +290,7 @@ pub(crate) async fn phases(
     Ok(faults)
 }
 
-/// Heals everything, sees that members serve again, and reads what they hold.
+/// Heals all faults, probes liveness and reads the members' final state.
 pub(crate) async fn come_to_rest(
     plan: &Plan,
     admin: &Admin,
@@ -404,7 +412,7 @@ fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
 fn remove_data(dir: &Path) -> anyhow::Result<()> {
     for member in std::fs::read_dir(dir.join("members"))? {
         let member = member?.path();
-        // The second is left behind where a disk of ours could not be healed.
+        // `data.unsynced` is left behind if a simulated disk could not be healed.
         for data in [member.join("data"), member.join("data.unsynced")] {
             if data.exists() {
                 std::fs::remove_dir_all(&data)
@@ -415,7 +423,7 @@ fn remove_data(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What runs go on in, with so many threads.
+/// Builds the Tokio runtime for runs, with `workers` threads.
 pub(crate) fn runtime(workers: usize) -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)

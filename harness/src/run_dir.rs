@@ -1,4 +1,4 @@
-//! The run directory: the contract between run, check, report and reproduce.
+//! The run directory, which `run` writes and `check`, `report` and `reproduce` read.
 //!
 //! `runs/<scenario>/<UTC to the millisecond>-<seed>-<pid>/`, with `runs/latest` and
 //! `runs/latest-violated` beside the scenarios.
@@ -36,8 +36,7 @@ const CONTENTS: [&str; 13] = [
     "witness.txt",
 ];
 
-/// Makes a fresh run directory, which its owner alone can read if it is `private`.
-/// Fails when it cannot be made.
+/// Creates a new run directory. If `private`, only its owner can read it.
 pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::Result<PathBuf> {
     let parent = out.join(scenario);
     std::fs::create_dir_all(&parent)
@@ -47,7 +46,7 @@ pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::R
         let dir = parent.join(format!("{now}-{seed}-{pid}"));
         let mode = if private { 0o700 } else { 0o777 };
         match DirBuilder::new().mode(mode).create(&dir) {
-            // By a harness in another container: the next millisecond has another name.
+            // A harness in another container took this name. Retry in the next millisecond.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -60,7 +59,7 @@ pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::R
     }
 }
 
-/// When a run began, and its seed, by the name of its directory; nothing where it is no run's name.
+/// Parses a run's start time and seed from its directory name. Returns `None` for other names.
 pub fn named(name: &str) -> Option<(SystemTime, &str)> {
     let (time, rest) = name.split_once('-')?;
     let (seed, pid) = rest.split_once('-')?;
@@ -119,7 +118,7 @@ pub(crate) fn remove_scratch(dir: &Path) {
     let _ = std::fs::remove_dir(dir);
 }
 
-/// Atomically points the link `out/<name>` at a run directory, unless something else than such a link has that name.
+/// Atomically points the link `out/<name>` at a run directory, unless anything other than such a link has that name.
 /// The link is only a convenience, so a failure is reported once and is not an error.
 pub fn point(out: &Path, name: &str, dir: &Path) {
     static WARNED: AtomicBool = AtomicBool::new(false);
@@ -150,25 +149,24 @@ pub fn write_whole(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     output::write_own(path, content)
 }
 
-/// Marks a run directory as one that a harness is writing to, until the file is dropped.
-/// Fails when it cannot be read or locked.
+/// Locks a run directory to show that a harness is writing to it, until the returned file is dropped.
 pub fn claim(dir: &Path) -> std::io::Result<File> {
     let claim = File::open(dir)?;
     claim.try_lock()?;
     Ok(claim)
 }
 
-/// Writes `summary.json`: an object for each run of this invocation, which began then, and of those
-/// that ended meanwhile.
-/// Fails when it cannot be read or written.
+/// Writes `summary.json` with an object for each run of this invocation, which started at `began`. Keeps the entries
+/// that concurrent invocations have written since then.
 pub fn summarize(out: &Path, began: SystemTime, runs: &[impl Serialize]) -> anyhow::Result<()> {
     let turn = File::open(out)?;
     turn.lock()?;
     let path = out.join(SUMMARY);
     let written = std::fs::metadata(&path).and_then(|summary| summary.modified());
-    let mut all: Vec<serde_json::Value> = match written.is_ok_and(|written| written > began) {
-        true => serde_json::from_slice(&std::fs::read(&path)?)?,
-        false => Vec::new(),
+    let mut all: Vec<serde_json::Value> = if written.is_ok_and(|written| written > began) {
+        serde_json::from_slice(&std::fs::read(&path)?)?
+    } else {
+        Vec::new()
     };
     for run in runs {
         all.push(serde_json::to_value(run)?);
@@ -180,7 +178,7 @@ pub fn summarize(out: &Path, began: SystemTime, runs: &[impl Serialize]) -> anyh
     )
 }
 
-/// A time as `20261122T133015.123Z`: sorts by time, and holds no colon.
+/// Formats a time as `20261122T133015.123Z`, which sorts chronologically and contains no colon.
 fn utc(time: SystemTime) -> String {
     let text = humantime::format_rfc3339_millis(time).to_string();
     text.replace(['-', ':'], "")

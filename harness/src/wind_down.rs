@@ -1,5 +1,5 @@
-//! The end of a run: everything healed, liveness and auth asked for, the store brought to rest, and
-//! every member's state read. Nothing is judged here: the checker judges what is recorded.
+//! The end of a run: heals all faults, probes liveness and auth, waits for the store to settle, and reads every
+//! member's state. This module only records; the checker evaluates the records.
 
 mod leases;
 
@@ -23,37 +23,37 @@ use crate::free_space::{is_over_quota, make_room};
 use crate::nemesis::account;
 use crate::setup::content;
 
-/// Time after healing in which every voter must serve again and every member catch up.
+/// Time after healing within which every voter must serve and every member must catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long a store may go on refusing writes for want of space once room was made.
+/// How long a store may keep rejecting writes with NOSPACE after space was freed.
 const FULL_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long the last administrative changes may take.
+/// Time limit of the final administrative changes.
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long members are asked for Status until two rounds are equal.
+/// How long to poll Status until two consecutive rounds are equal.
 const REST_LIMIT: Duration = Duration::from_secs(20);
 
-/// The lease that locks are asked for with.
+/// The lease ID used for lock requests.
 const LOCK_LEASE: i64 = 0x6761_756e_746c_6574;
 
 const ROUND: Duration = Duration::from_millis(100);
 
-/// Rounds of HashKV while hashes differ.
+/// Maximum rounds of HashKV while the hashes differ.
 const HASH_ROUNDS: u32 = 2;
 
-/// Pause between them: long enough for a compaction of a run's few thousand revisions.
+/// Delay between HashKV rounds: long enough to compact a run's few thousand revisions.
 const HASH_PAUSE: Duration = Duration::from_millis(1100);
 
-/// Rounds of an auth question that nobody answers.
+/// Maximum attempts of an auth probe that gets no conclusive response.
 const AUTH_ROUNDS_MAX: u32 = 10;
 
-/// Leases that are revoked at the same time: a long run leaves thousands.
+/// Number of leases revoked concurrently. A long run leaves thousands.
 const REVOKED_AT_ONCE: usize = 256;
 
-/// Undoes every fault: resumes, heals links, restarts what is down.
-/// Fails when the recorder is gone. A member that cannot be started is recorded as a note.
+/// Undoes every fault: resumes paused members, heals links and restarts members that are down. A member that cannot
+/// be started is recorded as a note. Fails if the recorder has stopped.
 pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
     let cluster = admin.cluster();
     cluster.heal_disks().await?;
@@ -74,8 +74,8 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks for a write and a linearizable read through each voter, and for each member's catching up,
-/// until answered or [`LIVENESS_LIMIT`] is over.
+/// Probes each voter with a write and a linearizable read, and waits for each member to catch up, for at most
+/// [`LIVENESS_LIMIT`].
 pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let start = Instant::now();
     let waits = admin.cluster().waits().await;
@@ -102,19 +102,19 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
                 is_refusal(&wrote, is_corrupt),
             );
             if full || corrupt {
-                // One that the harness gave up on may be raised by now.
+                // An alarm request that timed out earlier may have taken effect by now.
                 admin.take_back_alarms().await?;
             }
             if full && room.is_none() {
                 make_room(admin, &voter).await?;
                 room = Some(Instant::now());
             }
-            let for_good = full
+            let stays_full = full
                 && room.is_some_and(|made| made.elapsed() > FULL_LIMIT)
                 && is_over_quota(admin, plan, &voter).await?;
             let served = serves(&wrote) && serves(&read);
-            // Nobody starts a member again that ended by itself.
-            if !served && !for_good && admin.cluster().is_running(&voter).await {
+            // A member that crashed is not restarted, so there is no point in waiting for it.
+            if !served && !stays_full && admin.cluster().is_running(&voter).await {
                 left.push(voter);
             }
         }
@@ -126,15 +126,16 @@ pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
         tokio::time::sleep(ROUND).await;
     }
     for member in admin.cluster().names().await {
-        let left = match admin.cluster().is_running(&member).await {
-            true => LIVENESS_LIMIT.saturating_sub(start.elapsed()),
-            false => Duration::ZERO,
+        let left = if admin.cluster().is_running(&member).await {
+            LIVENESS_LIMIT.saturating_sub(start.elapsed())
+        } else {
+            Duration::ZERO
         };
         admin
             .wait_caught_up(Purpose::LivenessCatchUp, &member, left)
             .await?;
     }
-    // Over a moment every member waits now and then.
+    // Starvation is only meaningful over a long interval, since any member waits briefly.
     if start.elapsed() > LIVENESS_LIMIT / 2 {
         if start.elapsed() > LIVENESS_LIMIT {
             admin.cluster().record_exhaustion().await?;
@@ -152,7 +153,7 @@ fn is_refusal(outcome: &Outcome, known: fn(i32, &str) -> bool) -> bool {
     matches!(outcome, Outcome::Error { code, message, .. } if known(*code, message))
 }
 
-/// An answer, or a refusal for auth's sake: that is judged as auth, not as liveness.
+/// Whether a request succeeded or failed with an auth error. Auth errors are checked as auth, not as liveness.
 fn serves(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => true,
@@ -163,8 +164,8 @@ fn serves(outcome: &Outcome) -> bool {
     }
 }
 
-/// Asks every voter for a fresh log-in of every user, for what each user may and may not do, and for all
-/// users and roles. Where the plan has switched auth off there is nothing to ask.
+/// On every voter, authenticates as each user, tries a permitted and a forbidden request, and lists all users and
+/// roles. Does nothing if auth is disabled.
 pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let Some(auth) = plan.auth.as_ref().filter(|_| admin.auth_is_on()) else {
         return Ok(());
@@ -212,7 +213,7 @@ pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks a voter for a lock and an election that no user may have.
+/// Sends a voter Lock and Campaign requests for which no user has permission.
 async fn ask_for_locks(admin: &Admin, voter: &str, users: &[UserPlan]) -> anyhow::Result<()> {
     let id = LOCK_LEASE;
     let grant = Request::LeaseGrant { id, ttl: 60 };
@@ -228,7 +229,7 @@ async fn ask_for_locks(admin: &Admin, voter: &str, users: &[UserPlan]) -> anyhow
     Ok(())
 }
 
-/// The lock of a name, or a campaign for it, as the transaction that etcd makes of it.
+/// A Lock or Campaign request, represented as the transaction that etcd executes for it.
 fn lock(name: &str, lease: i64, by: Service) -> Request {
     let key = Bytes::from(format!("{name}/{lease:x}"));
     Request::Txn(TxnRequest {
@@ -248,7 +249,7 @@ fn lock(name: &str, lease: i64, by: Service) -> Request {
     })
 }
 
-/// Asks a voter for all users with their roles, and all roles with their permissions.
+/// Lists all users with their roles, and all roles with their permissions, on one voter.
 async fn list_accounts(admin: &Admin, voter: &str) -> anyhow::Result<()> {
     let list = async |question| {
         let question = Request::Accounts(question);
@@ -288,7 +289,7 @@ async fn ask_until(
     Ok(())
 }
 
-/// Whether the auth layer has spoken: let it through, or refused.
+/// Whether the outcome shows an auth decision: success or an auth error.
 fn conclusive(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => true,
@@ -301,12 +302,12 @@ fn conclusive(outcome: &Outcome) -> bool {
     }
 }
 
-/// The prefixes that a user's role holds once every step is done.
+/// The prefixes that a user's role may access after all steps.
 fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
     let auth = plan.auth.iter().flat_map(|auth| &auth.users);
     let mut prefixes: Vec<String> = auth
-        .filter(|one| one.name == user)
-        .flat_map(|one| [one.prefixes.as_slice(), &one.write_only].concat())
+        .filter(|planned| planned.name == user)
+        .flat_map(|planned| [planned.prefixes.as_slice(), &planned.write_only].concat())
         .collect();
     for step in &plan.steps {
         match &step.action {
@@ -320,7 +321,7 @@ fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
                 user: whose,
                 prefix,
             } if whose == user => {
-                prefixes.retain(|one| one != prefix);
+                prefixes.retain(|other| other != prefix);
             }
             _ => {}
         }
@@ -330,10 +331,9 @@ fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
     prefixes
 }
 
-/// Brings the store to rest and reads every member's state: auth off, leases expired or revoked, a last put,
-/// two equal rounds of Status, then hashes and contents.
-/// Fails when the recorder is gone. What cannot be done is recorded as a note: the checks that needed it are then
-/// inconclusive.
+/// Lets the store settle and reads every member's state. Disables auth, lets leases expire or revokes them, makes a
+/// final put, waits for two equal rounds of Status, and then reads hashes and contents. A step that fails is recorded
+/// as a note, and the checks that need it are inconclusive. Fails if the recorder has stopped.
 pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> anyhow::Result<()> {
     if admin.auth_is_on() {
         let off = admin
@@ -353,10 +353,11 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         value: Bytes::from("last"),
         ..Default::default()
     });
-    // Without a quorum one answer says as much as the next.
-    let limit = match admin.cluster().has_quorum().await {
-        true => CHANGE_LIMIT,
-        false => Duration::ZERO,
+    // Without a quorum, retrying is pointless.
+    let limit = if admin.cluster().has_quorum().await {
+        CHANGE_LIMIT
+    } else {
+        Duration::ZERO
     };
     if let Err(error) = admin.insist(Purpose::WindDown, put, limit).await {
         admin
@@ -382,7 +383,7 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         }
     }
     for member in &members {
-        // A learner answers no linearizable read.
+        // A learner does not serve linearizable reads.
         let voter = voters.contains(member);
         let own = !lacks(plan, Feature::Serializable);
         for serializable in [voter.then_some(false), own.then_some(true)] {
@@ -401,8 +402,8 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     Ok(())
 }
 
-/// Asks for hashes, and again a second later where they differ: a compaction that is still at work
-/// on one member makes hashes differ for a moment.
+/// Reads members' hashes, and reads them again a second later if they differ. A compaction in progress on one member
+/// makes them differ briefly.
 async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow::Result<()> {
     for round in 0..HASH_ROUNDS {
         let mut hashes = Vec::new();
@@ -426,7 +427,7 @@ async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow
     Ok(())
 }
 
-/// Leases that traffic asked for are revoked, so that no expiry falls between two members' answers.
+/// Revokes the traffic's leases, so that none expires between the reads of two members.
 async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
     let serving = admin.cluster().serving().await;
     let Some(member) = serving.first() else {
@@ -444,7 +445,7 @@ async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
         anyhow::Ok(())
     };
     if !admin.cluster().has_quorum().await {
-        let note = "leases were not revoked: most voters have ended";
+        let note = "leases were not revoked: a majority of the voters is down";
         return Ok(admin.recorder().note(note).await?);
     }
     for some in leases.chunks(REVOKED_AT_ONCE) {
@@ -453,8 +454,8 @@ async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks all members for Status until two rounds running give the same revisions and applied
-/// indexes, and each member that runs has applied as much as the others.
+/// Polls Status on all members until two consecutive rounds report the same revisions and applied indexes, and all
+/// running members have the same applied index.
 async fn wait_at_rest(
     admin: &Admin,
     members: &[String],

@@ -285,7 +285,7 @@ mod tests {
             br#"{"level":"warn","msg":"failed to verify flags","error":"unknown mode \"x\" of foo"}"#,
         )
         .unwrap();
-        let refused = refused_flag(log.path(), 46, &["--foo=x".into()]);
+        let refused = rejected_flag(log.path(), 46, &["--foo=x".into()]);
         assert_eq!(refused.as_deref(), Some(r#"unknown mode "x" of foo"#));
     }
 

@@ -208,12 +208,13 @@ impl Replay<'_> {
         // The WAL may extend beyond the replayed entries.
         let end = (at + 1 + MAX_GAP).min(self.revisions.len());
         if let Some(place) = (at + 1..end).find(follows) {
-            return Ok(Some(match fits {
-                true => lost(*revision),
-                false => Wrong::Behind {
+            return Ok(Some(if fits {
+                lost(*revision)
+            } else {
+                Wrong::Behind {
                     by: self.revisions[place] - revision,
                     compacted,
-                },
+                }
             }));
         }
         if diverged.len() < MIN_MATCHES || !fits {

@@ -116,7 +116,7 @@ impl Rights {
         let may = |bugs| {
             let asker = Asker {
                 auth: &self.auth,
-                auth_info: &auth_info,
+                who: &auth_info,
                 keys_of: |lease| {
                     let keys = store.lease_keys(lease).into_iter().flatten();
                     keys.map(Bytes::to_vec).collect()

@@ -377,7 +377,7 @@ impl RunIndex {
             && let Some(judgement) = judgement().filter(|judgement| !judgement.planted.is_empty())
             && judgement.new == 0
         {
-            outcome = Outcome::CachedRuns;
+            outcome = Outcome::Known;
             bugs.push("planted".into());
         }
         let seed = if place.seed.is_empty() {
@@ -467,7 +467,7 @@ fn of_suite(place: &str, suite: &Suite) -> Vec<Arc<Entry>> {
         outcome: Some(run.outcome),
         sentence: truncate_text(&run.summary),
         bugs: match run.outcome {
-            Outcome::CachedRuns => cell
+            Outcome::Known => cell
                 .bugs
                 .iter()
                 .map(|bug| truncate_text(&bug.name))

@@ -387,9 +387,10 @@ async fn ended(tap: &Tap, stream: CallStream, end: &CallEnd) {
         .flatten()
         .map(|operation| (operation, 0));
     for (operation, messages) in requests.chain(open.into_values()) {
-        let outcome = match in_order {
-            true => watch_end(messages),
-            false => end.error(),
+        let outcome = if in_order {
+            watch_end(messages)
+        } else {
+            end.error()
         };
         tap.on_outcome(operation, outcome).await;
     }
@@ -482,8 +483,10 @@ mod tests {
 
     #[test]
     fn an_unrepresentable_read_does_not_stop_the_recording() {
-        let reads = calls::all().filter(|call| !is_write(&call.name));
-        let reads: Vec<_> = reads.map(|call| call.name.as_str()).collect();
+        let reads: Vec<_> = calls::all()
+            .filter(|call| !is_write(&call.name))
+            .map(|call| call.name.as_str())
+            .collect();
         let expected = "Auth/AuthStatus Auth/RoleGet Auth/RoleList Auth/UserGet Auth/UserList \
             Cluster/MemberList Election/Leader Election/Observe KV/Range KV/RangeStream Lease/LeaseKeepAlive \
             Lease/LeaseLeases Lease/LeaseTimeToLive Maintenance/Alarm Maintenance/Defragment Maintenance/Downgrade \

@@ -454,7 +454,7 @@ fn read<A: Message + Default>(response: &[u8]) -> Result<A, Status> {
 }
 
 fn decode_response(call: &str, messages: &[Vec<u8>]) -> Result<Response, Status> {
-    recorded::decode_response(call, messages)
+    recorded::response(call, messages)
         .ok_or_else(|| Status::internal(format!("cannot decode the response to {call}")))
 }
 
