@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::Shared;
 use super::draw::Draw;
-use super::watcher::{Manner, Who, watch};
+use super::watcher::{WatchClient, WatchOptions, watch};
 use crate::recorder::{Recorder, RecorderGone};
 use crate::rpc::{Credentials, Endpoint, Session};
 
@@ -95,21 +95,21 @@ impl Client {
                         self.plan.user.clone(),
                     );
                     let session = self.session.clone();
-                    let manner = Manner {
+                    let options = WatchOptions {
                         lives: Some(self.watch_time),
                         progress: None,
                         slow: None,
                         needs_leader: false,
                     };
                     watches.spawn(async move {
-                        let who = Who {
+                        let who = WatchClient {
                             client: id,
                             member: &member,
                             user: user.as_deref(),
                             session,
                             opened: None,
                         };
-                        watch(parts, who, vec![request], manner).await.map(|_| ())
+                        watch(parts, who, vec![request], options).await.map(|_| ())
                     });
                 }
                 continue;

@@ -1,4 +1,4 @@
-//! Watches of one stream, recorded message by message with arrival times.
+//! Runs the watches of one stream, and records each response with its arrival time.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use super::Shared;
 use crate::recorder::{Recorder, RecorderGone};
 use crate::rpc::{Session, watch_create, watch_response};
 
-/// Requests that may wait for the stream to take them: the first, and some for progress.
+/// Capacity of the request queue in addition to the create requests. It is used for progress requests.
 const OUTGOING_MAX: usize = 4;
 
-/// The number of a message that is for all watches of its stream.
-const FOR_ALL: i64 = -1;
+/// The watch ID of a response that applies to all watches on the stream.
+const BROADCAST_WATCH_ID: i64 = -1;
 
 /// How long a stream is read after its last watch was canceled, so that messages after the cancellation are recorded.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// Who watches, through which session.
-pub(super) struct Who<'a> {
+/// The client that opens a watch, and its session.
+pub(super) struct WatchClient<'a> {
     pub(super) client: u32,
     pub(super) member: &'a str,
     pub(super) user: Option<&'a str>,
@@ -36,23 +36,22 @@ pub(super) struct Who<'a> {
     pub(super) opened: Option<&'a tokio::sync::watch::Sender<bool>>,
 }
 
-/// How a watch is read.
+/// How a watch stream is used and read.
 #[derive(Clone, Copy)]
-pub(super) struct Manner {
-    /// How long it lives; none means until traffic ends.
+pub(super) struct WatchOptions {
+    /// How long it stays open. `None` means until traffic ends.
     pub(super) lives: Option<Duration>,
-    /// How often it asks for progress.
+    /// The interval between progress requests.
     pub(super) progress: Option<Duration>,
-    /// How long it is read slowly from its start on, and the time between two messages meanwhile.
+    /// How long it is read slowly after it opens, and the delay between two reads during that time.
     pub(super) slow: Option<(Duration, Duration)>,
-    /// Whether the store is to end it where the member knows no leader.
+    /// Whether the store should close it if the member has no leader.
     pub(super) needs_leader: bool,
 }
 
-pub(super) struct Ended {
+pub(super) struct WatchResult {
     pub(super) outcome: Outcome,
-    /// The revision for the next watch to go on from: after the last event, or the progress that was notified
-    /// since. 0 where that is compacted.
+    /// The revision from which to resume: one past the last event or progress notification. 0 if that was compacted.
     pub(super) next: i64,
     /// When the last watch of the stream ended.
     pub(super) at: Instant,
@@ -141,8 +140,9 @@ impl Watches {
         let response = watch_response(message);
         self.shared.seen.saw(response.header.revision);
         self.shared.seen.compacted(response.compact_revision);
-        if response.watch_id == FOR_ALL && !response.created {
-            // The store may already have removed a watch that is being canceled, and then does not speak for it.
+        if response.watch_id == BROADCAST_WATCH_ID && !response.created {
+            // The store may already have removed a watch that is being canceled, so its progress does not cover that
+            // watch.
             let is_addressee = |watch: &&mut StreamWatch| {
                 watch.is_open() && watch.watch_id.is_some() && !watch.is_canceling()
             };
@@ -187,15 +187,15 @@ impl Watches {
     }
 }
 
-/// Opens these watches on one stream, and records what arrives until their life is over, the store ends them, or
-/// traffic ends. While they are slow, nothing is taken off the stream between two messages: HTTP/2 holds the store
-/// back. Gives the end of the first.
+/// Opens these watches on one stream and records the responses, until their lifetime ends, the store closes them or
+/// traffic stops. A slow reader leaves responses unread, so HTTP/2 flow control applies backpressure to the store.
+/// Returns the result of the first watch.
 pub(super) async fn watch(
     (recorder, shared): (Recorder, Shared),
-    who: Who<'_>,
+    who: WatchClient<'_>,
     requests: Vec<WatchRequest>,
-    manner: Manner,
-) -> Result<Ended, RecorderGone> {
+    options: WatchOptions,
+) -> Result<WatchResult, RecorderGone> {
     let (messages, outgoing) = mpsc::channel(OUTGOING_MAX + requests.len());
     let clock = recorder.clock();
     let mut watches = Watches {
@@ -211,7 +211,7 @@ pub(super) async fn watch(
             .recorder
             .invoke(who.client, who.member, who.user, request);
         let id = invoked.await?;
-        // There is room for all of them.
+        // The channel has capacity for all create requests.
         let _ = messages.try_send(create);
         watches.all.push(StreamWatch {
             id,
@@ -225,25 +225,25 @@ pub(super) async fn watch(
     let session = who.session;
     let mut stub = session.watch_client();
     let began = Instant::now();
-    let mut over = manner.lives.map(|lives| began + lives);
-    let slow_until = manner.slow.map(|(slow, _)| began + slow);
-    let mut asks = manner.progress.map(|every| {
-        let mut asks = tokio::time::interval_at(began + every, every);
-        asks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        asks
+    let mut deadline = options.lives.map(|lives| began + lives);
+    let slow_until = options.slow.map(|(slow, _)| began + slow);
+    let mut progress_ticks = options.progress.map(|every| {
+        let mut progress_ticks = tokio::time::interval_at(began + every, every);
+        progress_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        progress_ticks
     });
     let mut read_from = began;
     let mut pausing = false;
 
-    let mut asking = session.with_token(ReceiverStream::new(outgoing));
-    if manner.needs_leader {
+    let mut call = session.with_token(ReceiverStream::new(outgoing));
+    if options.needs_leader {
         let wanted = MetadataValue::from_static("true");
-        asking.metadata_mut().insert("hasleader", wanted);
+        call.metadata_mut().insert("hasleader", wanted);
     }
     let unopened = || tonic::Status::deadline_exceeded("gauntlet: the watch did not open");
     let opened = tokio::select! {
-        opened = stub.watch(asking) => opened,
-        () = moment(over) => Err(unopened()),
+        opened = stub.watch(call) => opened,
+        () = sleep_until_some(deadline) => Err(unopened()),
         () = shared.wait_stopped() => Err(unopened()),
     };
     let mut ended_at = None;
@@ -252,11 +252,11 @@ pub(super) async fn watch(
         Ok(stream) => {
             let mut stream = stream.into_inner();
             loop {
-                let leaving = manner.lives.is_some() && over.is_none();
+                let leaving = options.lives.is_some() && deadline.is_none();
                 if watches.open().next().is_none() {
                     let now = Instant::now();
                     ended_at = Some(now);
-                    let until = now + manner.lives.map_or(LINGER, |lives| LINGER.min(lives / 4));
+                    let until = now + options.lives.map_or(LINGER, |lives| LINGER.min(lives / 4));
                     while Instant::now() < until
                         && let Ok(Ok(Some(message))) = timeout_at(until, stream.message()).await
                     {
@@ -283,7 +283,7 @@ pub(super) async fn watch(
                                 opened.send_replace(true);
                             }
                             watches.take(message).await?;
-                            if let Some((_, pause)) = manner.slow
+                            if let Some((_, pause)) = options.slow
                                 && slow_until.is_some_and(|until| Instant::now() < until)
                             {
                                 read_from = Instant::now() + pause;
@@ -294,10 +294,10 @@ pub(super) async fn watch(
                         Err(status) => break Some(crate::rpc::error_outcome(&status)),
                     },
                     () = tokio::time::sleep_until(read_from), if !readable => {}
-                    () = next(&mut asks) => {
+                    () = next(&mut progress_ticks) => {
                         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-                        // A stream that is held back takes it later, or never.
-                        if let Err(TrySendError::Closed(_)) = messages.try_send(ask(progress)) {
+                        // Under backpressure the request is sent later, or dropped.
+                        if let Err(TrySendError::Closed(_)) = messages.try_send(wrap_request(progress)) {
                             break Some(Outcome::Error {
                                 code: tonic::Code::Unavailable as i32,
                                 message: "gauntlet: the watch stream takes no more requests".into(),
@@ -312,14 +312,14 @@ pub(super) async fn watch(
                             }
                         }
                     }
-                    () = moment(over) => {
-                        over = None;
+                    () = sleep_until_some(deadline) => {
+                        deadline = None;
                         let now = clock.now();
                         // A slow reader closes the stream instead.
                         for watch in watches.open().filter(|watch| !pausing && watch.should_cancel()) {
                             let watch_id = watch.watch_id.unwrap_or_default();
                             let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
-                            if messages.try_send(ask(cancel)).is_ok() {
+                            if messages.try_send(wrap_request(cancel)).is_ok() {
                                 watch.meanwhile.taken_back = now;
                             }
                         }
@@ -332,7 +332,7 @@ pub(super) async fn watch(
     watches.end(error.as_ref()).await?;
     let first = watches.all.swap_remove(0);
     let ended = first.ended();
-    Ok(Ended {
+    Ok(WatchResult {
         outcome: first.outcome.unwrap_or(ended),
         next: first.next,
         at: ended_at.unwrap_or_else(Instant::now),
@@ -348,24 +348,24 @@ fn complete_revision(message: &WatchResponse) -> i64 {
     }
 }
 
-fn ask(request: RequestUnion) -> pb::WatchRequest {
+fn wrap_request(request: RequestUnion) -> pb::WatchRequest {
     pb::WatchRequest {
         request_union: Some(request),
     }
 }
 
-/// Waits for this moment, if it ever comes.
-async fn moment(at: Option<Instant>) {
+/// Sleeps until `at`, or forever if it is `None`.
+async fn sleep_until_some(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }
 
-/// The next time to ask for progress, if ever.
-async fn next(asks: &mut Option<tokio::time::Interval>) {
-    match asks {
-        Some(asks) => drop(asks.tick().await),
+/// Waits for the next progress tick, or forever if there is no interval.
+async fn next(progress_ticks: &mut Option<tokio::time::Interval>) {
+    match progress_ticks {
+        Some(progress_ticks) => drop(progress_ticks.tick().await),
         None => std::future::pending().await,
     }
 }

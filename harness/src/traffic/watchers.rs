@@ -1,4 +1,4 @@
-//! A watcher: one watch after the other on a channel of its own, beside the clients.
+//! A watcher opens one watch after another on its own channel, alongside the clients.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,15 +10,15 @@ use rand_chacha::ChaCha20Rng;
 use scenarios::plan::{Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan};
 
 use super::kubernetes::TURNS;
-use super::watcher::{Manner, Who, watch};
+use super::watcher::{WatchClient, WatchOptions, watch};
 use super::{ClientEnd, Shared};
 use crate::recorder::{Recorder, RecorderGone};
 use crate::rpc::{Endpoint, Session};
 
-/// Wait after a watch that the store ended or that failed.
+/// Delay after a watch that failed or that the store closed.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Keys that a cache lists at once, at most.
+/// Maximum number of keys in a watch cache's list request.
 const LIST_MAX: i64 = 10_000;
 
 /// A watcher, ready to run.
@@ -26,15 +26,15 @@ pub struct Watcher {
     plan: WatcherPlan,
     profile: Profile,
     rng: ChaCha20Rng,
-    asker: Asker,
-    /// The watch with which a cache goes on.
+    client: UnaryClient,
+    /// The request with which a watch cache resumes.
     next: Option<WatchRequest>,
     opened: tokio::sync::watch::Sender<bool>,
 }
 
 /// Sends one request at a time as one client.
 #[derive(Clone)]
-struct Asker {
+struct UnaryClient {
     id: u32,
     member: String,
     limit: Duration,
@@ -43,8 +43,8 @@ struct Asker {
     shared: Shared,
 }
 
-impl Asker {
-    /// The answer, if there was one.
+impl UnaryClient {
+    /// Sends a request, and returns the response if it succeeded.
     async fn ask(&mut self, request: Request) -> Result<Option<Response>, RecorderGone> {
         let sending = tokio::select! {
             sending = self.shared.gate.pass() => sending,
@@ -74,8 +74,7 @@ impl Asker {
 }
 
 impl Watcher {
-    /// A watcher as planned, pinned to `endpoint`.
-    /// Fails when the endpoint is no address, or the sub-seed no number.
+    /// Creates the planned watcher, pinned to `endpoint`. Fails if the endpoint or the watcher's seed is invalid.
     pub fn new(
         plan: &WatcherPlan,
         traffic: &TrafficPlan,
@@ -91,7 +90,7 @@ impl Watcher {
             plan: plan.clone(),
             profile: traffic.profile.clone(),
             rng: ChaCha20Rng::seed_from_u64(plan.seed.parse()?),
-            asker: Asker {
+            client: UnaryClient {
                 id: plan.id,
                 member: plan.member.clone(),
                 limit: Duration::from_millis(traffic.request_timeout_ms),
@@ -104,15 +103,15 @@ impl Watcher {
         })
     }
 
-    /// Watches until traffic ends, beside its readers.
+    /// Runs the watches and the accompanying readers until traffic ends.
     pub async fn run(self) -> ClientEnd {
         let readers = self.plan.ids().skip(1);
         let readers = try_join_all(readers.map(|id| self.reader(id)));
         tokio::try_join!(readers, self.watch()).map(|_| ())
     }
 
-    /// Lists every key again and again, once there is a watch: caches come first. Values are many times what a
-    /// history holds.
+    /// Lists all keys repeatedly, starting after the first watch is open so that caches are filled first. The values
+    /// are not recorded, because they would make the history far too large.
     fn reader(&self, id: u32) -> impl Future<Output = ClientEnd> + use<> {
         let list = Request::Range(RangeRequest {
             key: Bytes::from([0]),
@@ -121,19 +120,19 @@ impl Watcher {
             values_dropped: true,
             ..Default::default()
         });
-        let mut asker = Asker {
+        let mut client = UnaryClient {
             id,
-            ..self.asker.clone()
+            ..self.client.clone()
         };
         let mut opened = self.opened.subscribe();
         async move {
             tokio::select! {
                 _ = opened.wait_for(|opened| *opened) => {}
-                () = asker.shared.wait_stopped() => {}
+                () = client.shared.wait_stopped() => {}
             }
-            while !asker.shared.stopped() {
-                if asker.ask(list.clone()).await?.is_none() {
-                    asker.pause().await;
+            while !client.shared.stopped() {
+                if client.ask(list.clone()).await?.is_none() {
+                    client.pause().await;
                 }
             }
             Ok(())
@@ -142,7 +141,7 @@ impl Watcher {
 
     async fn watch(mut self) -> ClientEnd {
         let millis = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
-        while !self.asker.shared.stopped() {
+        while !self.client.shared.stopped() {
             let (start, request) = self.draw();
             let is_cache = start == WatchStart::Listed;
             let request = match self.next.take() {
@@ -151,44 +150,44 @@ impl Watcher {
                 next => next,
             };
             let Some(request) = request else {
-                self.asker.pause().await;
+                self.client.pause().await;
                 continue;
             };
             let mut together = vec![request.clone()];
             together.extend((1..self.plan.together).map(|_| self.draw().1));
-            let manner = Manner {
+            let options = WatchOptions {
                 lives: millis(self.plan.lives_ms),
                 progress: millis(self.plan.progress_ms),
                 slow: millis(self.plan.slow_ms).zip(millis(self.plan.pause_ms)),
                 needs_leader: is_cache,
             };
-            let who = Who {
+            let who = WatchClient {
                 client: self.plan.id,
                 member: &self.plan.member,
                 user: None,
-                session: self.asker.session.clone(),
+                session: self.client.session.clone(),
                 opened: Some(&self.opened),
             };
-            let parts = (self.asker.recorder.clone(), self.asker.shared.clone());
+            let parts = (self.client.recorder.clone(), self.client.shared.clone());
             let began = tokio::time::Instant::now();
-            let ended = watch(parts, who, together, manner).await?;
+            let ended = watch(parts, who, together, options).await?;
             self.next = (is_cache && ended.next > 0).then_some(WatchRequest {
                 start_revision: ended.next,
                 ..request
             });
             let whole = matches!(ended.outcome.response(), Some(Response::WatchEnd { .. }))
-                && manner.lives.is_some_and(|lives| ended.at - began >= lives);
+                && options.lives.is_some_and(|lives| ended.at - began >= lives);
             if !whole {
-                self.asker.pause_from(ended.at).await;
+                self.client.pause_from(ended.at).await;
             }
         }
         Ok(())
     }
 
-    /// Lists what a cache is to hold, and gives the watch that goes on from there; none without an answer.
+    /// Lists the keys for a watch cache, and returns the watch that continues from there. `None` if the list failed.
     async fn list(&mut self, watch: WatchRequest) -> Result<Option<WatchRequest>, RecorderGone> {
         let is_turns = watch.key.as_slice() == TURNS.as_bytes();
-        let streams = self.asker.shared.streams.load(Ordering::Relaxed) && !is_turns;
+        let streams = self.client.shared.streams.load(Ordering::Relaxed) && !is_turns;
         let list = Request::Range(RangeRequest {
             key: watch.key.clone(),
             range_end: watch.range_end.clone(),
@@ -196,10 +195,10 @@ impl Watcher {
             stream: streams,
             ..Default::default()
         });
-        let answer = self.asker.ask(list).await?;
-        let header = answer.as_ref().and_then(Response::header);
+        let response = self.client.ask(list).await?;
+        let header = response.as_ref().and_then(Response::header);
         Ok(header.map(|header| WatchRequest {
-            // A watcher of turns gets the last one again.
+            // A watch of the compaction key starts at the list's revision, so that it sees the last compaction again.
             start_revision: header.revision + i64::from(!is_turns),
             prev_kv: !is_turns,
             progress_notify: !is_turns,
@@ -229,7 +228,7 @@ impl Watcher {
             WatchOf::All => (Bytes::from([0]), Bytes::from([0])),
             WatchOf::Turns => (Bytes::from(TURNS), Bytes::default()),
         };
-        let (newest, compacted) = self.asker.shared.seen.revisions();
+        let (newest, compacted) = self.client.shared.seen.revisions();
         let start_revision = match start {
             WatchStart::Now | WatchStart::Listed => 0,
             WatchStart::Future => newest + ahead,
