@@ -108,9 +108,10 @@ fn check_end(plan: &Plan, arm: &Arm, binary: &Path) -> Result<(), String> {
     let ends = found.and_then(|(all, function)| Some((function, all.returns(function).ok()?)));
     match ends {
         Some((function, ends)) if ends.at.is_empty() => {
-            let how = match ends.tail_jumps.is_empty() {
-                true => "it never returns",
-                false => "it ends in a tail call, as wrappers do",
+            let how = if ends.tail_jumps.is_empty() {
+                "it never returns"
+            } else {
+                "it ends in a tail call, as wrappers do"
             };
             Err(format!(
                 "{:?} cannot be armed at the end of {}: {how}; arm it at the entry, or name the function that it calls (see gauntlet symbols)",
