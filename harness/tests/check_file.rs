@@ -96,7 +96,7 @@ fn verdicts_and_exit_codes() {
             "wrong.edn: line 2, column 2: unknown type :begin",
         ),
         (vec!["notes.txt"], "--format"),
-        (vec!["missing.edn"], "missing.edn is not there"),
+        (vec!["missing.edn"], "missing.edn does not exist"),
         (vec!["fresh.edn", "--model", "queue"], "omit --model"),
         (
             vec!["fresh.edn", "--format", "jepsen"],

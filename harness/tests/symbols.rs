@@ -128,7 +128,7 @@ fn wrong_files_and_names_are_exit_64() {
         (["./script", "x"], "./script cannot be used: it is a script"),
         (["./nothing", "x"], "cannot read ./nothing"),
         (["./", "x"], "it is not a regular file"),
-        (["etcd", "x"], "give ./etcd, or etcd@3.5.16"),
+        (["etcd", "x"], "pass ./etcd, or etcd@3.5.16"),
         (["consul@1.2.3", "x"], "`consul` is not a store"),
         (["./etcd", ""], "PATTERN is empty"),
     ] {

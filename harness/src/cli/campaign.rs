@@ -1,4 +1,4 @@
-//! Runs scenarios on stores, several at a time, and hands over each outcome as soon as it is there.
+//! Runs scenarios against stores in parallel, and passes each outcome to the caller as soon as its run finishes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -29,15 +29,14 @@ use crate::run::{Interrupted, RunOptions, RunSummary, run as run_plan};
 use crate::signals;
 use crate::subject::{self, Subject};
 
-/// A scenario on a store, with the seed that its plan is drawn by.
+/// One run to make: a scenario, a store, and the seed that generates the plan.
 #[derive(Clone, Debug)]
 pub(super) struct Cell<'a> {
     pub(super) scenario: &'a Scenario,
     pub(super) subject: &'a Subject,
     pub(super) seed: u64,
-    /// The directory that run directories go to.
     pub(super) out: &'a Path,
-    /// A known bug that the store is run with, by its id.
+    /// The ID of a known bug to plant in the store.
     pub(super) bug: Option<&'a str>,
     pub(super) overrides: Overrides,
 }
@@ -60,11 +59,11 @@ impl<'a> Cell<'a> {
     }
 
     pub(super) fn run(&self) -> anyhow::Result<Outcome> {
-        self.draw()?.run(&Progress::new("", true))
+        self.prepare()?.run(&Progress::new("", true))
     }
 
-    /// Draws its plan. Releases that steps swap members to are installed, which may take minutes.
-    pub(super) fn draw(&self) -> anyhow::Result<Ready> {
+    /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
+    pub(super) fn prepare(&self) -> anyhow::Result<PreparedRun> {
         let mut plan = self.plan()?;
         plan.build = crate::BUILD.into();
         plan.store = self.subject.pin.clone();
@@ -73,7 +72,7 @@ impl<'a> Cell<'a> {
             Ok(spec) => resolve_release(&spec, self.subject)?,
             Err(why) => {
                 let program = self.subject.program.clone();
-                let mut ready = Ready::new(plan, program, BTreeMap::new(), self.out)?;
+                let mut ready = PreparedRun::new(plan, program, BTreeMap::new(), self.out)?;
                 ready.missing.insert(0, why);
                 return Ok(ready);
             }
@@ -97,7 +96,7 @@ impl<'a> Cell<'a> {
                 return Err(scenarios::refuse_step(self.scenario, &plan, step, why).into());
             }
         }
-        let mut ready = Ready::new(plan, start.program, swaps, self.out)?;
+        let mut ready = PreparedRun::new(plan, start.program, swaps, self.out)?;
         ready.missing.splice(..0, missing);
         ready.already_present = planting == Some(Planting::AlreadyPresent);
         Ok(ready)
@@ -129,7 +128,7 @@ impl<'a> Cell<'a> {
         Ok(reasons)
     }
 
-    /// The plan before it is pinned; for a store of one member with one member, where the scenario allows that.
+    /// Generates the unpinned plan. If the store cannot form a cluster, uses one member when the scenario allows it.
     fn plan(&self) -> Result<Plan, scenarios::Error> {
         let overrides = &self.overrides;
         if self.subject.without.lacks(Feature::Clusters) && overrides.members.is_none() {
@@ -176,19 +175,19 @@ pub(super) fn pin_swaps(
     Ok((programs, lacking))
 }
 
-/// A plan with all that its runs need.
+/// A plan together with the programs and options needed to run it.
 #[derive(Clone, Debug)]
-pub(super) struct Ready {
+pub(super) struct PreparedRun {
     pub(super) plan: Plan,
     pub(super) options: RunOptions,
-    /// What store and machine lack for it: then it is not run.
+    /// Requirements that the store or the machine does not meet. If there are any, the run is skipped.
     pub(super) missing: Vec<String>,
-    /// Whether the store has the bug that was to be planted as it is.
+    /// Whether the store already has the bug that was to be planted.
     pub(super) already_present: bool,
 }
 
-impl Ready {
-    /// For a plan that is pinned to these programs. `out` is there.
+impl PreparedRun {
+    /// `plan` must be pinned to these programs, and `out` must exist.
     pub(super) fn new(
         plan: Plan,
         program: Program,
@@ -213,7 +212,7 @@ impl Ready {
         })
     }
 
-    /// Runs the plan. A harness that fails is an outcome, too; the error is that a signal ended the run.
+    /// Runs the plan. A harness failure is returned as an outcome; an interruption by a signal is returned as an error.
     pub(super) fn run(&self, progress: &Progress) -> anyhow::Result<Outcome> {
         if !self.missing.is_empty() {
             let missing = self.missing.join("; ");
@@ -232,31 +231,30 @@ impl Ready {
     }
 }
 
-/// What is known of a run that is over. Every run counts: none is tried again.
+/// The result of a finished run. Every run counts: a failed run is never retried and replaced.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Outcome {
     pub(super) scenario: String,
     pub(super) store: String,
     pub(super) version: String,
     pub(super) seed: String,
-    /// `None` where it came to none: it was skipped or cut short, or the harness failed.
+    /// `None` if the run was skipped or interrupted, or the harness failed.
     pub(super) verdict: Option<Verdict>,
-    /// The first that it broke.
+    /// The first guarantee that was violated.
     pub(super) guarantee: Option<Guarantee>,
     pub(super) broken: Vec<Guarantee>,
     pub(super) exit: u8,
-    /// Of the release, as the record of bugs has it; with `--expect`: as that says.
+    /// Whether the result matches `--expect` or, without that flag, the known-bug list.
     pub(super) as_expected: Option<bool>,
-    /// The known bugs that show, as `etcd #22209`.
+    /// The known bugs that reproduced, for example `etcd #22209`.
     pub(super) known: Vec<String>,
-    /// The number of proofs of violations that no known bug explains.
+    /// The number of violations that no known bug explains.
     pub(super) new: u64,
-    /// What is wrong, in a sentence.
     pub(super) sentence: String,
     pub(super) ops: u64,
     pub(super) faults: u64,
     pub(super) faults_failed: u64,
-    /// How often the scenario's steps were made.
+    /// How many times the scenario's steps were executed.
     pub(super) rounds: u64,
     pub(super) time_to_verdict_ms: u64,
     /// The run directory, until it is removed.
@@ -264,7 +262,7 @@ pub(super) struct Outcome {
     /// Why there is no verdict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) why: Option<String>,
-    /// What it showed, to compare runs by.
+    /// The run's failures, used to compare it with other runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) shown: Vec<Shown>,
     /// What the known-bug list expects of the release, if the run differs from it.
@@ -296,7 +294,7 @@ impl Outcome {
         }
     }
 
-    /// As far as a judgement has it.
+    /// Fills in only the fields that a judgement provides.
     pub(super) fn of_judgement(plan: &Plan, judgement: &Judgement) -> Self {
         let known = judgement.known.iter();
         Self {
@@ -347,7 +345,7 @@ impl Outcome {
         Exit::of(self.exit)
     }
 
-    /// Whether store or machine lack what the scenario needs. No other seed changes that.
+    /// Whether the store or the machine lacks something that the scenario needs, whatever the seed.
     pub(super) fn is_skipped(&self) -> bool {
         self.verdict.is_none() && self.exit() == Exit::NothingRan
     }
@@ -366,7 +364,7 @@ impl Outcome {
         }
     }
 
-    /// Without what takes much room, for those who keep many.
+    /// Drops the large fields, for callers that keep many outcomes.
     pub(super) fn in_brief(self) -> Self {
         Self {
             expected: None,
@@ -376,7 +374,6 @@ impl Outcome {
         }
     }
 
-    /// Removes the run directory, once nothing in it is needed any more.
     pub(super) fn remove(&mut self) -> std::io::Result<()> {
         self.dir.take().map_or(Ok(()), std::fs::remove_dir_all)
     }
@@ -407,25 +404,22 @@ fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
     expected
 }
 
-/// Of the times of runs; 0 where there are none.
+/// The median of these run times, or 0 if there are none.
 pub(super) fn median(times: impl IntoIterator<Item = u64>) -> u64 {
     let mut times = Vec::from_iter(times);
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or(0)
 }
 
-/// How many runs go on at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Jobs {
     These(usize),
-    /// As many as the processors have time for, and one per processor at least. More would crowd the
-    /// machine: members that are kept waiting elect leaders anew, and come too late for what a scenario
-    /// has prepared.
+    /// As many as the CPUs can sustain, and at least one per CPU. With more, starved members would hold needless elections
+    /// and miss the timing that a scenario depends on.
     AsFit,
 }
 
-/// Runs at the same time at most.
-const MOST: usize = 64;
+const JOBS_MAX: usize = 64;
 
 impl FromStr for Jobs {
     type Err = String;
@@ -433,30 +427,30 @@ impl FromStr for Jobs {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.parse() {
             _ if text == "auto" => Ok(Self::AsFit),
-            Ok(jobs @ 1..=MOST) => Ok(Self::These(jobs)),
-            _ => Err(format!("expected auto, or a number from 1 to {MOST}")),
+            Ok(jobs @ 1..=JOBS_MAX) => Ok(Self::These(jobs)),
+            _ => Err(format!("expected auto, or a number from 1 to {JOBS_MAX}")),
         }
     }
 }
 
-/// Makes runs of these cells, in their order, some at a time. `done` gets what each came to as soon as it is
-/// there, and may give what is to be run next, before further cells. Nothing is kept of a run after that.
+/// Calls `execute` on each cell in order, `jobs` at a time. `done` receives each result as soon as it is ready, and may
+/// return a follow-up cell, which runs before the remaining cells. Results are not retained.
 ///
-/// The first error ends it, when the runs under way are over and handed on. So does a signal: the error is then
-/// [`Interrupted`], and no run that it cut short is handed on.
+/// After the first error or a signal, no new run starts, and runs in progress finish and are passed to `done`. For a signal
+/// the error is [`Interrupted`], and interrupted runs are not passed to `done`.
 pub(super) fn run<T: Send, R: Send>(
     jobs: Jobs,
     out: &Path,
     cells: impl IntoIterator<Item = T>,
-    make: impl Fn(&mut T) -> anyhow::Result<R> + Sync,
+    execute: impl Fn(&mut T) -> anyhow::Result<R> + Sync,
     mut done: impl FnMut(T, R) -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<()> {
-    let (sender, made) = mpsc::channel();
+    let (sender, results) = mpsc::channel();
     let (mut cells, mut next) = (cells.into_iter(), VecDeque::new());
     let (mut capacity, mut under_way, mut end) = (Capacity::new(), 0, Ok(()));
     let mut has_room = |running| match jobs {
         Jobs::These(jobs) => running < jobs,
-        Jobs::AsFit => running < MOST && capacity.has_room(running),
+        Jobs::AsFit => running < JOBS_MAX && capacity.has_room(running),
     };
     thread::scope(|scope| {
         loop {
@@ -469,9 +463,9 @@ pub(super) fn run<T: Send, R: Send>(
                 let Some(mut cell) = next.pop_front().or_else(|| cells.next()) else {
                     break;
                 };
-                let (sender, make) = (sender.clone(), &make);
+                let (sender, execute) = (sender.clone(), &execute);
                 scope.spawn(move || {
-                    let result = catch_unwind(AssertUnwindSafe(|| make(&mut cell)));
+                    let result = catch_unwind(AssertUnwindSafe(|| execute(&mut cell)));
                     sender.send((cell, result))
                 });
                 under_way += 1;
@@ -479,7 +473,7 @@ pub(super) fn run<T: Send, R: Send>(
             if under_way == 0 {
                 return;
             }
-            let Ok((cell, result)) = made.recv_timeout(SAMPLE) else {
+            let Ok((cell, result)) = results.recv_timeout(SAMPLE) else {
                 continue;
             };
             under_way -= 1;
@@ -493,14 +487,14 @@ pub(super) fn run<T: Send, R: Send>(
     end
 }
 
-/// The directory that `--out` names, which is made if it is not there.
-pub(super) fn made(out: &Path) -> anyhow::Result<PathBuf> {
+/// Creates the `--out` directory if needed, and returns its canonical path.
+pub(super) fn create_output_dir(out: &Path) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(out)
         .and_then(|()| std::fs::canonicalize(out))
         .map_err(|error| usage(format!("--out {}: {error}", out.display())))
 }
 
-/// Removes what is left of runs whose directories are gone: links to them, and empty places.
+/// Cleans up after deleted runs: removes dangling `latest` links and empty scenario directories.
 pub(super) fn tidy(out: &Path, scenarios: &[Scenario]) {
     for link in ["latest", "latest-violated"] {
         let link = out.join(link);
@@ -509,13 +503,12 @@ pub(super) fn tidy(out: &Path, scenarios: &[Scenario]) {
         }
     }
     for scenario in scenarios {
-        // It fails where there is a run in it.
+        // Fails, as intended, if the directory still contains a run.
         let _ = std::fs::remove_dir(out.join(&scenario.name));
     }
 }
 
-/// A seed for runs that were given none: printed, so that it can be given the next time.
-pub(super) fn drawn_seed() -> u64 {
+pub(super) fn random_seed() -> u64 {
     use std::hash::{BuildHasher as _, RandomState};
     RandomState::new().hash_one(std::process::id())
 }
@@ -525,7 +518,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_is_done_in_any_way_of_going_side_by_side() {
+    fn every_cell_runs_with_any_number_of_jobs() {
         let out = Path::new(".");
         for jobs in [Jobs::These(1), Jobs::These(3), Jobs::AsFit] {
             let mut seen = Vec::new();

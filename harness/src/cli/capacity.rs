@@ -13,7 +13,6 @@ const BYTES_PER_RUN: u64 = 512 << 20;
 /// The unit of `/proc/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The processors and memory that are available to runs.
 pub(super) struct Capacity {
     /// The directory that holds `proc` and `sys`.
     root: PathBuf,
@@ -29,7 +28,7 @@ pub(super) struct Capacity {
 /// Counters that grow by the processor seconds that were left unused.
 #[derive(Clone, Copy)]
 struct IdleCounters {
-    /// Of the processors that this process may run on.
+    /// Idle seconds of the processors that this process may run on.
     machine: Option<f64>,
     /// The cgroup's quota in processors, and the processor seconds that it has used.
     quota: Option<(f64, f64)>,
@@ -54,7 +53,6 @@ impl Capacity {
         }
     }
 
-    /// Whether another run may start beside those that are running.
     pub(super) fn has_room(&mut self, running: usize) -> bool {
         let elapsed = self.sampled.elapsed();
         if elapsed >= SAMPLE {
@@ -66,10 +64,11 @@ impl Capacity {
     fn sample(&mut self, running: usize, seconds: f64) {
         let (before, now) = (self.idle, IdleCounters::read(&self.root));
         (self.sampled, self.idle) = (Instant::now(), now);
-        let machine = now.machine.zip(before.machine);
-        let machine = machine.map(|(now, before)| now - before);
-        let quota = now.quota.zip(before.quota);
-        let quota = quota.map(|((limit, used), (_, before))| limit * seconds - (used - before));
+        let machine = now.machine.zip(before.machine).map(|(a, b)| a - b);
+        let quota = now
+            .quota
+            .zip(before.quota)
+            .map(|((limit, used), (_, before))| limit * seconds - (used - before));
         // Without any measurement only `max_runs` applies.
         let mut idle = machine.into_iter().chain(quota);
         self.extra = if idle.any(|idle| idle < MIN_IDLE * seconds) {

@@ -40,7 +40,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArgs {
-    /// A run directory, a file with a history, an archive of either, or a directory of Jepsen or of etcd's robustness test.
+    /// A run directory, a history file, an archive of either, or an output directory of Jepsen or etcd's robustness test.
     path: PathBuf,
     /// Write the verdict, the witness and the report into the run directory.
     #[arg(long)]
@@ -65,13 +65,14 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
     if !args.path.exists() {
         let path = args.path.display();
         return Err(usage(format!(
-            "{path} is not there: give a file or directory"
+            "{path} does not exist; pass a file or directory"
         )));
     }
-    let archive = match args.path.is_file() {
-        true => Archive::read(&args.path, &in_archives())
-            .map_err(|error| usage(format!("{}: {error:#}", args.path.display())))?,
-        false => None,
+    let archive = if args.path.is_file() {
+        Archive::read(&args.path, &in_archives())
+            .map_err(|error| usage(format!("{}: {error:#}", args.path.display())))?
+    } else {
+        None
     };
     let is_run = match &archive {
         Some(archive) => archive.files.contains_key("plan.toml"),
@@ -95,11 +96,15 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         Some(archive) => Folder::Files(&archive.files),
         None => Folder::Dir(&dir),
     };
-    let before = folder.open("verdict.json").and_then(text_of).ok();
-    let before = before.and_then(|text| Judgement::read(text.as_bytes()).ok());
-    let (judgement, story) = match args.write {
-        true => judging::judge_and_write(&dir, false)?,
-        false => judging::judge_in(&dir, folder)?,
+    let before = folder
+        .open("verdict.json")
+        .and_then(text_of)
+        .ok()
+        .and_then(|text| Judgement::read(text.as_bytes()).ok());
+    let (judgement, story) = if args.write {
+        judging::judge_and_write(&dir, false)?
+    } else {
+        judging::judge_in(&dir, folder)?
     };
     if args.json {
         outln!("{}", serde_json::to_string(&judgement)?);
@@ -122,7 +127,7 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::new(Exit::of(judgement.exit), guarantees).json(args.json))
 }
 
-/// What an archive may hold that can be judged.
+/// The names of the files to extract from an archive for checking.
 fn in_archives() -> Vec<&'static str> {
     let of_a_run = [
         "plan.toml",
@@ -134,13 +139,12 @@ fn in_archives() -> Vec<&'static str> {
     of_a_run.into_iter().chain(OF_JEPSEN).collect()
 }
 
-/// Whether a path is a file, or another tool's directory; else it is meant to be a run directory.
+/// Whether a path is a file or another tool's directory, as opposed to a gauntlet run directory.
 fn is_of_another_tool(path: &Path) -> bool {
     let is_theirs = || etcd_report::is_report(path) || of_jepsen(path).is_some();
     path.is_file() || !path.join("plan.toml").exists() && is_theirs()
 }
 
-/// The changes against the stored verdict, in words.
 fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
     let Some(before) = before else {
         return vec!["there was no verdict before".into()];

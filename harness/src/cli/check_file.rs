@@ -1,4 +1,4 @@
-//! `gauntlet check FILE`: histories that other tools recorded.
+//! `gauntlet check FILE`: checks histories that other tools recorded.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead};
@@ -21,37 +21,36 @@ use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{out, outln};
 use crate::signals;
 
-/// The way to read and judge a file.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The file's format; recognised by content if not given.
+    /// Format of the file [default: detected from its content].
     #[arg(long)]
     format: Option<Format>,
-    /// The object that the history is of; its operations tell if not given.
+    /// Data type to check the history against [default: inferred from its operations].
     #[arg(long, value_parser = MODELS)]
     model: Option<String>,
-    /// What each register holds before the first operation: a number, a text or :keyword.
+    /// Initial value of each register: a number, a string or a :keyword.
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     initial: Option<String>,
-    /// Configurations that the search may create for each independent object (for etcd: steps).
+    /// Maximum number of states that the search may explore per independent object (for etcd histories: search steps).
     #[arg(long, value_name = "N")]
     budget_configurations: Option<u64>,
-    /// Bytes that the search may hold besides the history [default: 400 MiB].
+    /// Memory limit for the search, not counting the history [default: 400 MiB].
     #[arg(long, value_name = "BYTES")]
     budget_bytes: Option<usize>,
-    /// Independent objects judged at a time [default: the processors there are].
+    /// Number of independent objects to check in parallel [default: the number of CPUs].
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// End the search after this time, for example 90s; what is undecided then is inconclusive.
+    /// Stop the search after this time, for example 90s. Unfinished checks are inconclusive.
     #[arg(long, value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
-    /// Vouch that an etcd history lacks no request, from the empty store on.
+    /// Assert that an etcd history is complete: it starts from an empty store and includes every request.
     #[arg(long)]
     whole: bool,
 }
 
 impl Args {
-    /// One of the flags that were given.
+    /// The name of the first of these flags that was passed, if any.
     pub(super) fn given(&self) -> Option<&'static str> {
         let configurations = self.budget_configurations.is_some();
         let flags = [
@@ -68,7 +67,6 @@ impl Args {
     }
 }
 
-/// Reads, judges and prints.
 pub(super) fn check(
     path: &Path,
     archive: Option<&Archive>,
@@ -128,11 +126,10 @@ pub(super) fn check(
     Ok(conclusion)
 }
 
-/// A file that was read and judged.
 struct Read {
     format: Format,
     operations: usize,
-    /// The place where it was cut short, and why.
+    /// Where and why the file is truncated, if it is.
     cut: Option<String>,
     /// Only for a Jepsen log, the one format in which lines may be ignored.
     lines: Option<LogLines>,
@@ -163,7 +160,7 @@ pub(super) fn describe_lines(LogLines { events, total }: LogLines) -> String {
     format!("  {events} of {total} lines were read as client events")
 }
 
-/// Files of bare puts and gets need not be kept as records where they hold.
+/// A fast path for files of plain puts and gets, which avoids building records. Returns `None` unless the history holds.
 fn plainly_holds(path: &Path, args: &Args, options: &Options) -> Option<(Judged, usize)> {
     let format = matches!(args.format, None | Some(Format::CompactJsonl));
     let model = matches!(args.model.as_deref(), None | Some("etcd"));
@@ -173,7 +170,6 @@ fn plainly_holds(path: &Path, args: &Args, options: &Options) -> Option<(Judged,
     judge_bare(open_lines(path).ok()?, options).ok()?
 }
 
-/// Reads the history that an archive holds.
 fn in_archive(
     path: &Path,
     archive: &Archive,
@@ -181,12 +177,12 @@ fn in_archive(
 ) -> anyhow::Result<(Format, History, Option<LogLines>)> {
     let folder = Folder::Files(&archive.files);
     let mut names = ["history.jsonl"].into_iter().chain(OF_JEPSEN);
-    let sole = archive.files.keys().next();
-    let sole = sole.filter(|_| archive.files.len() == 1);
+    let files = &archive.files;
+    let sole = files.keys().next().filter(|_| files.len() == 1);
     let found = names.find(|name| folder.open(name).is_ok());
     let name = found.or(sole.map(String::as_str)).ok_or_else(|| {
         usage(format!(
-            "{} is an archive without a run or a history.edn: unpack it, and give what is in it",
+            "{} is an archive without a run or a history.edn: unpack it, and pass the history file",
             path.display()
         ))
     })?;
@@ -210,7 +206,7 @@ fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
         "exit": exit.code(),
         "harness_fault": judged.fault,
         "checks": judged.checks().collect::<Vec<_>>(),
-        // The first of them, as the first release had it: docs/compatibility.md.
+        // The first check, kept for compatibility with the first release (docs/compatibility.md).
         "check": judged.report,
     })
 }

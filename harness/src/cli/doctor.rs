@@ -19,18 +19,18 @@ use crate::launcher::launcher;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// Directory that run directories would go to.
+    /// Directory to test as the parent of run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
 }
 
-/// Something tried on this machine: its name, the result, and what to do where it does not work.
-type Finding = (&'static str, Result<String, String>, &'static str);
+/// A checked prerequisite: its name, the result, and the remedy if the check failed.
+type Prerequisite = (&'static str, Result<String, String>, &'static str);
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let launcher = launcher();
     let tried = |result: anyhow::Result<String>| result.map_err(|error| format!("{error:#}"));
-    let mut findings: Vec<Finding> = vec![
+    let mut checks: Vec<Prerequisite> = vec![
         (
             "ports",
             tried(ports()),
@@ -39,7 +39,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         (
             "processes",
             tried(processes(&launcher)),
-            "members are started through this executable again: allow it to be executed",
+            "gauntlet starts members by re-executing itself: allow its binary to be executed",
         ),
         (
             "link cuts",
@@ -50,7 +50,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         (
             "disk",
             tried(disk(&args.out)),
-            "choose another place with --out, or free some space",
+            "choose another directory with --out, or free some space",
         ),
         (
             "open files",
@@ -60,7 +60,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         (
             "etcd",
             tried(etcd()),
-            "gauntlet etcd install 3.5.16, or give --store /path/to/etcd",
+            "gauntlet etcd install 3.5.16, or pass --store /path/to/etcd",
         ),
         (
             "gofail",
@@ -69,31 +69,31 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         ),
     ];
     let capabilities = Capability::ALL.iter();
-    findings.extend(capabilities.map(|one| (one.name(), one.probe(&launcher), one.remedy())));
+    checks.extend(capabilities.map(|c| (c.name(), c.probe(&launcher), c.remedy())));
     let sources = sources()?;
     let works = sources.iter().filter(|(_, tried)| tried.is_ok()).count();
-    findings.push((
+    checks.push((
         "installing etcd",
         match works {
             0 => Err("none of these sources works".into()),
             works => Ok(format!("from {works} of these sources")),
         },
-        "give --store /path/to/etcd, or fix one of them",
+        "pass --store /path/to/etcd, or fix one of them",
     ));
-    for (what, result, remedy) in &findings {
+    for (what, result, remedy) in &checks {
         match result {
             Ok(detail) => outln!("ok   {what:<22} {detail}"),
             Err(why) => outln!("OFF  {what:<22} {why}\n     {:<22} {remedy}", ""),
         }
     }
     for (name, tried) in &sources {
-        let (works, answer) = match tried {
-            Ok(answer) => ("ok", answer),
+        let (works, detail) = match tried {
+            Ok(detail) => ("ok", detail),
             Err(why) => ("no", why),
         };
-        outln!("  {works}   --from {name:<13} {answer}");
+        outln!("  {works}   --from {name:<13} {detail}");
     }
-    let (all, works) = (findings.len(), findings.iter().filter(|one| one.1.is_ok()));
+    let (all, works) = (checks.len(), checks.iter().filter(|check| check.1.is_ok()));
     let works = works.count();
     outln!("{works} of {all} work on this machine");
     let exit = if works == all {
@@ -107,12 +107,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     ))
 }
 
-/// What each source says, by its name for `--from`. All are asked at once: some wait for a server.
+/// Probes each installation source, in parallel because some wait for a server. Sources are named as for `--from`.
 fn sources() -> anyhow::Result<Vec<(String, Result<String, String>)>> {
     let options = install::Options::from_env()?;
     let describe = |source: Source| {
-        let name = source.to_possible_value();
-        let name = name.map(|value| value.get_name().to_owned());
+        let name = source
+            .to_possible_value()
+            .map(|value| value.get_name().to_owned());
         (name.unwrap_or_default(), source.probe(&options))
     };
     Ok(std::thread::scope(|scope| {
@@ -180,10 +181,10 @@ fn open_files() -> anyhow::Result<String> {
 
 fn etcd() -> anyhow::Result<String> {
     let mut options = install::Options::from_env()?;
-    // What is installed is all that is asked for.
+    // List only installed releases, without querying any source.
     options.sources.clear();
     let installed = install::list(&options)?.installed.into_iter();
-    let versions: Vec<_> = installed.map(|one| one.version.to_string()).collect();
+    let versions: Vec<_> = installed.map(|r| r.version.to_string()).collect();
     anyhow::ensure!(!versions.is_empty(), "no release is installed");
     Ok(versions.join(", "))
 }

@@ -17,22 +17,22 @@ Examples:
   gauntlet etcd path 3.5.1
   GAUNTLET_ETCD_BASE_URL=http://127.0.0.1:8000 gauntlet etcd install 3.5.9
 
-3.6 is the newest patch of its branch. +race is built with Go's race detector: a data race breaks
-process-stays-up. +cover writes what it reached to members/*/coverage of the run directory, for
+3.6 means the newest patch of that branch. +race builds with Go's race detector; a data race violates
+process-stays-up. +cover writes coverage data to members/*/coverage in the run directory, for
 `go tool covdata`.";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Install releases: from etcd's release archives, else PyPI, else Debian, else built by Go.
+    /// Install releases. Tries etcd's release archives, PyPI, Debian and a Go build, in that order.
     Install {
-        /// Versions, for example 3.5.1, or 3.6 for the newest of a branch.
+        /// Versions, for example 3.5.1, or 3.6 for the newest patch of that branch.
         #[arg(required = true, value_name = "VERSION")]
         versions: Vec<Wanted>,
-        /// Only this source.
+        /// Install only from this source.
         #[arg(long, value_name = "SOURCE")]
         from: Option<Source>,
     },
-    /// List what is installed and what is known to be installable.
+    /// List installed and installable releases.
     List,
     /// Print the path of an installed binary.
     Path {
@@ -57,35 +57,35 @@ pub(super) fn main(verb: Verb) -> anyhow::Result<Conclusion> {
         }
         Verb::List => {
             let listing = install::list(&options)?;
-            for one in &listing.installed {
-                let binary = one.binary.display();
-                outln!("{:<10} installed    {binary}", one.version.to_string());
+            for release in &listing.installed {
+                let binary = release.binary.display();
+                outln!("{:<10} installed    {binary}", release.version.to_string());
             }
             for (branch, source, patches) in by_branch(&listing.installable) {
                 outln!("{branch:<10} installable  {patches} from {source}");
             }
-            for one in &listing.unlisted {
-                outln!("{:<10} not listed   {}: {}", "", one.source, one.reason);
+            for item in &listing.unlisted {
+                outln!("{:<10} not listed   {}: {}", "", item.source, item.reason);
             }
-            outln!("others     installable  from etcd's release archives, where they are reached");
+            outln!("others     installable  from etcd's release archives, if they are reachable");
         }
         Verb::Path { version } => outln!("{}", install::path(&version, &options)?.display()),
     }
     Ok(Conclusion::DONE)
 }
 
-/// Versions by branch and source, with their last numbers in one text: `.0, .7 to .12`.
+/// Groups versions by branch and source, and formats the patch numbers as in `.0, .7 to .12`.
 fn by_branch(installable: &[Installable]) -> Vec<(String, Source, String)> {
     let mut patches: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-    for one in installable {
-        let branch = (one.version.major, one.version.minor, one.source);
-        patches.entry(branch).or_default().push(one.version.patch);
+    for item in installable {
+        let branch = (item.version.major, item.version.minor, item.source);
+        patches.entry(branch).or_default().push(item.version.patch);
     }
     let row = |((major, minor, source), patches): (_, Vec<u64>)| {
-        let together = patches.chunk_by(|one, next| one + 1 == *next);
+        let together = patches.chunk_by(|patch, next| patch + 1 == *next);
         let listed = together.map(|run| match run {
-            [one] => format!(".{one}"),
-            [one, next] => format!(".{one}, .{next}"),
+            [patch] => format!(".{patch}"),
+            [patch, next] => format!(".{patch}, .{next}"),
             [first, .., last] => format!(".{first} to .{last}"),
             [] => String::new(),
         });

@@ -20,26 +20,26 @@ Examples:
   gauntlet history convert jepsen.log history.edn --to jepsen-edn
   gauntlet history convert /tmp/TestRobustness history.jsonl --to history-jsonl
 
-To jepsen-edn: every history but porcupine-kv; one of etcd as a register for each key.
-To history-jsonl: etcd-robustness, and compact-jsonl with revisions.";
+--to jepsen-edn accepts every format except porcupine-kv; an etcd history becomes one register per key.
+--to history-jsonl accepts etcd-robustness, and compact-jsonl with revisions.";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Write a history in another tool's format, and say what that cannot express.
+    /// Convert a history to another format, and report what that format cannot express.
     #[command(after_help = EXAMPLES)]
     Convert(ConvertArgs),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ConvertArgs {
-    /// A file with a history, or a report directory of etcd's robustness test.
+    /// A history file, or a report directory of etcd's robustness test.
     input: PathBuf,
     /// The file to write.
     output: PathBuf,
-    /// The input's format; recognised by content if not given.
+    /// Format of the input [default: detected from its content].
     #[arg(long)]
     from: Option<Format>,
-    /// The output's format.
+    /// Format of the output.
     #[arg(long)]
     to: Format,
 }

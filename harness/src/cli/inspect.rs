@@ -23,10 +23,10 @@ Examples:
   gauntlet inspect --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
     --cacert ca.crt --cert client.crt --key client.key
 
-It takes data directories, databases and snapshots, and writes to none of them. Copy them first all the same: what a
-member is started on is no evidence any more. Running members are compared by reads alone.
+Accepts data directories, database files and snapshots, and never writes to them. Copy them first anyway: starting a
+member on its data destroys the evidence. Running members only receive read requests.
 
-Exit codes: 0 the same and sound, 1 they differ or one is damaged, 2 inconclusive, 64 no files of etcd's.";
+Exit codes: 0 identical and intact, 1 members differ or one is damaged, 2 inconclusive, 64 not etcd's files.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
@@ -36,25 +36,25 @@ pub(super) struct Args {
     /// Compare running members instead, at these addresses.
     #[arg(long, value_name = "URL,URL…", value_delimiter = ',', conflicts_with_all = ["files", "release", "entry", "salvage"])]
     endpoints: Vec<String>,
-    /// The certificate of the members' authority; also ETCDCTL_CACERT.
+    /// CA certificate for verifying the members [env: ETCDCTL_CACERT].
     #[arg(long, value_name = "FILE", requires = "endpoints")]
     cacert: Option<PathBuf>,
-    /// Your certificate; also ETCDCTL_CERT.
+    /// Client certificate [env: ETCDCTL_CERT].
     #[arg(long, value_name = "FILE", requires = "endpoints", requires = "key")]
     cert: Option<PathBuf>,
-    /// Its key; also ETCDCTL_KEY.
+    /// Private key of the client certificate [env: ETCDCTL_KEY].
     #[arg(long, value_name = "FILE", requires = "endpoints", requires = "cert")]
     key: Option<PathBuf>,
-    /// A user who may read all keys. ETCDCTL_USER is better: others can see a command line.
+    /// A user who may read all keys. Prefer ETCDCTL_USER: other local users can see command lines.
     #[arg(long, value_name = "NAME:PASSWORD", requires = "endpoints")]
     user: Option<String>,
-    /// The release that the members ran, where it is known.
+    /// The etcd release that the members ran, if known.
     #[arg(long, value_name = "VERSION")]
     release: Option<Version>,
     /// List every key that differs.
     #[arg(long)]
     keys: bool,
-    /// Show an entry of the log.
+    /// Print the WAL entry with this Raft index.
     #[arg(long, value_name = "N")]
     entry: Option<u64>,
     /// Write what can still be read of one database to this new file, as a snapshot for `etcdutl snapshot restore`.
@@ -107,7 +107,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 }
 
 impl Args {
-    /// What a flag does not say, etcdctl's variable may.
+    /// The credentials from the flags, falling back to etcdctl's environment variables.
     fn access(&self) -> Access {
         let file = |flag: &Option<PathBuf>, name: &str| {
             let set = std::env::var_os(name).filter(|value| !value.is_empty());
@@ -128,9 +128,11 @@ fn salvage(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     };
     let output = Output::create(to, OutputKind::Snapshot, &args.files)?;
     let database = datadir::Database::find(source).map_err(|error| usage(error.to_string()))?;
-    let salvaged = output.file().try_clone();
-    let salvaged = salvaged.and_then(|file| datadir::salvage_into(&database, file));
-    let salvaged = salvaged.with_context(|| format!("cannot write {}", to.display()))?;
+    let salvaged = output
+        .file()
+        .try_clone()
+        .and_then(|file| datadir::salvage_into(&database, file))
+        .with_context(|| format!("cannot write {}", to.display()))?;
 
     let mut problems = datadir::left_in_wal(&database);
     problems.extend(salvaged.damaged.iter().map(ToString::to_string));

@@ -23,8 +23,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Reads the outcomes that there are, one at a time. A line that was cut short when its campaign was stopped
-    /// is left out, and so are the runs of other builds.
+    /// Opens the journal and passes each outcome to `each`. Skips truncated lines and runs of other gauntlet builds.
     pub(super) fn open(path: PathBuf, mut each: impl FnMut(Outcome)) -> anyhow::Result<Self> {
         let open = OpenOptions::new()
             .create(true)
@@ -68,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_journal_that_was_cut_short_goes_on() {
+    fn a_truncated_journal_resumes() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger.jsonl");
         let outcome = Outcome {

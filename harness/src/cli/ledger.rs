@@ -1,4 +1,4 @@
-//! `gauntlet ledger`: every known bug, measured on releases that have it and on releases that do not.
+//! `gauntlet ledger`: measures how often each known bug reproduces on affected and unaffected releases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -9,9 +9,9 @@ use reports::capital;
 use scenarios::bugs::{self, Bug, Releases};
 use semver::Version;
 
-use super::campaign::{Cell, Jobs, Outcome, made, median, run};
+use super::campaign::{Cell, Jobs, Outcome, create_output_dir, median, run};
 use super::journal::Journal;
-use super::odds::Count;
+use super::odds::HitCount;
 use super::{KnownBugs, resolve, usage};
 use crate::BUILD;
 use crate::conclusion::{Conclusion, Coverage};
@@ -26,40 +26,39 @@ Examples:
   gauntlet ledger --bug 14685 --runs 20
   gauntlet ledger --jobs 8 --page /tmp/ledger.md
 
-Each bug that a scenario shows is run on the last release with it and the first without it, of
-each branch that this machine can install, and on the newest of each branch. Every run is noted in
-OUT/ledger.jsonl when it is over: a ledger that was stopped goes on from there.
+For each bug that has a scenario, runs that scenario on the last affected release, the first fixed
+release and the newest release of each branch, if they can be installed. Each finished run is appended
+to OUT/ledger.jsonl, so the same command resumes after an interruption.
 
-Exit code 0: every bug showed where the record has it, and nowhere else. 1: one did not. 2: a row
-is undecided.";
+Exit codes: 0 every bug reproduced on exactly the releases that the known-bug list names, 1 a bug did
+not, 2 a row is inconclusive.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Only these bugs.
+    /// Measure only these bugs.
     #[arg(long, value_name = "ID", num_args = 1..)]
     bug: Vec<String>,
     /// Number of runs of each scenario on each release.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     runs: u64,
-    /// Number of runs at the same time; auto: as many as the processors have time for.
+    /// Number of parallel runs, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
-    /// The page that is written.
+    /// The Markdown report to write.
     #[arg(long, value_name = "FILE", default_value = "LEDGER.md")]
     page: PathBuf,
-    /// Directory for ledger.jsonl, and for run directories while they are needed.
+    /// Directory for ledger.jsonl and for temporary run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     #[command(flatten)]
     known: KnownBugs,
 }
 
-/// A release that is measured for a bug.
 struct Row {
     bug: &'static Bug,
     scenario: &'static str,
     version: Version,
-    place: Place,
+    role: ReleaseRole,
 }
 
 /// Outcomes of runs, by scenario and release: rows of several bugs may share them.
@@ -68,35 +67,35 @@ type Runs = BTreeMap<(String, String), Vec<Outcome>>;
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     let chosen = chosen(&args.bug)?;
-    made(&args.out)?;
+    create_output_dir(&args.out)?;
     let mut runs = Runs::new();
     let path = args.out.join("ledger.jsonl");
     output::check(&path, OutputKind::LedgerJournal)?;
     output::check(&args.page, OutputKind::LedgerPage)?;
     let mut journal = Journal::open(path, |outcome| note(&mut runs, outcome))?;
-    let mut shelf = RunIndex::new()?;
+    let mut cache = ReleaseCache::new()?;
     let mut rows = Vec::new();
     for bug in chosen {
         let Some(scenario) = bug.shown_by() else {
             continue;
         };
-        let found = shelf.releases(&bug.releases);
-        rows.extend(found.into_iter().map(|(version, place)| Row {
+        let found = cache.releases(&bug.releases);
+        rows.extend(found.into_iter().map(|(version, role)| Row {
             bug,
             scenario,
             version,
-            place,
+            role,
         }));
     }
 
     let named = |row: &Row| Ok((row.scenario, scenarios::find(row.scenario)?));
     let scenarios: BTreeMap<_, _> = rows.iter().map(named).collect::<anyhow::Result<_>>()?;
-    let out = made(&args.out.join("ledger"))?;
+    let out = create_output_dir(&args.out.join("ledger"))?;
     let mut open = BTreeMap::new();
     for row in &rows {
-        let made = runs.get(&row.cell()).map_or(0, Vec::len) as u64;
-        if let (true, Some(Some(subject))) = (made < args.runs, shelf.tried.get(&row.version)) {
-            let cell = Cell::new(&scenarios[row.scenario], subject, 1 + made, &out);
+        let finished = runs.get(&row.cell()).map_or(0, Vec::len) as u64;
+        if let (true, Some(Some(subject))) = (finished < args.runs, cache.tried.get(&row.version)) {
+            let cell = Cell::new(&scenarios[row.scenario], subject, 1 + finished, &out);
             open.insert((row.scenario, &row.version), cell);
         }
     }
@@ -161,30 +160,28 @@ fn chosen(ids: &[String]) -> anyhow::Result<Vec<&'static Bug>> {
     ids.iter().map(find).collect()
 }
 
-/// Why a release is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    /// The last at hand that has the bug, in a branch that fixes it.
+enum ReleaseRole {
+    /// The last installable release that has the bug, in a branch that fixes it.
     With,
-    /// The first at hand that has it no more.
+    /// The first installable release with the fix.
     Without,
-    /// The newest of its branch.
     Newest,
 }
 
-/// Releases that are installed when they are first asked for.
-struct RunIndex {
-    /// What sources may have, oldest first.
+/// Installs releases on first use.
+struct ReleaseCache {
+    /// Releases that are installed or listed by a source, oldest first.
     known: Vec<Version>,
-    /// None where it could not be installed.
+    /// The result of each installation attempt; `None` if it failed.
     tried: BTreeMap<Version, Option<Subject>>,
 }
 
-impl RunIndex {
+impl ReleaseCache {
     fn new() -> anyhow::Result<Self> {
         let listing = install::list(&install::Options::from_env()?)?;
-        let listed = listing.installable.into_iter().map(|one| one.version);
-        let installed = listing.installed.into_iter().map(|one| one.version);
+        let listed = listing.installable.into_iter().map(|r| r.version);
+        let installed = listing.installed.into_iter().map(|release| release.version);
         let all = BTreeSet::from_iter(listed.chain(installed)).into_iter();
         let released = all.filter(|version| version.pre.is_empty() && version.build.is_empty());
         Ok(Self {
@@ -193,22 +190,22 @@ impl RunIndex {
         })
     }
 
-    /// The releases that show where a bug was present, introduced and fixed, oldest first.
-    fn releases(&mut self, affected: &Releases) -> Vec<(Version, Place)> {
+    /// The releases to measure for a bug, oldest first.
+    fn releases(&mut self, affected: &Releases) -> Vec<(Version, ReleaseRole)> {
         let mut found = BTreeMap::new();
         let known = self.known.clone();
         for branch in known.chunk_by(|a, b| (a.major, a.minor) == (b.major, b.minor)) {
             if let Some(newest) = self.first(branch.iter().rev()) {
-                found.insert(newest, Place::Newest);
+                found.insert(newest, ReleaseRole::Newest);
             }
-            let with = branch.iter().rev().filter(|one| affected.affects(one));
+            let with = branch.iter().rev().filter(|v| affected.affects(v));
             if let Some(last) = self.first(with) {
-                let is_fixed = |one: &&Version| **one > last && !affected.affects(one);
+                let is_fixed = |version: &&Version| **version > last && !affected.affects(version);
                 let fixed = branch.iter().filter(is_fixed);
                 if let Some(first) = self.first(fixed) {
-                    found.entry(first).or_insert(Place::Without);
+                    found.entry(first).or_insert(ReleaseRole::Without);
                 }
-                found.entry(last).or_insert(Place::With);
+                found.entry(last).or_insert(ReleaseRole::With);
             }
         }
         found.into_iter().collect()
@@ -223,7 +220,7 @@ impl RunIndex {
         let install = || match resolve(&format!("etcd@{version}"), &[]) {
             Ok(subject) => Some(subject),
             Err(error) => {
-                errln!("gauntlet: without {version}: {error:#}");
+                errln!("gauntlet: skipping {version}: {error:#}");
                 None
             }
         };
@@ -232,25 +229,24 @@ impl RunIndex {
     }
 }
 
-/// What is written to `--page`.
 struct Page {
     text: String,
-    /// Rows that are not as the record has them.
+    /// The number of rows that contradict the known-bug list.
     wrong: usize,
     exit: Exit,
 }
 
-/// Whether the row is as the record has it; none where nothing was decided.
+/// Whether the row matches the known-bug list; `None` if no run reached a verdict.
 fn as_recorded(row: &Row, runs: &[Outcome]) -> Option<bool> {
     let shown = runs.iter().any(|run| shows(row, run));
     let is_decided = shown || runs.iter().any(Outcome::is_decided);
     is_decided.then_some(row.is_affected() == shown)
 }
 
-/// Whether a run shows the bug of its row: the verdict names it or, where the record has it fixed, what is
-/// new in the run breaks a guarantee that it broke, and no other bug of the release can have done that.
+/// Whether a run reproduced its row's bug. Either the verdict names the bug or, on a release listed as fixed, the run has a
+/// new violation of a guarantee that this bug violates and that no other bug of the release explains.
 fn shows(row: &Row, seen: &Outcome) -> bool {
-    let broken = |bug: &Bug| bug.breaks.iter().any(|one| seen.broken.contains(one));
+    let broken = |bug: &Bug| bug.breaks.iter().any(|g| seen.broken.contains(g));
     let here = |bug: &Bug| bug.sometimes.iter().any(|name| name == row.scenario);
     let mut others = bugs::of_release(&row.version).into_iter();
     let another = others.any(|(bug, _)| here(bug) && broken(bug));
@@ -293,27 +289,27 @@ fn heading(rows: &[Row], runs: u64) -> String {
     ids.dedup();
     format!(
         "# Known bugs, measured\n\n\
-         Written by `gauntlet ledger`, as it came out; {BUILD}, at least {runs} runs per row, no run left out or tried again. \
+         Written by `gauntlet ledger` and not edited; {BUILD}, at least {runs} runs per row, no run left out or tried again. \
          {} bugs, each on the last release with it, the first without it, and the newest of each branch, as far as \
-         this machine could install them. *True rate*: where the chance to show it in a run lies with 95 % confidence. \
-         *Median*: from start to verdict, with other runs beside it.\n",
+         this machine could install them. *True rate*: the 95 % confidence interval of the reproduction rate. \
+         *Median*: the time from start to verdict, with other runs in parallel.\n",
         ids.len()
     )
 }
 
 fn line(row: &Row, runs: &[Outcome], exit: Exit) -> String {
-    let place = match (row.place, row.is_affected()) {
-        (Place::With, _) => "last with it",
-        (Place::Without, _) => "first without it",
-        (Place::Newest, true) => "newest here, has it",
-        (Place::Newest, false) => "newest here",
+    let role = match (row.role, row.is_affected()) {
+        (ReleaseRole::With, _) => "last with it",
+        (ReleaseRole::Without, _) => "first without it",
+        (ReleaseRole::Newest, true) => "newest here, has it",
+        (ReleaseRole::Newest, false) => "newest here",
     };
     let shown: Vec<_> = runs.iter().filter(|run| shows(row, run)).collect();
-    let count = Count {
+    let count = HitCount {
         shown: shown.len() as u64,
         runs: runs.len() as u64,
     };
-    // Of the runs that show it, or of all where none does.
+    // Time the runs that reproduced the bug, or all runs if none did.
     let timed = runs
         .iter()
         .filter(|run| shown.is_empty() || shown.contains(run));
@@ -324,21 +320,21 @@ fn line(row: &Row, runs: &[Outcome], exit: Exit) -> String {
         Exit::Holds => {}
         Exit::Violated => share.push_str(", **not as recorded**"),
         _ => {
-            let why = runs.iter().find_map(|one| one.why.as_deref());
+            let why = runs.iter().find_map(|run| run.why.as_deref());
             let why = why.and_then(|why| why.lines().next());
-            let _ = write!(share, ", undecided: {}", why.unwrap_or("no verdict"));
+            let _ = write!(share, ", inconclusive: {}", why.unwrap_or("no verdict"));
         }
     }
     let (scenario, version) = (row.scenario, &row.version);
     format!(
-        "| {version} | {place} | {share} | {low:.0} to {high:.0} % | {seconds:.1} s | `gauntlet run {scenario} --store etcd@{version}` |\n"
+        "| {version} | {role} | {share} | {low:.0} to {high:.0} % | {seconds:.1} s | `gauntlet run {scenario} --store etcd@{version}` |\n"
     )
 }
 
-/// What no scenario shows yet, so that nobody takes its absence for health.
+/// Lists the bugs without a reliable scenario, so that their absence from the table is not read as a pass.
 fn without_scenario() -> String {
     let mut text =
-        "\n## Not measured\n\nNo scenario shows these in nearly every run.\n\n".to_owned();
+        "\n## Not measured\n\nNo scenario reproduces these bugs reliably.\n\n".to_owned();
     let bugs = bugs::record().iter();
     for bug in bugs.filter(|bug| bug.shown_by().is_none() && !bug.releases.ranges().is_empty()) {
         let _ = writeln!(text, "- {bug}: {} ({})", bug.title, bug.releases);
@@ -358,24 +354,24 @@ mod tests {
         let subject = crate::subject::resolve(crate::subject::EMBEDDED, &[], &mut |_| {}).unwrap();
         let known = ["3.4.23", "3.5.5", "3.5.7", "3.5.8", "3.5.36", "3.6.17"].map(version);
         // 3.5.7 is listed, and no source has it.
-        let tried = known.iter().map(|one| {
-            let there = *one != version("3.5.7");
-            (one.clone(), there.then(|| subject.clone()))
+        let tried = known.iter().map(|release| {
+            let there = *release != version("3.5.7");
+            (release.clone(), there.then(|| subject.clone()))
         });
-        let mut shelf = RunIndex {
+        let mut cache = ReleaseCache {
             tried: tried.collect(),
             known: known.to_vec(),
         };
         let affected = Releases::try_from(vec!["3.5.0..3.5.6".to_owned()]).unwrap();
-        let found = shelf.releases(&affected);
+        let found = cache.releases(&affected);
         let expected = [
-            ("3.4.23", Place::Newest),
-            ("3.5.5", Place::With),
-            ("3.5.8", Place::Without),
-            ("3.5.36", Place::Newest),
-            ("3.6.17", Place::Newest),
+            ("3.4.23", ReleaseRole::Newest),
+            ("3.5.5", ReleaseRole::With),
+            ("3.5.8", ReleaseRole::Without),
+            ("3.5.36", ReleaseRole::Newest),
+            ("3.6.17", ReleaseRole::Newest),
         ];
-        assert_eq!(found, expected.map(|(text, place)| (version(text), place)));
+        assert_eq!(found, expected.map(|(text, role)| (version(text), role)));
     }
 
     #[test]
@@ -384,7 +380,7 @@ mod tests {
             bug: bugs::find(id).unwrap(),
             scenario,
             version,
-            place: Place::Newest,
+            role: ReleaseRole::Newest,
         };
         let seen = |known: &[&str], new, broken: &str| Outcome {
             verdict: Some(Verdict::Violated),
@@ -398,7 +394,7 @@ mod tests {
         assert!(shows(&defrag, &seen(&[], 1, "converges")));
         assert!(!shows(&defrag, &seen(&["etcd #22209"], 0, "linearizable")));
         assert!(!shows(&defrag, &seen(&[], 1, "auth-consistent")));
-        // PR 14899 does the same there, sometimes.
+        // PR 14899 sometimes violates the same guarantee in this scenario.
         let reads = row("14110", "reads-given-up", Version::new(3, 5, 5));
         assert!(!shows(&reads, &seen(&[], 1, "process-stays-up")));
 

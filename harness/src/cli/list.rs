@@ -9,16 +9,17 @@ use crate::console::outln;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// List the known bugs, the worst first: the releases that have them, the scenarios that show them,
-    /// and what `run --bug` can plant.
+    /// List the known bugs, most severe first, with the affected releases, the scenarios that reproduce them, and whether
+    /// `run --bug` can plant them.
     #[arg(long)]
     bugs: bool,
 }
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
-    match args.bugs {
-        true => list_bugs(),
-        false => list_scenarios(),
+    if args.bugs {
+        list_bugs();
+    } else {
+        list_scenarios();
     }
     Ok(Conclusion::DONE)
 }
@@ -33,9 +34,9 @@ fn list_scenarios() {
         for bug in bugs::record() {
             let is = |name: &String| *name == scenario.name;
             if shown_in(bug).iter().any(is) {
-                outln!("    shows {bug}: {}", had_by(bug));
+                outln!("    shows {bug}: {}", affected_releases(bug));
             } else if bug.sometimes.iter().any(is) {
-                outln!("    can show {bug}: {}", had_by(bug));
+                outln!("    can show {bug}: {}", affected_releases(bug));
             }
         }
         outln!();
@@ -54,9 +55,9 @@ fn list_bugs() {
             indented(&bug.title);
             indented(&bug.costs);
             if let Some(workaround) = &bug.workaround {
-                indented(&format!("until then: {workaround}"));
+                indented(&format!("workaround: {workaround}"));
             }
-            indented(&format!("{}{}", had_by(bug), shown_by(bug)));
+            indented(&format!("{}{}", affected_releases(bug), shown_by(bug)));
             let switch = bug.id.parse::<store::bugs::Bug>().is_ok();
             let switch = switch.then(|| "in the embedded store".to_owned());
             let put_back = bug.put_back.as_ref().map(|it| format!("in {}", it.into));
@@ -75,25 +76,27 @@ fn indented(text: &str) {
     }
 }
 
-fn had_by(bug: &Bug) -> String {
-    match bug.releases.ranges().is_empty() {
-        true => "only in the embedded store".into(),
-        false => bug.releases.to_string(),
+fn affected_releases(bug: &Bug) -> String {
+    if bug.releases.ranges().is_empty() {
+        "only in the embedded store".into()
+    } else {
+        bug.releases.to_string()
     }
 }
 
 fn shown_by(bug: &Bug) -> String {
-    let names = |words: &str, names: &[String]| match names.is_empty() {
-        true => String::new(),
-        false => format!("; {words} {}", names.join(", ")),
+    let names = |words: &str, names: &[String]| match names {
+        [] => String::new(),
+        _ => format!("; {words} {}", names.join(", ")),
     };
     names("shown by", shown_in(bug)) + &names("sometimes by", &bug.sometimes)
 }
 
-/// The scenarios that show it: in releases of etcd, or else in the embedded store.
+/// The scenarios that reproduce a bug: on etcd, or on the embedded store if no etcd release has it.
 fn shown_in(bug: &Bug) -> &[String] {
-    match bug.releases.ranges().is_empty() {
-        true => bug.switched_on(),
-        false => &bug.scenarios,
+    if bug.releases.ranges().is_empty() {
+        bug.switched_on()
+    } else {
+        &bug.scenarios
     }
 }

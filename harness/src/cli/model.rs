@@ -4,27 +4,26 @@ use std::net::SocketAddr;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  gauntlet model defrag-crash                      with each of its bugs, and without
-  gauntlet model defrag-crash --bug                the shortest way to the bug of the scenario
-  gauntlet model defrag-crash --bug 13766          the same of another bug
+  gauntlet model defrag-crash                      check the model with each bug, and with none
+  gauntlet model defrag-crash --bug                print the shortest trace to the scenario's bug
+  gauntlet model defrag-crash --bug 13766          the same for another bug
   gauntlet model auth-member-add --fixed           visit every state of the fixed design
   gauntlet model auth-member-add --bug --explore   walk through the states in a browser
 
-Exit code: 0 when no property is broken, 1 when one is. Without --bug and --fixed: 0 when every
-bug breaks one and the fixed design none, else 1.";
+Exit codes: 0 every property holds, 1 a property is violated. With neither --bug nor --fixed: 0 if every
+bug violates a property and the fixed design violates none, otherwise 1.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The scenario whose design is meant: defrag-crash or auth-member-add.
+    /// The model to check: defrag-crash or auth-member-add.
     name: String,
-    /// With a bug, by the number of its issue; without a number, that of the scenario.
+    /// Check the model with the bug of this etcd issue; without a number, with the scenario's own bug.
     #[arg(long, value_name = "ISSUE", num_args = 0..=1, conflicts_with = "fixed")]
     bug: Option<Option<u32>>,
-    /// Without a bug.
+    /// Check the fixed design, without any bug.
     #[arg(long)]
     fixed: bool,
-    /// Serve stateright's Explorer at this address of loopback [default: 127.0.0.1:3000]; of the
-    /// fixed design, unless --bug is given.
+    /// Serve stateright's Explorer on loopback [default: 127.0.0.1:3000]. Without --bug, it shows the fixed design.
     #[arg(long, value_name = "ADDR", num_args = 0..=1)]
     explore: Option<Option<SocketAddr>>,
 }
@@ -129,7 +128,6 @@ mod with_models {
         })
     }
 
-    /// Checks every state of the model, and prints the result.
     fn check(protocol: Protocol, bug: Option<&'static Bug>) -> Checked {
         outln!("\n{}", title(bug));
         let begun = Instant::now();

@@ -1,19 +1,19 @@
-//! Statistics of repeated runs: how often something shows, and how many runs it takes to be sure.
+//! Statistics for repeated runs: reproduction rates, and the number of runs needed for a confident decision.
 
 use std::fmt;
 
-/// How sure each answer is.
+/// The confidence level of each decision.
 pub(super) const SURE: f64 = 0.95;
 
-/// Runs, and those that showed it.
+/// The number of runs, and how many of them reproduced the failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Count {
+pub(super) struct HitCount {
     pub(super) shown: u64,
     pub(super) runs: u64,
 }
 
-impl Count {
-    /// The bounds within which the true rate lies with 95 % confidence (Wilson's), in per cent.
+impl HitCount {
+    /// The 95 % Wilson confidence interval of the reproduction rate, in percent.
     pub(super) fn interval(self) -> (f64, f64) {
         if self.runs == 0 {
             return (0.0, 100.0);
@@ -26,16 +26,15 @@ impl Count {
         (bound(middle - spread), bound(middle + spread))
     }
 
-    /// The chance that so many further runs show nothing, though it is there. Three of three do not mean always:
-    /// one run of each kind is added to those that were seen.
+    /// The probability that `held` runs of an affected store all pass. Uses Laplace smoothing, so that three of three is
+    /// not taken as a rate of 100 %.
     pub(super) fn missed(self, held: u64) -> f64 {
         let shows = (self.shown + 1) as f64 / (self.runs + 2) as f64;
         (1.0 - shows).powf(held as f64)
     }
 }
 
-/// With what it says of the true rate.
-impl fmt::Display for Count {
+impl fmt::Display for HitCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (low, high) = self.interval();
         let Self { shown, runs } = self;
@@ -43,19 +42,19 @@ impl fmt::Display for Count {
     }
 }
 
-/// How often something showed at first: what later counts are compared with.
+/// The original reproduction rate, which later counts are compared with.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rate(f64);
 
 impl Rate {
-    pub(super) fn of(count: Count) -> Self {
-        // No rate is so high that a single miss proves anything.
+    pub(super) fn of(count: HitCount) -> Self {
+        // Cap the rate, so that a single miss never decides the test.
         Self((count.shown as f64 / count.runs.max(1) as f64).min(0.95))
     }
 
-    /// Wald's sequential test: whether it still shows nearly as often, or clearly less. `None` where more
-    /// runs are needed.
-    pub(super) fn is_sustained(self, seen: Count) -> Option<bool> {
+    /// Wald's sequential test: whether the failure still reproduces at nearly this rate, or clearly less often. Returns
+    /// `None` if more runs are needed.
+    pub(super) fn is_sustained(self, seen: HitCount) -> Option<bool> {
         let (sustained, lost) = (0.9 * self.0, 0.6 * self.0);
         let missed = (seen.runs - seen.shown) as f64;
         let evidence = seen.shown as f64 * (sustained / lost).ln()
@@ -64,7 +63,7 @@ impl Rate {
         (evidence.abs() >= enough).then_some(evidence > 0.0)
     }
 
-    /// Runs after which it counts as lost, if nothing is clear by then.
+    /// The number of runs after which a test that is still inconclusive counts as "not sustained".
     pub(super) fn runs_max(self) -> u64 {
         (20.0 / self.0).ceil() as u64
     }
@@ -77,7 +76,7 @@ mod tests {
     #[test]
     fn intervals_are_wilsons() {
         let rounded = |shown, runs| {
-            let (low, high) = Count { shown, runs }.interval();
+            let (low, high) = HitCount { shown, runs }.interval();
             (low.round() as u32, high.round() as u32)
         };
         assert_eq!(rounded(10, 10), (72, 100));
@@ -88,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_clear_case_takes_few_runs_and_a_rare_one_many() {
-        let sustained = |rate: f64, shown, runs| Rate(rate).is_sustained(Count { shown, runs });
+        let sustained = |rate: f64, shown, runs| Rate(rate).is_sustained(HitCount { shown, runs });
         assert_eq!(sustained(0.95, 7, 7), None);
         assert_eq!(sustained(0.95, 8, 8), Some(true));
         assert_eq!(sustained(0.95, 0, 2), None);
@@ -99,8 +98,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_rare_may_stay_away_for_long() {
-        let needed = |shown, runs| (0..).find(|held| Count { shown, runs }.missed(*held) < 0.01);
+    fn a_rare_failure_needs_many_passes_to_rule_out() {
+        let needed = |shown, runs| (0..).find(|held| HitCount { shown, runs }.missed(*held) < 0.01);
         assert_eq!(needed(3, 3), Some(3));
         assert_eq!(needed(10, 10), Some(2));
         assert_eq!(needed(1, 3), Some(10));

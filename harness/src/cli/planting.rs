@@ -6,7 +6,6 @@ use store::bugs::Bug;
 
 use super::usage;
 
-/// Puts a bug into a plan whose store is known.
 pub(super) fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
     match plan.store.kind {
         StoreKind::Etcd => Ok(bugs::plant(plan, id)?),
@@ -24,11 +23,11 @@ pub(super) fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
     }
 }
 
-/// The row of the record that a switch of the embedded store is.
+/// The known-bug list's entry for a bug switch of the embedded store.
 pub(super) fn row(bug: Bug) -> &'static bugs::Bug {
     match bugs::find(bug.id()) {
         Some(row) => row,
-        None => unreachable!("a test holds every switch to its row: {bug}"),
+        None => unreachable!("a test checks that every switch is listed: {bug}"),
     }
 }
 

@@ -17,15 +17,15 @@ Examples:
   gauntlet prune --max-size 2GiB
   gauntlet prune --max-size 0 --violated     delete everything
 
-Runs that violated a guarantee are kept unless --violated is given, whatever their size. Runs that are
+Runs that violated a guarantee are kept unless --violated is passed, whatever their size. Runs that are
 still in progress, that you renamed, or to which you added files are always kept.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// Space that run directories may take together, for example 500MiB or 2GiB.
+    /// Maximum total size of the run directories, for example 500MiB or 2GiB.
     #[arg(long, value_parser = size)]
     max_size: u64,
-    /// Directory of the run directories.
+    /// Parent directory of the run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     /// Delete runs that violated a guarantee too.
@@ -33,7 +33,7 @@ pub(super) struct Args {
     violated: bool,
 }
 
-/// Less than this is hardly meant in bytes.
+/// A number below this without a unit is probably a mistake.
 const SMALL: u64 = 1 << 20;
 
 fn size(text: &str) -> Result<u64, String> {
@@ -58,7 +58,7 @@ fn size(text: &str) -> Result<u64, String> {
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if !args.out.is_dir() {
         let out = args.out.display();
-        return Err(usage(format!("--out {out} is no directory")));
+        return Err(usage(format!("--out {out} is not a directory")));
     }
     let mut runs = Vec::new();
     for scenario in directories(&args.out)? {
@@ -96,7 +96,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::DONE)
 }
 
-/// Directories in a directory, links left out.
+/// The subdirectories of `dir`, excluding symbolic links.
 fn directories(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {

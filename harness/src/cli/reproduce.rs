@@ -9,8 +9,8 @@ use scenarios::plan::Plan;
 
 use super::KnownBugs;
 use super::campaign::{Jobs, Outcome, run};
-use super::odds::Count;
-use super::rerun::{Again, is_reproduced, leave};
+use super::odds::HitCount;
+use super::rerun::{RerunArgs, allow_flags, is_reproduced};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
 use crate::progress::Progress;
@@ -21,34 +21,35 @@ Examples:
   gauntlet reproduce runs/latest-violated --attempts 20 --all
   gauntlet reproduce ~/Downloads/report.html
 
-Exit code 0: an attempt reached the verdict that the run had, by one of the same findings: where the
-run showed something new, a known bug that violates the same guarantee is not the same. 1: none did. A plan.toml alone has no verdict: any violation counts. Real processes are not
-deterministic: the plan is the same, the interleaving need not be.";
+Exit codes: 0 an attempt reached the original verdict with one of the same findings, 1 no attempt did.
+If the original had a new violation, a known bug that violates the same guarantee does not count.
+A bare plan.toml has no verdict, so any violation counts. Real processes are not deterministic: the
+plan is the same, but the interleaving may differ.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
     #[command(flatten)]
-    again: Again,
-    /// Number of runs at most.
+    again: RerunArgs,
+    /// Maximum number of runs.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     attempts: u64,
-    /// Make every attempt, to measure how often the verdict comes back.
+    /// Run all attempts, to measure the reproduction rate.
     #[arg(long)]
     all: bool,
-    /// Number of attempts at the same time, or auto: as many as the processors have time for.
+    /// Number of parallel attempts, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "1")]
     jobs: Jobs,
     #[command(flatten)]
     known: KnownBugs,
 }
 
-/// The command that runs a plan again, for a user who has just named everything in it.
+/// The command that reruns a plan. It allows all of the plan's commands, so use it only if the user already has.
 pub(super) fn command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
     format!(
         "gauntlet reproduce {}{}",
         quoted(&dir),
-        leave(&plan.needs_consent())
+        allow_flags(&plan.needs_consent())
     )
 }
 
@@ -57,7 +58,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let Some((ready, before)) = args.again.ready()? else {
         return Ok(Conclusion::failure(Exit::NothingRan));
     };
-    let (mut seen, mut strongest) = (Count::default(), Exit::Holds);
+    let (mut seen, mut strongest) = (HitCount::default(), Exit::Holds);
     let found = std::cell::Cell::new(false);
     let attempts = (1..=args.attempts).take_while(|_| args.all || !found.get());
     let make = |number: &mut u64| {
@@ -74,13 +75,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         if !outcome.is_decided() {
             strongest = strongest.merge(outcome.exit());
         }
-        outln!("attempt {number}: {}", in_a_line(&outcome));
+        outln!("attempt {number}: {}", summary_line(&outcome));
         Ok(None)
     })?;
-    let (Count { shown, runs }, (low, high)) = (seen, seen.interval());
+    let (HitCount { shown, runs }, (low, high)) = (seen, seen.interval());
     outln!(
         "{} reproduced in {shown} of {runs} attempts: with 95 % confidence, in {low:.0} to {high:.0} % of all",
-        with_broken(&before)
+        verdict_with_guarantees(&before)
     );
     let exit = match (shown, strongest) {
         (1.., _) => Exit::Holds,
@@ -90,16 +91,16 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::new(exit, Coverage::some(runs, "attempt(s)")))
 }
 
-/// Its verdict, and the guarantees that it broke.
-pub(super) fn with_broken(outcome: &Outcome) -> String {
-    let names: Vec<_> = outcome.broken.iter().map(|one| one.name()).collect();
-    match names.is_empty() {
-        true => outcome.verdict_name().to_owned(),
-        false => format!("{} ({})", outcome.verdict_name(), names.join(", ")),
+pub(super) fn verdict_with_guarantees(outcome: &Outcome) -> String {
+    let names: Vec<_> = outcome.broken.iter().map(|g| g.name()).collect();
+    if names.is_empty() {
+        outcome.verdict_name().to_owned()
+    } else {
+        format!("{} ({})", outcome.verdict_name(), names.join(", "))
     }
 }
 
-fn in_a_line(outcome: &Outcome) -> String {
+fn summary_line(outcome: &Outcome) -> String {
     if outcome.verdict.is_none() {
         return format!("no verdict: {}", outcome.why.as_deref().unwrap_or_default());
     }
@@ -108,8 +109,7 @@ fn in_a_line(outcome: &Outcome) -> String {
         names if outcome.new > 0 => format!(", {} among it", names.join(", ")),
         names => format!(", known: {}", names.join(", ")),
     };
-    let report = outcome.dir.iter().map(|dir| dir.join("report.html"));
-    let report = report.map(|path| path.display().to_string());
-    let report: String = report.collect();
-    format!("{}{known} {report}", with_broken(outcome))
+    let report = outcome.dir.as_ref().map(|dir| dir.join("report.html"));
+    let verdict = verdict_with_guarantees(outcome);
+    format!("{verdict}{known} {}", report.unwrap_or_default().display())
 }

@@ -1,5 +1,4 @@
-//! Reruns a stored plan: its own store is found, and nothing is run that the user has not named,
-//! but releases.
+//! Prepares a stored plan for a rerun. Executes nothing except etcd releases unless the user allows it.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +10,7 @@ use clap::Args;
 use reports::quoted;
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
-use super::campaign::{Outcome, Ready, made, pin_swaps};
+use super::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps};
 use super::hunt::replay::is_sequence;
 use super::{resolve, run_directory, usage};
 use crate::archive::Archive;
@@ -19,35 +18,34 @@ use crate::console::errln;
 use crate::judging;
 use crate::subject::{Subject, fit_flags};
 
-/// Which plan, and what may be run.
+/// The plan to rerun, and what it may execute.
 #[derive(Debug, Args)]
-pub(super) struct Again {
-    /// What has the plan: a run directory, an archive of one (.zip, .tar, .tar.gz, .tar.xz), a plan.toml, or a report.html.
+pub(super) struct RerunArgs {
+    /// The run to repeat: a run directory, an archive of one (.zip, .tar, .tar.gz, .tar.xz), a plan.toml, or a report.html.
     #[arg(value_name = "RUN")]
     path: PathBuf,
-    /// Another store than the plan is pinned to.
+    /// Use this store instead of the one that the plan is pinned to.
     #[arg(long)]
     store: Option<String>,
-    /// Go on although the store's binary is not the one the plan is pinned to.
+    /// Continue even if the store's binary differs from the one that the plan is pinned to.
     #[arg(long)]
     anyway: bool,
-    /// Run or load what the plan names beside releases of etcd: a command, a path, a variable or a
-    /// flag, word for word. May be repeated.
+    /// Allow the plan to use this exact command, path, variable or flag (etcd releases are always allowed). Repeatable.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     allow_command: Vec<String>,
-    /// Directory that run directories go to.
+    /// Parent directory for run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
 }
 
-impl Again {
-    /// Reads the plan and finds its store; gives its outcome, too. `None` where the plan cannot be run on this
-    /// machine, which is reported.
-    pub(super) fn ready(&self) -> anyhow::Result<Option<(Ready, Outcome)>> {
+impl RerunArgs {
+    /// Reads the plan, resolves its store, and returns them with the original outcome. If the plan cannot run on this
+    /// machine, prints why and returns `None`.
+    pub(super) fn ready(&self) -> anyhow::Result<Option<(PreparedRun, Outcome)>> {
         let (mut plan, outcome) = read(&self.path)?;
         if plan.is_hunt() {
             return Err(usage(format!(
-                "{} is a session of a hunt, whose plan has no requests: give its requests.jsonl to gauntlet hunt --replay",
+                "{} is a session of a hunt, whose plan has no requests: pass its requests.jsonl to gauntlet hunt --replay",
                 self.path.display()
             )));
         }
@@ -61,7 +59,7 @@ impl Again {
         } else {
             &pinned.without
         };
-        self.ask_leave(&plan)?;
+        self.check_consent(&plan)?;
         let Subject {
             mut pin, program, ..
         } = resolve(&plan.store.spec, without)?;
@@ -75,13 +73,13 @@ impl Again {
             }
         }
         if pin.version.is_empty() {
-            // A command does not say its version; its author may have.
+            // A command store does not report its version, but the plan may state it.
             pin.version = pinned.version;
         }
         plan.store = pin;
         let programs = std::iter::once(&program).chain(swaps.values());
         let missing_flags = fit_flags(&mut plan, programs, |_| true).into_iter();
-        let mut ready = Ready::new(plan, program, swaps, &made(&self.out)?)?;
+        let mut ready = PreparedRun::new(plan, program, swaps, &create_output_dir(&self.out)?)?;
         ready.missing.extend(missing_flags.map(|flag| flag.message));
         ready.options.typed = false;
         if !ready.missing.is_empty() {
@@ -92,9 +90,8 @@ impl Again {
         Ok(Some((ready, outcome)))
     }
 
-    /// Refuses a plan that names more than releases of etcd, unless the user has given the same words:
-    /// it may come from a stranger.
-    fn ask_leave(&self, plan: &Plan) -> anyhow::Result<()> {
+    /// Rejects a plan that uses anything but etcd releases, unless the user passed the same text: it may be untrusted.
+    fn check_consent(&self, plan: &Plan) -> anyhow::Result<()> {
         let given = |text: &&str| {
             let mut given = self.allow_command.iter().chain(&self.store);
             given.any(|given| given == text)
@@ -109,26 +106,25 @@ impl Again {
             .map(|text| format!("\n  {}", printable(text)))
             .collect();
         Err(usage(format!(
-            "the plan would have this run or loaded, which is no release of etcd:{lines}\nNothing was run. If you trust each, add{}",
-            leave(&texts)
+            "the plan would run or load the following, which is not an etcd release:{lines}\nNothing was run. If you trust each, add{}",
+            allow_flags(&texts)
         )))
     }
 }
 
-/// The flags that allow these texts.
-pub(super) fn leave(texts: &[&str]) -> String {
+pub(super) fn allow_flags(texts: &[&str]) -> String {
     let flag = |text: &&str| format!(" --allow-command {}", printable(&quoted(text)));
     texts.iter().map(flag).collect()
 }
 
-/// Refuses a store that is not the one that a plan is pinned to. A release is the same by its version:
-/// machines have it from different sources, and build the embedded store themselves.
+/// Rejects a store that differs from the one that the plan is pinned to. Releases are compared by version only, because
+/// machines install them from different sources and build the embedded store themselves.
 fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     let describe =
         |pin: &StorePin| format!("{} ({}, sha256 {})", pin.spec, pin.version, pin.sha256);
     let Some(pinned) = pinned else {
         return Err(usage(format!(
-            "the plan is pinned to no binary, and here is {}: give --anyway to run it all the same",
+            "the plan is not pinned to a binary, and the store here is {}: pass --anyway to use it",
             describe(found)
         )));
     };
@@ -138,20 +134,20 @@ fn compare(pinned: Option<&StorePin>, found: &StorePin) -> anyhow::Result<()> {
     let released = found.kind == StoreKind::Embedded || found.spec.starts_with("etcd@");
     if released && (&pinned.spec, &pinned.version) == (&found.spec, &found.version) {
         errln!(
-            "gauntlet: here {} is another build than the plan's",
+            "gauntlet: the local build of {} differs from the plan's",
             found.describe()
         );
         return Ok(());
     }
     Err(usage(format!(
-        "the plan is pinned to {}, and here is {}: give --anyway to run it all the same",
+        "the plan is pinned to {}, but the store here is {}: pass --anyway to use it",
         describe(pinned),
         describe(found)
     )))
 }
 
-/// Reads a plan, and its outcome, from a run directory, an archive of one, a `plan.toml`, or a report that
-/// carries it. Where only the plan is known, any broken guarantee is what is looked for.
+/// Reads a plan and its outcome from a run directory, an archive of one, a `plan.toml`, or a report that embeds the plan.
+/// If there is no stored verdict, the outcome matches any violation.
 fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     let any_violation = |plan: &Plan| Outcome {
         verdict: Some(Verdict::Violated),
@@ -161,7 +157,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
         let dir = run_directory(path)?;
         let today = || judging::judge(&dir).map(|(judgement, _)| judgement);
         let mut judgement = judging::read_verdict(&dir).or_else(|_| today())?;
-        // What was new then may be known by now, as it is where it comes back.
+        // A violation that was new at the time may be a known bug now, and a rerun would report it as known.
         if judgement.new > 0
             && let Ok(today) = today()
             && today.verdict == judgement.verdict
@@ -175,7 +171,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     let name = path.display().to_string();
     if is_sequence(&name) {
         return Err(usage(format!(
-            "{name} is no plan: give the requests of a find to gauntlet hunt --replay"
+            "{name} is not a plan: pass a finding's requests to gauntlet hunt --replay"
         )));
     }
     let archive = Archive::read(path, &["plan.toml", "verdict.json"])
@@ -184,7 +180,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
         let plan = Folder::Files(&files).open("plan.toml").and_then(text_of);
         let plan = plan.map_err(|error| {
             usage(format!(
-                "{name} holds no plan.toml: {error}; give an archive of a run directory"
+                "{name} holds no plan.toml: {error}; pass an archive of a run directory"
             ))
         })?;
         let plan = Plan::from_toml(&format!("{name}: plan.toml"), &plan)?;
@@ -201,7 +197,7 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     let plan = reports::plan_in(&text);
     if plan.is_none() && text.trim_start().starts_with('<') {
         return Err(usage(format!(
-            "{name} carries no plan: give a report.html that gauntlet wrote, its run directory, or the plan.toml there"
+            "{name} carries no plan: pass a report.html that gauntlet wrote, its run directory, or the plan.toml there"
         )));
     }
     let plan = Plan::from_toml(&name, plan.as_deref().unwrap_or(&text))?;
@@ -217,19 +213,18 @@ fn read(path: &Path) -> anyhow::Result<(Plan, Outcome)> {
     Ok((plan, outcome))
 }
 
-/// Whether a run reproduces the original: the same verdict, and one of the same
-/// findings. Where something was new, it has to be that; where only the guarantees are known, one of them.
+/// Whether a run has the original's verdict and one of its failures. If the original had new failures, only those count. If
+/// only its violated guarantees are known, any of them counts.
 pub(super) fn is_reproduced(before: &Outcome, now: &Outcome) -> bool {
     let new = before.shown.iter().any(Failure::is_new);
-    let mut wanted = before.shown.iter().filter(|one| one.is_new() || !new);
-    let found = |one: &Failure| now.shown.iter().any(|other| one.is(other));
+    let mut wanted = before.shown.iter().filter(|f| f.is_new() || !new);
+    let found = |failure: &Failure| now.shown.iter().any(|other| failure.is(other));
     now.verdict == before.verdict
-        && match before.shown.is_empty() {
-            true => {
-                let mut broken = before.broken.iter();
-                before.broken.is_empty() || broken.any(|one| now.broken.contains(one))
-            }
-            false => wanted.any(found),
+        && if before.shown.is_empty() {
+            let mut broken = before.broken.iter();
+            before.broken.is_empty() || broken.any(|guarantee| now.broken.contains(guarantee))
+        } else {
+            wanted.any(found)
         }
 }
 

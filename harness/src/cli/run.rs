@@ -11,7 +11,7 @@ use scenarios::plan::ExpectedVerdict;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::campaign::{Cell, Jobs, Outcome, drawn_seed, made, median, run};
+use super::campaign::{Cell, Jobs, Outcome, create_output_dir, median, random_seed, run};
 use super::{KnownBugs, resolve};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out, out_painted, outln};
@@ -34,61 +34,58 @@ Examples:
   gauntlet run upgrade --store etcd@3.5.37 --releases etcd@3.6.17,etcd@3.7.4
   gauntlet run ./my-scenario.toml --store /usr/bin/etcd --seed 7 --json
 
-A seed gives a plan: the same requests and faults at the same planned times. Real processes are
-not deterministic, so the same plan need not give the same interleaving.";
+The seed determines the plan: the same requests and faults at the same planned times. Real processes
+are not deterministic, so the interleaving may differ between runs of the same plan.";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
     /// Scenarios by name (see `gauntlet list`), or paths of scenario files.
     #[arg(required = true)]
     scenarios: Vec<String>,
-    /// The store: embedded, etcd@VERSION (installed on first use), the path of a binary, or
-    /// 'cmd:COMMAND' (see docs/stores.md).
+    /// The store: embedded, etcd@VERSION (installed on first use), a binary's path, or 'cmd:COMMAND' (docs/stores.md).
     #[arg(long, default_value = EMBEDDED)]
     store: String,
-    /// Features of etcd that the store lacks, for example lease,auth: left out of traffic, and
-    /// scenarios that need them are skipped.
+    /// etcd features that the store lacks, such as lease,auth. Traffic omits them; scenarios that need them are skipped.
     #[arg(long, value_name = "FEATURES", value_delimiter = ',')]
     without: Vec<String>,
-    /// The first run's seed; the next runs count up from it. Drawn and printed when not given.
+    /// Seed of the first run; later runs count up from it [default: random, and printed].
     #[arg(long)]
     seed: Option<u64>,
     /// Number of runs per scenario.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     runs: u64,
-    /// Least time that traffic runs, for example 5s or 1500ms.
+    /// Minimum duration of the traffic, for example 5s or 1500ms.
     #[arg(long, value_parser = duration)]
     time: Option<Duration>,
-    /// Verdict that must come out: holds, violated, or violated:GUARANTEE.
+    /// The expected verdict: holds, violated, or violated:GUARANTEE.
     #[arg(long, value_parser = expectation)]
     expect: Option<Expected>,
-    /// Directory that run directories go to.
+    /// Parent directory for run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
-    /// Print one JSON object per run on standard output, and nothing else there.
+    /// Print only JSON on standard output, one object per run.
     #[arg(long)]
     json: bool,
     /// Number of members: 1, 3 or 5.
     #[arg(long)]
     members: Option<u32>,
-    /// A further flag for every member, for example --etcd-arg=--quota-backend-bytes=1000000.
+    /// An extra flag for every member, for example --etcd-arg=--quota-backend-bytes=1000000.
     #[arg(long = "etcd-arg", allow_hyphen_values = true)]
     etcd_args: Vec<String>,
     /// Change a field of the plan, for example --set traffic.request_timeout_ms=500.
     #[arg(long = "set", value_name = "PATH=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
-    /// Releases that members go through, in order, instead of those that the scenario names, for
-    /// example etcd@3.6.17,etcd@3.7.4.
+    /// Releases that members switch to, in order, instead of the scenario's own, for example etcd@3.6.17,etcd@3.7.4.
     #[arg(long, value_name = "STORES", value_delimiter = ',')]
     releases: Vec<String>,
-    /// TLS between clients and members and between members.
+    /// Use TLS for client and peer connections.
     #[arg(long)]
     tls: bool,
-    /// Take members' ports from here upwards, instead of free ones.
+    /// Assign members' ports from this port upwards, instead of choosing free ports.
     #[arg(long, value_name = "PORT")]
     first_port: Option<u16>,
-    /// Run the store with a known bug, by its id: 14685, for example. In the embedded store it is
-    /// switched on; into a release that has its fix it is put back. See `gauntlet list --bugs`.
+    /// Plant a known bug by its ID, for example 14685. The embedded store switches the bug on; in an etcd release that has
+    /// the fix, it is reintroduced. See `gauntlet list --bugs`.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
     /// Keep members' data directories whatever the verdict.
@@ -99,7 +96,7 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// What was typed of this scenario, but for the store, the bug and the seed, which plans have.
+    /// The command-line arguments that repeat this scenario, except the store, bug and seed, which the plan records.
     fn typed(&self, scenario: &str) -> Vec<String> {
         let list = |flag: &str, list: &[String]| {
             let list = list.join(",");
@@ -124,12 +121,11 @@ impl Args {
     }
 }
 
-/// `--time`, as one would type it.
 pub(super) fn typed_time(time: Duration) -> String {
     format!("--time={}", humantime::format_duration(time)).replace(' ', "")
 }
 
-/// The verdict that `--expect` asks for, and the guarantee that is to be broken.
+/// The verdict that `--expect` requires, and the guarantee that must be violated.
 type Expected = (Verdict, Option<Guarantee>);
 
 fn expectation(text: &str) -> Result<Expected, String> {
@@ -151,12 +147,12 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         .map_err(|error| format!("{error}; expected a time such as 5s or 1500ms"))
 }
 
-/// The next run of a scenario, by their places.
+/// The next run: the index of its scenario, and its number within that scenario.
 struct Next {
     scenario: usize,
     number: u64,
-    /// From its first run on, a signal ends the scenario in order; before, a release may be installed for it, and
-    /// a signal ends that at once.
+    /// Set from the scenario's first run on, so that a signal stops it gracefully. Before that, a release may be
+    /// installing, and a signal exits immediately.
     held: Option<watch::Receiver<&'static str>>,
 }
 
@@ -165,13 +161,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     signals::install_handlers();
     args.known.read()?;
     let scenarios = super::scenarios(&args.scenarios)?;
-    let first = args.seed.unwrap_or_else(drawn_seed);
+    let first = args.seed.unwrap_or_else(random_seed);
     let overrides = args.overrides();
     for scenario in &scenarios {
         scenarios::plan(scenario, first, &overrides)?;
     }
     let subject = resolve(&args.store, &args.without)?;
-    let out_dir = made(&args.out)?;
+    let out_dir = create_output_dir(&args.out)?;
     output::check(&args.out.join(SUMMARY), OutputKind::Summary)?;
 
     let first_runs = (0..scenarios.len()).map(|scenario| Next {
@@ -184,11 +180,11 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         let mut cell = Cell::new(scenario, &subject, seed, &out_dir);
         cell.bug = args.bug.as_deref();
         cell.overrides = overrides.clone();
-        let mut ready = cell.draw()?;
+        let mut ready = cell.prepare()?;
         next.held.get_or_insert_with(signals::held);
         if let (true, Some(bug)) = (ready.already_present, &args.bug) {
             let version = &ready.plan.store.version;
-            errln!("gauntlet: {version} has #{bug} as it is: nothing is planted");
+            errln!("gauntlet: {version} already has #{bug}: nothing is planted");
         }
         ready.options.keep_data = args.keep_data;
         ready.options.first_port = args.first_port;
@@ -214,7 +210,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         Ok((!is_last).then_some(Next { number, ..next }))
     };
     let end = run(Jobs::These(1), &out_dir, first_runs, make, done);
-    // A run that was cut short is summed up like any other.
+    // Include an interrupted run in the summary.
     if let Err(error) = &end
         && let Some(Interrupted { dir, .. }) = error.downcast_ref()
         && let Ok(plan) = judging::read_plan(dir)
@@ -269,17 +265,19 @@ impl Args {
         }
     }
 
-    /// The outcome as `--expect` has it, if that is given.
+    /// Applies `--expect` to an outcome, if the flag was passed.
     fn compared(&self, outcome: Outcome) -> Outcome {
         let (Some(verdict), Some((expected, guarantee))) = (outcome.verdict, self.expect) else {
             return outcome;
         };
-        let broken = |one| outcome.broken.contains(&one);
+        let broken = |guarantee| outcome.broken.contains(&guarantee);
         let meets = guarantee.map_or(verdict == expected, broken);
-        let exit = match meets {
-            true => Exit::Holds,
-            false if outcome.is_decided() => Exit::Violated,
-            false => outcome.exit(),
+        let exit = if meets {
+            Exit::Holds
+        } else if outcome.is_decided() {
+            Exit::Violated
+        } else {
+            outcome.exit()
         };
         Outcome {
             exit: exit.code(),
@@ -288,12 +286,13 @@ impl Args {
         }
     }
 
-    /// Prints what the run comes to, and where that is not what the record of bugs says of the release.
+    /// Prints a run's result, and the expected result if the known-bug list predicts a different one.
     fn print(&self, outcome: &Outcome) {
         if let Some(why) = &outcome.why {
-            match outcome.is_skipped() {
-                true => errln!("gauntlet: {} is skipped: {why}", outcome.scenario),
-                false => errln!("gauntlet: {why}"),
+            if outcome.is_skipped() {
+                errln!("gauntlet: {} is skipped: {why}", outcome.scenario);
+            } else {
+                errln!("gauntlet: {why}");
             }
         }
         if self.json {
@@ -326,7 +325,7 @@ impl Args {
     }
 }
 
-/// The object of `--json` and `summary.json`, which has a text wherever other files have none.
+/// A run's object in `--json` and `summary.json`. Unlike in other files, `verdict` and `dir` are never null.
 fn line(outcome: &Outcome) -> Value {
     let mut line = serde_json::json!(outcome);
     line["verdict"] = outcome.verdict_name().into();
@@ -345,14 +344,14 @@ fn lines(outcomes: &[Outcome]) -> Vec<Value> {
     outcomes.iter().map(line).collect()
 }
 
-/// Counts by verdict, where there was more than one run.
+/// Counts the runs by verdict. Returns an empty string for a single run.
 fn tally(outcomes: &[Outcome]) -> String {
     use std::fmt::Write as _;
     if outcomes.len() < 2 {
         return String::new();
     }
     let mut text = String::from("\n");
-    for runs in outcomes.chunk_by(|one, next| one.scenario == next.scenario) {
+    for runs in outcomes.chunk_by(|run, next| run.scenario == next.scenario) {
         let (mut verdicts, mut broken) = (BTreeMap::new(), BTreeMap::new());
         for run in runs {
             *verdicts.entry(run.verdict_name()).or_insert(0) += 1;

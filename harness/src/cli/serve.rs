@@ -16,15 +16,15 @@ Examples:
   gauntlet serve                       every run below runs/
   gauntlet serve nights --port 8080    results that were collected from pipelines
 
-The page lists runs and suites, finds them by words, says how often each scenario violated a guarantee,
-and shows two runs side by side, or one while it goes on. It is served on loopback alone.";
+The page lists and searches runs and suites, shows how often each scenario violated a guarantee, compares
+two runs side by side, and follows a run in progress. The server listens on loopback only.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A directory with run directories, at any place in it.
+    /// Directory to search recursively for run directories.
     #[arg(value_name = "DIR", default_value = "runs")]
     dir: PathBuf,
-    /// The port; without it, a free one.
+    /// Port to listen on [default: a free port].
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     port: u16,
 }
@@ -33,12 +33,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (dir, port) = (args.dir.display(), args.port);
     if !args.dir.is_dir() {
         return Err(usage(format!(
-            "{dir} is no directory: name one that has runs, or make a run with gauntlet run steady"
+            "{dir} is not a directory: pass one that contains runs, or create a run with gauntlet run steady"
         )));
     }
     if args.dir.join("plan.toml").exists() {
         return Err(usage(format!(
-            "{dir} is one run: open its report.html, or name the directory that it lies in"
+            "{dir} is one run: open its report.html, or pass its parent directory"
         )));
     }
     let shelf = RunIndex::new(&args.dir)?;
@@ -46,10 +46,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = bound.map_err(|error| match error.kind() {
             ErrorKind::AddrInUse => usage(format!(
-                "port {port} is taken: give another, or leave --port away"
+                "port {port} is taken: choose another, or omit --port"
             )),
             ErrorKind::PermissionDenied => {
-                usage(format!("port {port} needs root: give one above 1023"))
+                usage(format!("port {port} needs root: choose one above 1023"))
             }
             _ => error.into(),
         })?;

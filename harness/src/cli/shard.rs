@@ -5,7 +5,7 @@ use std::str::FromStr;
 use checker::history::words::and;
 use serde::{Deserialize, Serialize};
 
-/// One of several equal parts, for as many machines.
+/// One of several equal parts of the work, each for one machine.
 // `hunt.json` stores the `Debug` text: a hunt resumes only if it is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Shard {
@@ -105,16 +105,14 @@ impl FromStr for Shard {
     }
 }
 
-/// The result of a shard, as [`gaps`] compares it.
 pub(super) struct ShardResult {
-    /// Where it was read from.
+    /// The file or directory that the result was read from.
     pub(super) source: String,
     pub(super) shard: Shard,
-    /// What all shards must have in common: a name, such as "stores", and the value.
+    /// Settings that must be equal on all shards, as pairs of a name (such as "stores") and a value.
     pub(super) settings: Vec<(&'static str, String)>,
 }
 
-/// Missing shards that are listed by number.
 const MAX_LISTED: usize = 10;
 
 /// Why these results are not exactly the shards of one invocation, a sentence each. The first result is the reference.

@@ -12,13 +12,13 @@ use crate::output::{Output, OutputKind};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Completions {
-    /// The shell. For this session of bash: source <(gauntlet completions bash).
+    /// The shell. To enable completions in the current bash session: source <(gauntlet completions bash).
     shell: Shell,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Man {
-    /// The directory that the pages go to, for example ~/.local/share/man/man1.
+    /// Directory to write the pages to, for example ~/.local/share/man/man1.
     dir: PathBuf,
 }
 

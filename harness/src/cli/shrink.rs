@@ -1,4 +1,4 @@
-//! `gauntlet shrink`: the smallest plan that still breaks the same guarantee.
+//! `gauntlet shrink`: finds the smallest plan that still violates the same guarantee.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -10,9 +10,9 @@ use checker::verdict::{Exit, Verdict};
 use clap::Args as ClapArgs;
 use scenarios::plan::Plan;
 
-use super::campaign::{Jobs, Outcome, Ready, run};
-use super::odds::{Count, Rate, SURE};
-use super::rerun::{Again, is_reproduced};
+use super::campaign::{Jobs, Outcome, PreparedRun, run};
+use super::odds::{HitCount, Rate, SURE};
+use super::rerun::{RerunArgs, is_reproduced};
 use super::run::duration;
 use super::{KnownBugs, reproduce, usage};
 use crate::conclusion::{Conclusion, Coverage};
@@ -27,40 +27,40 @@ Examples:
   gauntlet shrink runs/latest-violated
   gauntlet shrink report.html --for 30m --jobs 4
 
-It looks for the smallest plan that still violates the same guarantee: the fewest steps and clients,
-then members, then the shortest time. Runs are noisy, so each smaller plan is run until it is
-clear whether it still does. In the end each fault that is left is taken out once more, and the
-counts say what it matters. Exit code 0: a plan was found, and its run directory is printed. 1:
-the guarantee was not violated again. 2: it was ended by Ctrl-C or SIGTERM; the smallest plan until
-then is kept and printed.";
+Searches for the smallest plan that still violates the same guarantee: first fewer steps and clients,
+then fewer members, then less time. Runs are not deterministic, so each candidate is repeated until the
+result is statistically clear. Finally, each remaining fault is removed in turn to measure its effect.
+
+Exit codes: 0 a plan was found and its run directory is printed, 1 the violation did not reproduce,
+2 stopped by Ctrl-C or SIGTERM (the smallest plan so far is kept and printed).";
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
     #[command(flatten)]
-    again: Again,
-    /// Time to search for; what is found by then is given.
+    again: RerunArgs,
+    /// Time limit for the search. When it expires, the smallest plan so far is reported.
     #[arg(long = "for", value_name = "TIME", default_value = "15m", value_parser = duration)]
     time: Duration,
-    /// Number of runs at the same time, or auto: as many as the processors have time for.
+    /// Number of parallel runs, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
     #[command(flatten)]
     known: KnownBugs,
 }
 
-/// Runs of the original, at most: one that shows it less often is not worth the wait.
+/// The maximum number of runs of the original plan. A failure that needs more is too rare to shrink.
 const ORIGINAL_MAX: u64 = 30;
 
-/// Those that show it, after which there is no need for more.
+/// The original plan is not run again after this many reproductions.
 const ORIGINAL_SHOWN: u64 = 10;
 
-/// Runs with and without each fault, at the end.
+/// The number of runs with and without each fault in the final comparison.
 const COMPARISON_RUNS_MAX: u64 = 20;
 
-/// Why a search ends early: the time is up, or else an error, which may be that somebody ended it.
-type Early = Option<anyhow::Error>;
+/// Why a search stopped early: `None` for the time limit, or an error, which may be an interruption by a signal.
+type EarlyStop = Option<anyhow::Error>;
 
-/// `ended by Ctrl-C`; an error that is anything else is handed back.
+/// Describes an interruption, as in `ended by Ctrl-C`. Any other error is returned unchanged.
 fn signal(error: anyhow::Error) -> anyhow::Result<String> {
     match error.downcast_ref() {
         Some(Interrupted { signal, .. }) => Ok(format!("ended by {signal}")),
@@ -68,37 +68,37 @@ fn signal(error: anyhow::Error) -> anyhow::Result<String> {
     }
 }
 
-/// Where plans are tried, and what they have to show.
-struct Lab<'a> {
-    /// The original.
-    ready: &'a Ready,
+/// Runs candidate plans, and checks whether they reproduce the original failure.
+struct PlanTester<'a> {
+    /// The original plan.
+    ready: &'a PreparedRun,
     before: &'a Outcome,
     jobs: Jobs,
     deadline: Instant,
 }
 
-impl Lab<'_> {
-    /// Runs a plan until enough is seen of it, or as often as it may. A run without a verdict shows nothing.
-    /// The first one that shows it is left where `kept` then says, however this ends.
+impl PlanTester<'_> {
+    /// Runs a plan until `enough` returns true, at most `most` times. A run without a verdict does not count as a
+    /// reproduction. Stores the directory of the first reproducing run in `kept`, even if an error follows.
     fn runs(
         &self,
         plan: &Plan,
         most: u64,
-        enough: impl Fn(Count) -> bool,
+        enough: impl Fn(HitCount) -> bool,
         kept: &mut Option<PathBuf>,
-    ) -> Result<Count, Early> {
-        let seen = Cell::new(Count::default());
+    ) -> Result<HitCount, EarlyStop> {
+        let seen = Cell::new(HitCount::default());
         let runs = (0..most).take_while(|_| !enough(seen.get()) && Instant::now() < self.deadline);
-        let ready = Ready {
+        let ready = PreparedRun {
             plan: plan.clone(),
             ..self.ready.clone()
         };
         let make = |_: &mut u64| ready.run(&Progress::new("", true));
         let note = |_, mut outcome: Outcome| {
             let shows = is_reproduced(self.before, &outcome);
-            let Count { shown, runs } = seen.get();
+            let HitCount { shown, runs } = seen.get();
             let (shown, runs) = (shown + u64::from(shows), runs + 1);
-            seen.set(Count { shown, runs });
+            seen.set(HitCount { shown, runs });
             if shows && kept.is_none() {
                 *kept = outcome.dir.take();
             }
@@ -107,9 +107,10 @@ impl Lab<'_> {
         };
         run(self.jobs, &ready.options.out, runs, make, note)?;
         let seen = seen.get();
-        match enough(seen) || seen.runs == most {
-            true => Ok(seen),
-            false => Err(None),
+        if enough(seen) || seen.runs == most {
+            Ok(seen)
+        } else {
+            Err(None)
         }
     }
 }
@@ -119,7 +120,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let Some((mut ready, before)) = args.again.ready()? else {
         return Ok(Conclusion::failure(Exit::NothingRan));
     };
-    let verdict_text = reproduce::with_broken(&before);
+    let verdict_text = reproduce::verdict_with_guarantees(&before);
     if before.verdict != Some(Verdict::Violated) {
         return Err(usage(format!(
             "the run's verdict is {verdict_text}: there is no violation to shrink"
@@ -127,28 +128,28 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let mut plan = ready.plan.clone();
     plan.drawn = vec![("shrunk".to_owned(), format!("from {}", size(&plan)))];
-    // Of all the runs one is kept.
+    // Runs go to a scratch directory, since only one of them is kept.
     let out = ready.options.out.clone();
     let scratch = tempfile::Builder::new()
         .prefix(".shrink-")
         .tempdir_in(&out)?;
     ready.options.out = scratch.path().to_owned();
-    let lab = Lab {
+    let tester = PlanTester {
         ready: &ready,
         before: &before,
         jobs: args.jobs,
         deadline: Instant::now() + args.time,
     };
     let mut found = None;
-    let enough = |seen: Count| seen.shown >= ORIGINAL_SHOWN;
-    let original = match lab.runs(&plan, ORIGINAL_MAX, enough, &mut found) {
+    let enough = |seen: HitCount| seen.shown >= ORIGINAL_SHOWN;
+    let original = match tester.runs(&plan, ORIGINAL_MAX, enough, &mut found) {
         Ok(seen) if seen.shown > 0 => seen,
-        Ok(Count { runs, .. }) => {
-            outln!("{verdict_text} did not come back in {runs} runs: there is nothing to go by");
+        Ok(HitCount { runs, .. }) => {
+            outln!("{verdict_text} did not reproduce in {runs} runs: there is nothing to shrink");
             return Ok(Conclusion::failure(Exit::Violated));
         }
         Err(early) => {
-            let up = || Ok("the time is up, give more by --for".to_owned());
+            let up = || Ok("the time is up, pass a longer --for".to_owned());
             let why = early.map_or_else(up, signal)?;
             match &found {
                 Some(run) => {
@@ -165,7 +166,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (least, end) = smallest(plan, |smaller, change| {
         let mut run = None;
         let enough = |seen| rate.is_sustained(seen).is_some();
-        let seen = lab.runs(smaller, rate.runs_max(), enough, &mut run)?;
+        let seen = tester.runs(smaller, rate.runs_max(), enough, &mut run)?;
         let kept = rate.is_sustained(seen) == Some(true);
         if kept {
             std::mem::swap(&mut found, &mut run);
@@ -175,19 +176,19 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         }
         let still = if kept { "still" } else { "no longer" };
         outln!("  {change}: {still}, {} of {}", seen.shown, seen.runs);
-        Result::<_, Early>::Ok(kept)
+        Result::<_, EarlyStop>::Ok(kept)
     });
     let run = found.context("no run of the smallest plan was kept")?;
     let end = match end {
         Err(None) => {
-            outln!("the time is up: a smaller plan may do, too");
+            outln!("the time is up: a smaller plan may exist");
             Ok(())
         }
         end => end,
     };
-    let exit = match end.and_then(|()| print_what_matters(&lab, &least)) {
+    let exit = match end.and_then(|()| print_fault_effects(&tester, &least)) {
         Err(Some(error)) => {
-            outln!("{}: a smaller plan may do, too", signal(error)?);
+            outln!("{}: a smaller plan may exist", signal(error)?);
             Exit::Inconclusive
         }
         Ok(()) | Err(None) => {
@@ -202,14 +203,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::new(exit, coverage))
 }
 
-/// Moves a run to where run directories go, and names it with its plan.
+/// Moves a run into the output directory, and prints its plan and how to reproduce it.
 fn keep(run: &Path, plan: &Plan, out: &Path) -> anyhow::Result<()> {
     let parent = out.join(&plan.scenario);
     std::fs::create_dir_all(&parent)?;
     let dir = parent.join(run.file_name().unwrap_or_default());
     std::fs::rename(run, &dir)
         .with_context(|| format!("cannot move {} to {}", run.display(), dir.display()))?;
-    // Its pages name the place.
+    // Regenerate the report, which contains the directory's path.
     judging::judge_and_write(&dir, false)?;
     for link in ["latest", "latest-violated"] {
         point(out, link, &dir);
@@ -220,14 +221,14 @@ fn keep(run: &Path, plan: &Plan, out: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Counts how often the plan shows it whole, and without each of its faults. Time that was set for the
-/// search does not end this: without it nothing is printed.
-fn print_what_matters(lab: &Lab<'_>, plan: &Plan) -> Result<(), Early> {
-    let lab = Lab {
+/// Prints the plan's reproduction rate with all its faults, and without each one. This has its own deadline: the search's
+/// may have expired, and then no rates would be printed.
+fn print_fault_effects(tester: &PlanTester<'_>, plan: &Plan) -> Result<(), EarlyStop> {
+    let tester = PlanTester {
         deadline: Instant::now() + Duration::from_secs(600),
-        ..*lab
+        ..*tester
     };
-    let count = |plan: &Plan| match lab.runs(plan, COMPARISON_RUNS_MAX, |_| false, &mut None) {
+    let count = |plan: &Plan| match tester.runs(plan, COMPARISON_RUNS_MAX, |_| false, &mut None) {
         Ok(seen) => Ok(seen.to_string()),
         Err(None) => Ok("not counted: it took too long".to_owned()),
         Err(error) => Err(error),
@@ -261,7 +262,7 @@ fn size(plan: &Plan) -> String {
     )
 }
 
-/// What a plan can have less of: its name, how many there are, and the plan without some of them.
+/// A kind of plan element that can be removed: its name, a function that counts them, and one that removes some.
 type Part = (
     &'static str,
     fn(&Plan) -> usize,
@@ -275,11 +276,10 @@ const CLIENTS: Part = (
     Plan::without_clients,
 );
 
-/// Halvings of a plan's time, at most.
 const HALVINGS: usize = 6;
 
-/// Makes a plan smaller for as long as `shows` says that it still shows the same. An error, which ends
-/// the search, goes with the smallest plan that was found.
+/// Shrinks a plan as long as `shows` reports that the failure reproduces. An error stops the search, and is returned with
+/// the smallest plan so far.
 fn smallest<E>(
     mut plan: Plan,
     mut shows: impl FnMut(&Plan, &str) -> Result<bool, E>,
@@ -310,7 +310,7 @@ fn smallest<E>(
     (plan, end)
 }
 
-/// Leaves out parts of a kind: halves, quarters, and so on to single ones.
+/// Tries removing elements of one kind in chunks: halves, then quarters, and so on down to single elements.
 fn fewer<E>(
     plan: &mut Plan,
     (name, count, without): Part,
@@ -319,7 +319,7 @@ fn fewer<E>(
     let mut size = count(plan).div_ceil(2);
     while size > 0 {
         let mut end = count(plan);
-        // From the last to the first: what is late is more often without effect.
+        // Start from the end: late steps are less likely to matter.
         while end > 0 {
             let start = end.saturating_sub(size);
             let before = count(plan);

@@ -16,11 +16,11 @@ Examples:
   gauntlet symbols /usr/bin/etcd '(*authStore).*' --json
   gauntlet symbols etcd@3.5.1 '(*backend).defrag.func*'
 
-A pattern is the end of a function's full name, from its front, behind a / of its package's path
-or behind the package's dot; * stands for anything but /, and the star of a receiver for itself.
-Closures and wrappers match only a pattern that names them.
+A pattern matches a function's full name, or a suffix that starts after a / in the package path or
+after the package's dot. * matches anything except /, but the star of a pointer receiver is literal.
+Closures and wrappers match only if the pattern names them.
 
-skip says what a fault that skips the function would do:
+The skip column says whether a fault can skip the function:
   skippable        no caller uses a result, and all callers are known
   returns a value  a caller uses a result, so the fault has to specify which to return
   unknown          it is called through pointers, as methods are through interfaces, or not at all
@@ -29,17 +29,16 @@ Exit codes: 0 when a function matches, 64 when none does.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A binary by its path, or a store such as etcd@3.5.16 (installed on first use).
+    /// The path of a binary, or a store such as etcd@3.5.16 (installed on first use).
     #[arg(value_name = "BINARY_OR_STORE")]
     binary: String,
-    /// The end of the functions' names.
+    /// A pattern for the end of function names.
     pattern: String,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
 }
 
-/// The output of `--json`.
 #[derive(Debug, Serialize)]
 struct Listing {
     binary: PathBuf,
@@ -55,14 +54,14 @@ struct Match {
     name: String,
     entry: String,
     size: u64,
-    /// None if its code cannot be decoded.
+    /// `None` if the function's code cannot be decoded.
     returns: Option<Vec<String>>,
     tail_jumps: Option<Vec<String>>,
     skip: &'static str,
-    /// Number of direct calls, where all are known.
+    /// The number of direct calls, if all callers are known.
     #[serde(skip_serializing_if = "Option::is_none")]
     calls: Option<usize>,
-    /// Places where a result is read.
+    /// Addresses at which a result is read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reads: Vec<String>,
 }
@@ -70,13 +69,13 @@ struct Match {
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     if args.pattern.is_empty() {
         return Err(usage(
-            "PATTERN is empty: give the end of a function's name, or * for all of them",
+            "PATTERN is empty: pass the end of a function's name, or * for all of them",
         ));
     }
     let symbols = Symbols::open(&binary(&args.binary)?)?;
     let found = symbols.find_all(&args.pattern);
     if found.is_empty() {
-        // It is this that knows the nearest names.
+        // Fails with an error that suggests similar names.
         symbols.find(&args.pattern)?;
     }
     let uses = symbols.results_read_of(&found)?;
@@ -87,7 +86,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         go: symbols.go_version().map(str::to_owned),
         functions: symbols.len(),
         matches: matches
-            .map(|(one, uses)| describe(&symbols, *one, uses))
+            .map(|(function, uses)| describe(&symbols, *function, uses))
             .collect(),
     };
     if args.json {
@@ -98,14 +97,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::DONE)
 }
 
-/// A path is taken as it is: any Go binary will do, not only a store's.
+/// Resolves the binary. A path is not validated as a store, so any Go binary is accepted.
 fn binary(spec: &str) -> anyhow::Result<PathBuf> {
     if spec.contains('/') {
         return Ok(spec.into());
     }
     if !spec.contains('@') {
         return Err(usage(format!(
-            "{spec} is neither a path with a / in it nor a store: give ./{spec}, or etcd@3.5.16"
+            "{spec} is neither a path with a / in it nor a store: pass ./{spec}, or etcd@3.5.16"
         )));
     }
     Store::parse(spec).map_err(|error| usage(error.to_string()))?;
@@ -113,7 +112,7 @@ fn binary(spec: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn describe(symbols: &Symbols, function: Function<'_>, uses: ResultUse) -> Match {
-    let hexadecimal = |all: &[u64]| all.iter().map(|one| format!("{one:#x}")).collect();
+    let hexadecimal = |all: &[u64]| all.iter().map(|address| format!("{address:#x}")).collect();
     let returns = symbols.returns(function).ok();
     let (skip, calls, reads) = match uses {
         ResultUse::Unused { call_sites } => ("skippable", Some(call_sites), Vec::new()),
@@ -141,13 +140,14 @@ fn text(listing: &Listing) -> String {
          address       bytes returns  skip             function\n",
         listing.layout
     );
-    for one in &listing.matches {
-        let returns = match (&one.returns, &one.tail_jumps) {
+    for function in &listing.matches {
+        let returns = match (&function.returns, &function.tail_jumps) {
             (Some(at), Some(jumps)) if jumps.is_empty() => at.len().to_string(),
             (Some(at), _) => format!("{}+jump", at.len()),
             _ => "?".to_owned(),
         };
-        let (name, entry, size, skip) = (&one.name, &one.entry, one.size, one.skip);
+        let (name, entry) = (&function.name, &function.entry);
+        let (size, skip) = (function.size, function.skip);
         let _ = writeln!(
             text,
             "{entry:<12} {size:>6} {returns:>7}  {skip:<15}  {name}"

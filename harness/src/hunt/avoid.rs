@@ -1,4 +1,4 @@
-//! Recognises requests that trigger a find again, so that a hunt gets past it.
+//! Recognises requests that would trigger a finding again, so that the hunt can avoid them and find other bugs.
 
 use std::sync::LazyLock;
 
@@ -9,31 +9,31 @@ use checker::known::writes_with_rejectable_read;
 use scenarios::bugs::AvoidedRequests;
 use serde_json::{Value, json};
 
-use super::sequence::{Line, Names, Sequence, Setup};
+use super::sequence::{Line, Placeholders, Sequence, Setup};
 use super::{calls, draw};
 use crate::rpc::recorded;
 
-/// The most lines of a sequence that is taken to have a single cause.
+/// A sequence of at most this many lines is assumed to have a single cause.
 pub(crate) const FEW: usize = 4;
 
-/// The share of its call's requests, in per cent, from which on a request is an everyday one.
-const EVERYDAY: usize = 35;
+/// A shape is common if at least this percentage of the requests of its call match it.
+const COMMON_PERCENT: usize = 35;
 
-/// Requests as they are drawn.
-static SAMPLE: LazyLock<Vec<Shape>> = LazyLock::new(|| {
+/// A sample of generated requests, for estimating how common a shape is.
+static SAMPLE: LazyLock<Vec<RequestShape>> = LazyLock::new(|| {
     let drawn =
         (0..20).flat_map(|seed| draw::sequence(seed, Setup::of(1, 1), 150, |_| false).lines);
-    drawn.map(|line| Shape::of(&line)).collect()
+    drawn.map(|line| RequestShape::of(&line)).collect()
 });
 
-/// A request, whichever branch of whichever transaction its operations are in, or none.
+/// A normalized request. Key-value operations are flattened, so it does not matter how they are nested in transactions.
 #[derive(Clone, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct RequestShape {
     call: String,
     request: Value,
 }
 
-impl Shape {
+impl RequestShape {
     pub(crate) fn of(line: &Line) -> Self {
         let Some(operation) = line.operation() else {
             return Self {
@@ -49,7 +49,7 @@ impl Shape {
         }
     }
 
-    /// Whether a request has all of this. Where nothing matters, it is that nothing else is given.
+    /// Whether `other` has all the fields of this shape. A shape without fields matches only requests without fields.
     pub(crate) fn is_in(&self, other: &Self) -> bool {
         let is_bare = |shape: &Self| size(&shape.request) <= 1;
         self.call == other.call
@@ -57,16 +57,16 @@ impl Shape {
             && (!is_bare(self) || is_bare(other))
     }
 
-    /// How many of a hundred requests of its call have this.
+    /// The percentage of sampled requests of the same call that match this shape.
     fn share(&self) -> usize {
         let same = SAMPLE.iter().filter(|other| other.call == self.call);
         let all = same.clone().count().max(1);
         100 * same.filter(|other| self.is_in(other)).count() / all
     }
 
-    /// Whether a hunt would be blind without such requests.
-    pub(crate) fn is_everyday(&self) -> bool {
-        self.share() >= EVERYDAY
+    /// Whether such requests are too common for a hunt to do without.
+    pub(crate) fn is_common(&self) -> bool {
+        self.share() >= COMMON_PERCENT
     }
 }
 
@@ -93,31 +93,31 @@ pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
 
 fn recorded_txn(line: &Line) -> Option<Request> {
     let call = calls::find(&line.call).filter(|call| call.name == "KV/Txn")?;
-    let message = call.encode(&Names::any().fill(&line.request)).ok()?;
+    let message = call.encode(&Placeholders::any().fill(&line.request)).ok()?;
     recorded::request(&call.name, &message)
 }
 
-/// The request that triggers what a shrunk sequence shows: the most unusual, and of several the last.
+/// The likely trigger in a shrunk sequence: its rarest request, or the last one on a tie.
 pub(crate) fn trigger(sequence: &Sequence) -> Option<&Line> {
     let requests = sequence.lines.iter().filter(|line| line.fault().is_none());
     requests
         .rev()
-        .min_by_key(|line| Shape::of(line).share().min(EVERYDAY))
+        .min_by_key(|line| RequestShape::of(line).share().min(COMMON_PERCENT))
 }
 
-/// Whether no further request is needed after the trigger.
 pub(crate) fn ends_with_trigger(sequence: &Sequence) -> bool {
     trigger(sequence) == sequence.last_request()
 }
 
-/// Whether two shrunk sequences need the same unusual request.
+/// Whether two shrunk sequences have the same uncommon trigger.
 pub(crate) fn have_one_cause(one: &Sequence, other: &Sequence) -> bool {
-    let shape = |of: &Sequence| (of.lines.len() <= FEW).then(|| trigger(of).map(Shape::of))?;
+    let shape =
+        |of: &Sequence| (of.lines.len() <= FEW).then(|| trigger(of).map(RequestShape::of))?;
     let both = shape(one).zip(shape(other));
-    both.is_some_and(|(one, other)| !one.is_everyday() && one.is_in(&other) && other.is_in(&one))
+    both.is_some_and(|(one, other)| !one.is_common() && one.is_in(&other) && other.is_in(&one))
 }
 
-/// Lists the operations within an operation. Comparisons only choose among them.
+/// Collects the leaf operations of an operation. Comparisons are ignored, since they only select a branch.
 fn flatten(operation: &Value, parts: &mut Vec<Value>) {
     let Some(txn) = operation.get("requestTxn") else {
         return parts.push(operation.clone());
@@ -133,7 +133,7 @@ fn flatten(operation: &Value, parts: &mut Vec<Value>) {
     }
 }
 
-/// How much is given. A value that a field has by itself is nothing.
+/// The number of JSON nodes in a value, not counting default values.
 fn size(value: &Value) -> usize {
     match value {
         Value::Object(fields) => 1 + fields.values().map(size).sum::<usize>(),
@@ -153,13 +153,15 @@ fn has(value: &Value, part: &Value) -> bool {
         (Value::Array(list), Value::Array(parts)) => parts
             .iter()
             .all(|part| list.iter().any(|value| has(value, part))),
-        (Value::String(text), Value::String(part)) => text == part || sort(text) == sort(part),
+        (Value::String(text), Value::String(part)) => {
+            text == part || category(text) == category(part)
+        }
         _ => value == part,
     }
 }
 
-/// What a text is one of many of: keys, values, numbers of the moment.
-fn sort(text: &str) -> &str {
+/// Maps any generated key, value or lease ID to its category, and a placeholder to its name. Other strings are unchanged.
+fn category(text: &str) -> &str {
     if let Some(name) = text.strip_prefix('$') {
         let end = name.find(|c: char| !c.is_ascii_alphabetic());
         return &name[..end.unwrap_or(name.len())];
@@ -200,10 +202,10 @@ mod tests {
     }
 
     #[test]
-    fn what_matters_is_found_in_other_requests() {
+    fn a_trigger_matches_similar_requests() {
         let sequence = of(&[put(1, Some("101")).in_txn(), put(1, None)]);
-        let shape = Shape::of(trigger(&sequence).unwrap());
-        let is_in = |line: Line| shape.is_in(&Shape::of(&line));
+        let shape = RequestShape::of(trigger(&sequence).unwrap());
+        let is_in = |line: Line| shape.is_in(&RequestShape::of(&line));
         assert!(is_in(put(7, Some("103"))));
         assert!(is_in(put(7, Some("103")).in_txn().in_txn()));
         assert!(!is_in(put(7, None).in_txn()));
@@ -256,7 +258,7 @@ mod tests {
 
     #[test]
     fn a_request_without_fields_is_found_in_those_without() {
-        let shape = |request| Shape::of(&Line::new("Lease/LeaseRevoke", request));
+        let shape = |request| RequestShape::of(&Line::new("Lease/LeaseRevoke", request));
         assert!(shape(json!({})).is_in(&shape(json!({"ID": "0"}))));
         assert!(!shape(json!({})).is_in(&shape(json!({"ID": "101"}))));
     }

@@ -1,4 +1,4 @@
-//! Lists the calls of etcd's services, by the API's own description, and turns JSON into their messages.
+//! Lists etcd's gRPC methods from the protobuf descriptors, and converts their messages from and to JSON.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -11,19 +11,18 @@ use prost_reflect::{
 use serde_json::Value;
 use tonic::codegen::http::uri::PathAndQuery;
 
-/// A call, as `KV/Put`.
+/// A gRPC method, named like `KV/Put`.
 pub(crate) struct Call {
     pub(crate) name: String,
     pub(crate) path: PathAndQuery,
     pub(crate) input: MessageDescriptor,
     output: MessageDescriptor,
-    /// Clients send any number of messages.
-    pub(crate) takes_many: bool,
+    pub(crate) is_client_streaming: bool,
 }
 
 static CALLS: LazyLock<BTreeMap<String, Call>> = LazyLock::new(|| {
-    let pool = DescriptorPool::decode(api::pb::DESCRIPTORS);
-    let pool = pool.unwrap_or_else(|error| unreachable!("compiled with this program: {error}"));
+    let pool = DescriptorPool::decode(api::pb::DESCRIPTORS)
+        .unwrap_or_else(|error| unreachable!("compiled with this program: {error}"));
     let services = pool
         .services()
         .filter(|service| !service.package_name().starts_with("grpc"));
@@ -37,14 +36,13 @@ static CALLS: LazyLock<BTreeMap<String, Call>> = LazyLock::new(|| {
                 path: path.unwrap_or_else(|error| unreachable!("names are a path: {error}")),
                 input: method.input(),
                 output: method.output(),
-                takes_many: method.is_client_streaming(),
+                is_client_streaming: method.is_client_streaming(),
             }
         })
     });
     calls.map(|call| (call.name.clone(), call)).collect()
 });
 
-/// Every call that there is, by name.
 pub(crate) fn all() -> impl Iterator<Item = &'static Call> {
     CALLS.values()
 }
@@ -58,17 +56,17 @@ pub(crate) fn find(name: &str) -> Option<&'static Call> {
 }
 
 impl Call {
-    /// Whether its answers have no end.
-    pub(crate) fn goes_on(&self) -> bool {
-        self.takes_many || self.name == "Election/Observe"
+    /// Whether the response stream stays open indefinitely.
+    pub(crate) fn is_open_ended(&self) -> bool {
+        self.is_client_streaming || self.name == "Election/Observe"
     }
 
-    /// Whether the store may let its client wait for others.
+    /// Whether the call may block until another client acts.
     pub(crate) fn waits(&self) -> bool {
         matches!(self.name.as_str(), "Lock/Lock" | "Election/Campaign")
     }
 
-    /// Whether keys can change by it.
+    /// Whether the call can modify keys.
     pub(crate) fn writes(&self) -> bool {
         let reads = [
             "KV/Range",
@@ -80,15 +78,14 @@ impl Call {
         let service = self.name.split('/').next().unwrap_or_default();
         ["KV", "Lease", "Lock", "Election"].contains(&service)
             && !reads.contains(&self.name.as_str())
-            && !self.goes_on()
+            && !self.is_open_ended()
     }
 
-    /// The bytes of a request that is given as JSON.
     pub(crate) fn encode(&self, request: &Value) -> Result<Vec<u8>, String> {
         Ok(self.message(request)?.encode_to_vec())
     }
 
-    /// The same, but empty bytes and strings are sent with length 0. Encoders leave them out, and both mean the same.
+    /// Like [`Self::encode`], but sends empty bytes and strings with length 0, which is equivalent to omitting them.
     pub(crate) fn encode_with_empty_fields(&self, request: &Value) -> Result<Vec<u8>, String> {
         Ok(with_empty_fields(self.message(request)?))
     }
@@ -101,12 +98,12 @@ impl Call {
         };
         let options = DeserializeOptions::new().deny_unknown_fields(true);
         DynamicMessage::deserialize_with_options(self.input.clone(), request, &options)
-            .map_err(|error| format!("{} takes no such request: {error}", self.name))
+            .map_err(|error| format!("{} does not accept this request: {error}", self.name))
     }
 
-    /// An answer as JSON; null where the bytes are none.
-    pub(crate) fn decode(&self, answer: &[u8]) -> Value {
-        let message = DynamicMessage::decode(self.output.clone(), answer);
+    /// Decodes a response to JSON. Returns null if the bytes are invalid.
+    pub(crate) fn decode(&self, response: &[u8]) -> Value {
+        let message = DynamicMessage::decode(self.output.clone(), response);
         message.map_or(Value::Null, |message| {
             serde_json::to_value(message).unwrap_or_default()
         })

@@ -1,7 +1,7 @@
-//! Sends the requests of one client, and records them where records have a form for them.
+//! Sends one client's requests, and records those that the history format can represent.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,79 +19,76 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use super::calls::{self, Call};
-use super::sequence::{Fault, Line, Names};
-use super::twin::{Answer, Answers};
+use super::sequence::{Fault, Line, Placeholders};
+use super::twin::{Responses, TwinResponse};
 use crate::admin::Admin;
 use crate::recorder::Recorder;
 use crate::rpc::{Credentials, Session, Until, error_outcome, recorded, watch_response};
 
-/// How long a request may take, and one that goes through the whole database.
+/// Request timeouts: the default, and for requests that process the whole database.
 const LIMIT: Duration = Duration::from_secs(3);
 const WHOLE_LIMIT: Duration = Duration::from_secs(20);
-/// How long a lock is waited for, and further answers of a call that goes on.
+/// How long to wait for a lock, and for the next response on an open stream.
 const WAIT: Duration = Duration::from_millis(100);
 pub(super) const QUIET: Duration = Duration::from_millis(30);
-/// How long it may take where a member is away, or is being killed.
+/// The request timeout while a member is unavailable or being killed.
 const ELECTION_LIMIT: Duration = Duration::from_millis(500);
-/// How long a process may take to end after its connections did.
+/// How long a process may take to exit after its connections close.
 const END_LIMIT: Duration = Duration::from_millis(500);
-/// Messages that a stream of watches takes before they are read.
+/// The capacity of a watch stream's queue of outgoing messages.
 const FURTHER_MAX: usize = 16;
 pub(super) const POLL: Duration = Duration::from_millis(3);
 
-/// How often a call was accepted, refused, and neither; and how long that took, in microseconds.
+/// For each call: the number of accepted, rejected and timed-out requests, and their total time in microseconds.
 pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
 
-/// Whether records have all that changes keys.
+/// Whether the history contains every request that modified keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Records {
-    Whole,
-    /// A request is under way that they have no form for. It may be refused, and has changed nothing then.
+pub(super) enum HistoryState {
+    Complete,
+    /// A write that cannot be recorded is in flight. If it is rejected, the history is still complete.
     Unsure,
-    Over,
+    Incomplete,
 }
 
-/// What all clients know.
 pub(super) struct Shared {
     pub(super) recorder: Recorder,
     pub(super) clients: u32,
     /// Empty fields are sent with length 0.
     pub(super) empty_fields: bool,
-    /// How many have been in the cluster.
+    /// The number of members that have ever been in the cluster.
     pub(super) members: AtomicU32,
-    pub(super) names: Mutex<Names>,
+    pub(super) names: Mutex<Placeholders>,
     pub(super) tally: Mutex<Tally>,
-    /// Calls that were not answered in time.
-    pub(super) unanswered: Mutex<Vec<Line>>,
+    pub(super) timed_out: Mutex<Vec<Line>>,
     pub(super) auth_is_on: AtomicBool,
-    /// A request was given up: it may take effect at any later time.
+    /// Set when a write's outcome is unknown: it may take effect at any later time.
     pub(super) late: AtomicBool,
-    pub(super) complete: watch::Sender<Records>,
-    /// The address of a member was changed, and it has not moved.
-    pub(super) misled: AtomicBool,
-    /// Somebody has ended: the rest is not sent.
-    pub(super) over: AtomicBool,
-    /// Without another voter there would be no majority.
-    pub(super) strained: AtomicBool,
-    /// A member is about to be killed: what it answers meanwhile proves nothing.
+    pub(super) complete: watch::Sender<HistoryState>,
+    /// Set when a running member's peer URL was changed to an address that it does not listen on.
+    pub(super) peer_url_changed: AtomicBool,
+    /// Set when a member exits or quorum is lost; stops the sequence.
+    pub(super) aborted: AtomicBool,
+    /// Set when losing one more voter would lose quorum.
+    pub(super) quorum_at_risk: AtomicBool,
+    /// Set while a member is being killed, when failed requests are expected.
     pub(super) crashing: AtomicBool,
-    /// The member that is killed, paused or cut off for now.
+    /// The member that is currently killed, paused or partitioned.
     pub(super) away: Mutex<Option<(u32, Fault)>>,
-    /// The lines of the sequence that were sent, in this order.
+    /// The indexes of the lines that were sent, in sending order.
     pub(super) sent: Mutex<Vec<usize>>,
-    /// Their answers, where a twin is compared.
-    pub(super) answers: Option<Mutex<Answers>>,
-    /// Whose first password each user has by now.
+    /// The responses, if they are to be compared with a twin's.
+    pub(super) responses: Option<Mutex<Responses>>,
+    /// Each user's current password, identified by the user who had it initially.
     pub(super) passwords: Mutex<HashMap<String, Credentials>>,
-    /// Ends watches.
     pub(super) stop: watch::Sender<bool>,
     pub(super) watches: Mutex<JoinSet<()>>,
-    /// Nobody listens there.
+    /// Reserved ports that nothing listens on.
     pub(super) _ports: Vec<PortLease>,
 }
 
 impl Shared {
-    /// Records what is done to a member as a step of a plan is: known bugs are recognised by that.
+    /// Records a fault in the same form as a plan's step, which known-bug signatures rely on.
     pub(super) async fn step(&self, member: u32, action: &str) -> anyhow::Result<()> {
         let member = [format!("m{member}")];
         for phase in [FaultPhase::Begin, FaultPhase::End] {
@@ -110,13 +107,13 @@ pub(super) struct Client {
     pub(super) admin: Admin,
     pub(super) shared: Arc<Shared>,
     pub(super) sessions: HashMap<(String, String), Session>,
-    /// Its streams of watches, each with the member that it is to.
+    /// The client's watch streams, each with the number of its member.
     pub(super) watches: Vec<(u32, mpsc::Sender<Vec<u8>>)>,
 }
 
-/// Whether the connection broke before there was an answer.
-fn is_broken<T>(answer: &Result<T, Status>) -> bool {
-    let Err(status) = answer else { return false };
+/// Whether the connection failed before a response arrived.
+fn is_broken<T>(response: &Result<T, Status>) -> bool {
+    let Err(status) = response else { return false };
     let Outcome::Error { origin, .. } = error_outcome(status) else {
         return false;
     };
@@ -124,17 +121,17 @@ fn is_broken<T>(answer: &Result<T, Status>) -> bool {
     broken && !status.message().starts_with("etcdserver: ")
 }
 
-/// Whether a change of the membership may take effect in spite of this error.
+/// Whether a membership change may take effect despite this error.
 fn is_unknown(status: &Status) -> bool {
     let verdict = classify(RequestKind::Cluster, status.code() as i32, status.message());
     verdict.class == ErrorClass::Unknown
 }
 
-/// The answer as twins compare it; none where a slower machine could have given another.
-fn definite(line: &Line, answer: Result<Vec<Vec<u8>>, Status>) -> Option<Answer> {
-    let status = match answer {
+/// Converts a response for comparison with a twin's. Returns `None` if it could depend on timing.
+fn definite(line: &Line, response: Result<Vec<Vec<u8>>, Status>) -> Option<TwinResponse> {
+    let status = match response {
         Ok(messages) => {
-            return Some(Answer::Accepted(
+            return Some(TwinResponse::Accepted(
                 calls::find(&line.call)?.decode(messages.first()?),
             ));
         }
@@ -155,7 +152,7 @@ fn definite(line: &Line, answer: Result<Vec<Vec<u8>>, Status>) -> Option<Answer>
         Code::Unimplemented,
     ];
     (by_server && !by_chance.contains(&status.code()))
-        .then(|| Answer::Refused(status.message().into()))
+        .then(|| TwinResponse::Rejected(status.message().into()))
 }
 
 pub(super) fn is_auth(status: &Status) -> bool {
@@ -165,38 +162,38 @@ pub(super) fn is_auth(status: &Status) -> bool {
         || api::errors::is_user_empty(code, message)
 }
 
-/// How many voters may be away, where an answer lists the members: some that were added are never started. Less than
-/// none: no majority is left, and nothing is answered then, by design.
-fn spare(call: &Call, messages: &[Vec<u8>]) -> Option<i64> {
-    let answer = call.decode(messages.first()?);
-    let members = answer["members"].as_array()?.iter();
-    let voters = members.filter(|one| one["isLearner"] != true);
-    let (started, all) = voters.fold((0, 0), |(started, all), one| {
-        (started + i64::from(one["name"].is_string()), all + 1)
+/// How many more voters can fail before quorum is lost, if the response lists the members. Voters that were added but never
+/// started count as failed. A negative result means no quorum, so requests are expected to hang.
+fn spare_voters(call: &Call, messages: &[Vec<u8>]) -> Option<i64> {
+    let response = call.decode(messages.first()?);
+    let members = response["members"].as_array()?.iter();
+    let voters = members.filter(|member| member["isLearner"] != true);
+    let (started, all) = voters.fold((0, 0), |(started, all), member| {
+        (started + i64::from(member["name"].is_string()), all + 1)
     });
     Some(started - (all / 2 + 1))
 }
 
 impl Client {
-    /// Sends these until somebody has ended, or is not answered.
+    /// Sends these requests until the session is aborted or a request times out.
     pub(super) async fn ask_each<'l>(
         &mut self,
         lines: &mut impl Iterator<Item = &'l (usize, &'l Line)>,
     ) -> anyhow::Result<()> {
-        let goes_on = |shared: &Shared| {
-            !shared.over.load(Ordering::Relaxed) && lock(&shared.unanswered).is_empty()
-        };
-        while goes_on(&self.shared)
+        let keep_sending =
+            |shared: &Shared| !shared.aborted.load(Relaxed) && lock(&shared.timed_out).is_empty();
+        while keep_sending(&self.shared)
             && let Some((number, line)) = lines.next()
         {
             lock(&self.shared.sent).push(*number);
-            let answer = self.send(line).await?;
-            if let (Some(answers), Some(answer)) = (&self.shared.answers, answer) {
-                // Tokens end with their member, by design: twins have to log in at the same points.
-                if answer.is_ok() && line.call.starts_with("Auth/") {
+            let response = self.send(line).await?;
+            if let (Some(responses), Some(response)) = (&self.shared.responses, response) {
+                // A restart invalidates auth tokens by design, so both twins must log in again at the same points.
+                if response.is_ok() && line.call.starts_with("Auth/") {
                     self.sessions.values_mut().for_each(Session::forget_token);
                 }
-                lock(answers).extend(definite(line, answer).map(|answer| (*number, answer)));
+                lock(responses)
+                    .extend(definite(line, response).map(|response| (*number, response)));
             }
         }
         Ok(())
@@ -204,60 +201,60 @@ impl Client {
 
     /// Whether a request has timed out, and its cause has not been examined yet.
     pub(super) fn has_timed_out(&self) -> bool {
-        !lock(&self.shared.unanswered).is_empty()
+        !lock(&self.shared.timed_out).is_empty()
     }
 
-    /// The answer to a request that changes nothing, as JSON.
+    /// Sends a read-only request, and returns its response as JSON.
     pub(super) async fn read(&mut self, line: &Line) -> anyhow::Result<Option<Value>> {
         let call = calls::find(&line.call).context("no such call")?;
-        let answer = self.ask(line).await?;
-        Ok(answer.and_then(|messages| Some(call.decode(messages.first()?))))
+        let response = self.ask(line).await?;
+        Ok(response.and_then(|messages| Some(call.decode(messages.first()?))))
     }
 
-    /// The messages of the answer to a request, if it is accepted.
+    /// Sends a request, and returns the response messages if it is accepted.
     pub(super) async fn ask(&mut self, line: &Line) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
         Ok(self.send(line).await?.and_then(Result::ok))
     }
 
-    /// Sends a request, and records it where records have a form for it. There is no answer to one that is left out,
-    /// or to a watch.
+    /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request or a watch.
     async fn send(&mut self, line: &Line) -> anyhow::Result<Option<Result<Vec<Vec<u8>>, Status>>> {
         let call = calls::find(&line.call).context("no such call")?;
         let away = *lock(&self.shared.away);
         let is_asked = away.is_some_and(|(away, _)| away == line.member);
-        let is_there = line.member <= self.shared.members.load(Ordering::Relaxed);
-        // What a lone client writes there may take effect later, and the members could not be compared.
-        let is_vain = |fault| fault != Fault::Cut || call.writes() && self.shared.clients == 1;
-        if !is_there || is_asked && away.is_some_and(|(_, fault)| is_vain(fault)) {
+        let is_there = line.member <= self.shared.members.load(Relaxed);
+        // Skip a single client's writes to a partitioned member: they could apply later and prevent the state comparison.
+        let is_skipped = |fault| fault != Fault::Cut || call.writes() && self.shared.clients == 1;
+        if !is_there || is_asked && away.is_some_and(|(_, fault)| is_skipped(fault)) {
             return Ok(None);
         }
         let member = format!("m{}", line.member);
         let filled = lock(&self.shared.names).fill(&line.request);
-        let message = match self.shared.empty_fields {
-            true => call.encode_with_empty_fields(&filled),
-            false => call.encode(&filled),
+        let message = if self.shared.empty_fields {
+            call.encode_with_empty_fields(&filled)
+        } else {
+            call.encode(&filled)
         };
         let message = message.map_err(anyhow::Error::msg)?;
-        let auth = self.shared.auth_is_on.load(Ordering::Relaxed);
+        let auth = self.shared.auth_is_on.load(Relaxed);
         let user = match &line.user {
             _ if !auth => "",
             Some(user) => user,
             None => "root",
         };
-        if self.goes_on_stream(line, &message) {
+        if self.send_on_watch_stream(line, &message) {
             return Ok(None);
         }
         let session = self.session(&member, user).await?;
         let user = session.has_token().then_some(user);
         let request = recorded::request(&call.name, &message);
-        let was_complete = *self.shared.complete.borrow() == Records::Whole;
+        let was_complete = *self.shared.complete.borrow() == HistoryState::Complete;
         let is_opaque = request.is_none() && call.writes();
         if is_opaque && self.shared.clients > 1 {
-            // Others would see what records cannot say.
+            // Other clients would observe a write that the history cannot represent.
             return Ok(None);
         }
         if is_opaque {
-            self.shared.complete.send_replace(Records::Unsure);
+            self.shared.complete.send_replace(HistoryState::Unsure);
         }
         let request = request.filter(|_| was_complete);
         let recorder = self.shared.recorder.clone();
@@ -276,20 +273,20 @@ impl Client {
             let shared = self.shared.clone();
             let watch = follow(session, call, messages, recorder, id, begun, shared);
             lock(&self.shared.watches).spawn(watch);
-            // What comes next comes after it.
+            // Wait for the watch to be created before the next request is sent.
             let _ = tokio::time::timeout(QUIET, begins).await;
             return Ok(None);
         }
         let limit = match call.name.as_str() {
-            // It has no majority, or the others may have to elect a leader.
+            // The target has no quorum, or the other members may have to elect a leader.
             _ if is_asked => QUIET,
-            _ if away.is_some() || self.shared.crashing.load(Ordering::Relaxed) => ELECTION_LIMIT,
+            _ if away.is_some() || self.shared.crashing.load(Relaxed) => ELECTION_LIMIT,
             "Maintenance/Defragment" | "Maintenance/Snapshot" => WHOLE_LIMIT,
-            // It is answered when all is removed, with a pause after each batch.
+            // A physical compaction responds only after deleting everything, and it pauses after each batch.
             "KV/Compact" if filled["physical"] == true => WHOLE_LIMIT,
-            _ if call.waits() || call.goes_on() && !call.takes_many => WAIT,
-            // One that follows too closely on another is dropped, by design.
-            "Cluster/MemberUpdate" if line.unsettles() => ELECTION_LIMIT,
+            _ if call.waits() || call.is_open_ended() && !call.is_client_streaming => WAIT,
+            // Raft drops a configuration change that follows another too closely, by design.
+            "Cluster/MemberUpdate" if line.is_disruptive() => ELECTION_LIMIT,
             _ => LIMIT,
         };
         if call.name == "Maintenance/Defragment" {
@@ -297,38 +294,39 @@ impl Client {
         }
         let leaving = self.expect_removal(call, &filled).await?;
         let began = Instant::now();
-        let until = match (call.takes_many, call.goes_on()) {
-            // One request has one answer on a stream that stays open.
+        let until = match (call.is_client_streaming, call.is_open_ended()) {
+            // The stream stays open, but one request has one response.
             (true, _) => Until::First,
             (false, true) => Until::Quiet(QUIET),
             (false, false) => Until::End,
         };
         let exchange = session.exchange(&call.path, message, until);
-        let answer = match tokio::time::timeout(limit, exchange).await {
-            Ok(answer) => answer,
+        let response = match tokio::time::timeout(limit, exchange).await {
+            Ok(response) => response,
             Err(_) => Err(Status::deadline_exceeded("gauntlet: no answer in time")),
         };
         let late =
-            matches!(&answer, Err(status) if status.message() == "gauntlet: no answer in time");
-        let broken = is_broken(&answer);
-        // Of a lone member that was killed nothing is left that could take effect.
+            matches!(&response, Err(status) if status.message() == "gauntlet: no answer in time");
+        let broken = is_broken(&response);
+        // A write to a single member that was killed cannot take effect later.
         if call.writes() && (late || broken && lock(&self.shared.names).0.contains_key("member2")) {
-            self.shared.late.store(true, Ordering::Relaxed);
+            self.shared.late.store(true, Relaxed);
         }
-        if late && away.is_none() && !call.waits() && !call.goes_on() {
-            lock(&self.shared.unanswered).push(line.clone());
+        if late && away.is_none() && !call.waits() && !call.is_open_ended() {
+            lock(&self.shared.timed_out).push(line.clone());
         }
-        self.count(call, &answer, began.elapsed());
+        self.count(call, &response, began.elapsed());
         if is_opaque {
-            // What was refused has changed nothing.
+            // A rejected request has changed nothing.
             self.shared.complete.send_replace(
-                match was_complete && answer.is_err() && !late && !broken {
-                    true => Records::Whole,
-                    false => Records::Over,
+                if was_complete && response.is_err() && !late && !broken {
+                    HistoryState::Complete
+                } else {
+                    HistoryState::Incomplete
                 },
             );
         }
-        let outcome = match &answer {
+        let outcome = match &response {
             Ok(messages) => {
                 recorded::response(&call.name, messages).map(|response| Outcome::Ok { response })
             }
@@ -351,30 +349,30 @@ impl Client {
             self.shared.recorder.returned(id, outcome).await?;
         }
         let cluster = self.admin.cluster();
-        // It may be removed although the answer is lost: a member that removes itself can end before it answers.
-        if let Some(leaving) = leaving.filter(|_| answer.as_ref().err().is_none_or(is_unknown)) {
+        // The removal may succeed without a response: a member that removes itself can exit before it responds.
+        if let Some(leaving) = leaving.filter(|_| response.as_ref().err().is_none_or(is_unknown)) {
             cluster.removed(&leaving).await?;
-            self.shared.over.store(true, Ordering::Relaxed);
+            self.shared.aborted.store(true, Relaxed);
         }
         if call.name == "Cluster/MemberPromote"
-            && answer.is_ok()
+            && response.is_ok()
             && let Some(promoted) = self.named_in(&filled).await
         {
             cluster.promoted(&promoted).await?;
         }
-        match &answer {
+        match &response {
             Ok(messages) => self.learn(call, &filled, messages),
-            Err(status) => self.refused(status, &member).await,
+            Err(status) => self.handle_error(status, &member).await,
         }
-        if let Some((user, password)) = line.sets_password().filter(|_| answer.is_ok()) {
+        if let Some((user, password)) = line.sets_password().filter(|_| response.is_ok()) {
             let owner = Credentials::with_password(password);
             lock(&self.shared.passwords).extend(owner.map(|owner| (user.to_owned(), owner)));
         }
-        Ok(Some(answer))
+        Ok(Some(response))
     }
 
-    /// Whether a message belongs on the newest stream of watches to this member, and was sent there.
-    fn goes_on_stream(&mut self, line: &Line, message: &[u8]) -> bool {
+    /// Sends a watch message other than a create request on the member's newest watch stream. Returns whether it was sent.
+    fn send_on_watch_stream(&mut self, line: &Line, message: &[u8]) -> bool {
         let creates = line.request.get("createRequest").is_some();
         if line.call != "Watch/Watch" || creates {
             return false;
@@ -384,19 +382,20 @@ impl Client {
         stream.is_some_and(|(_, stream)| stream.try_send(message.to_vec()).is_ok())
     }
 
-    /// Asks each stream of watches how far it is: by the answer it has delivered all until then.
+    /// Requests progress on each watch stream. The response proves that all earlier events were delivered.
     pub(super) fn ask_for_progress(&mut self) -> anyhow::Result<()> {
         let call = calls::find("Watch/Watch").context("Watch/Watch")?;
-        let message = call.encode(&serde_json::json!({"progressRequest": {}}));
-        let message = message.map_err(anyhow::Error::msg)?;
+        let message = call
+            .encode(&serde_json::json!({"progressRequest": {}}))
+            .map_err(anyhow::Error::msg)?;
         for (_, stream) in self.watches.drain(..) {
             let _ = stream.try_send(message.clone());
         }
         Ok(())
     }
 
-    fn count(&self, call: &Call, answer: &Result<Vec<Vec<u8>>, Status>, took: Duration) {
-        let which = match answer {
+    fn count(&self, call: &Call, response: &Result<Vec<Vec<u8>>, Status>, took: Duration) {
+        let which = match response {
             Ok(_) => 0,
             Err(status) if status.message().starts_with("gauntlet: ") => 2,
             Err(_) => 1,
@@ -407,12 +406,12 @@ impl Client {
         counts[3] += u64::try_from(took.as_micros()).unwrap_or(0);
     }
 
-    /// Notes what later requests refer to.
+    /// Updates the placeholders and the session's state from a successful response.
     fn learn(&self, call: &Call, request: &Value, messages: &[Vec<u8>]) {
-        // Every answer has its header first.
+        // The header is the first field of every response, so any response type can decode it.
         let header = messages.first().and_then(|message| {
-            let answer = pb::CompactionResponse::decode(message.as_slice()).ok()?;
-            answer.header
+            let response = pb::CompactionResponse::decode(message.as_slice()).ok()?;
+            response.header
         });
         let mut names = lock(&self.shared.names);
         if let Some(header) = header.filter(|_| call.name.starts_with("KV/")) {
@@ -426,32 +425,31 @@ impl Client {
                 names.0.insert("compacted".into(), revision.unwrap_or(0));
             }
             name if name.starts_with("Cluster/") => {
-                let spare = spare(call, messages).unwrap_or(1);
-                self.shared.over.fetch_or(spare < 0, Ordering::Relaxed);
-                self.shared.strained.store(spare == 0, Ordering::Relaxed);
+                let spare = spare_voters(call, messages).unwrap_or(1);
+                self.shared.aborted.fetch_or(spare < 0, Relaxed);
+                self.shared.quorum_at_risk.store(spare == 0, Relaxed);
                 let id = |of: &Value| of["ID"].as_str()?.parse::<i128>().ok();
                 let runs = id(request) != names.0.get("added").copied();
                 let moved = name == "Cluster/MemberUpdate" && runs;
-                self.shared.misled.fetch_or(moved, Ordering::Relaxed);
-                let answer = messages.first().map(|message| call.decode(message));
-                if let Some(added) = answer.and_then(|answer| id(&answer["member"])) {
+                self.shared.peer_url_changed.fetch_or(moved, Relaxed);
+                let response = messages.first().map(|message| call.decode(message));
+                if let Some(added) = response.and_then(|response| id(&response["member"])) {
                     names.0.insert("added".into(), added);
                 }
             }
-            "Auth/AuthEnable" => self.shared.auth_is_on.store(true, Ordering::Relaxed),
-            "Auth/AuthDisable" => self.shared.auth_is_on.store(false, Ordering::Relaxed),
+            "Auth/AuthEnable" => self.shared.auth_is_on.store(true, Relaxed),
+            "Auth/AuthDisable" => self.shared.auth_is_on.store(false, Relaxed),
             _ => {}
         }
     }
 
-    /// The member whose ID a request has.
     async fn named_in(&self, request: &Value) -> Option<String> {
         let id = request["ID"].as_str()?.parse().ok()?;
         self.admin.cluster().name_of(id).await
     }
 
-    /// The member that this request removes, which is expected to end by itself from now on. The last voter is not: its
-    /// removal has to be refused.
+    /// The member that this request removes, which is now expected to exit. Returns `None` for the last voter, whose
+    /// removal must be rejected.
     async fn expect_removal(&self, call: &Call, request: &Value) -> anyhow::Result<Option<String>> {
         if call.name != "Cluster/MemberRemove" {
             return Ok(None);
@@ -466,15 +464,15 @@ impl Client {
         Ok(leaving)
     }
 
-    /// A token that is not taken any more is forgotten; a member that does not answer may have ended.
-    async fn refused(&mut self, status: &Status, member: &str) {
+    /// Handles a failed request: drops an invalid auth token, and aborts the session if the member has exited.
+    async fn handle_error(&mut self, status: &Status, member: &str) {
         let (code, message) = (status.code() as i32, status.message());
         if api::errors::is_invalid_auth_token(code, message)
             || api::errors::is_auth_old_revision(code, message)
         {
             self.sessions.retain(|(of, _), _| of != member);
         }
-        let crashing = self.shared.crashing.load(Ordering::Relaxed);
+        let crashing = self.shared.crashing.load(Relaxed);
         if !is_broken::<()>(&Err(status.clone())) || crashing {
             return;
         }
@@ -482,14 +480,14 @@ impl Client {
         let began = Instant::now();
         while began.elapsed() < END_LIMIT {
             if !cluster.is_running(member).await {
-                self.shared.over.store(true, Ordering::Relaxed);
+                self.shared.aborted.store(true, Relaxed);
                 return;
             }
             tokio::time::sleep(POLL).await;
         }
     }
 
-    /// A session as this user, who logs in if need be, and as nobody if that fails.
+    /// Returns a session for this user, logging in if needed. If the login fails, the session is unauthenticated.
     async fn session(&mut self, member: &str, user: &str) -> anyhow::Result<Session> {
         let key = (member.to_owned(), user.to_owned());
         let mut session = match self.sessions.get(&key) {
@@ -507,8 +505,8 @@ impl Client {
             let request = Request::Authenticate { user, password };
             let recorder = self.shared.recorder.clone();
             let mut call = async |request: &Request| session.call(request, limit).await;
-            // It would be judged by records that lack later changes of the password.
-            let is_over = *self.shared.complete.borrow() == Records::Over;
+            // Do not record the login: it would be checked against a history that lacks later password changes.
+            let is_over = *self.shared.complete.borrow() == HistoryState::Incomplete;
             if is_over {
                 call(&request).await;
             } else {
@@ -547,8 +545,10 @@ async fn follow(
             if let Some(begun) = begun.take() {
                 let _ = begun.send(());
             }
-            let known = complete.wait_for(|records| *records != Records::Unsure);
-            let is_whole = known.await.is_ok_and(|records| *records == Records::Whole);
+            let known = complete.wait_for(|records| *records != HistoryState::Unsure);
+            let is_whole = known
+                .await
+                .is_ok_and(|records| *records == HistoryState::Complete);
             if let Some(id) = id.filter(|_| is_whole) {
                 let _ = recorder.delivered(id, watch_response(message)).await;
             }

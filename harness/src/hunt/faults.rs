@@ -1,6 +1,6 @@
 //! Injects the faults of a sequence.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use checker::history::Response;
@@ -9,16 +9,16 @@ use futures_util::future::join;
 use serde_json::json;
 
 use super::client::{POLL, lock};
-use super::playing::Playing;
+use super::playing::LiveSession;
 use super::sequence::{Fault, Line, all_keys};
 use crate::rpc::recorded;
 
 const WAIT: Duration = Duration::from_millis(500);
-/// How long a member that joins may take to serve.
+/// How long a new member may take to start serving.
 const JOIN_LIMIT: Duration = Duration::from_secs(5);
 
-impl Playing<'_> {
-    /// Sends these requests, the last ones while their fault is injected where it is a crash, and otherwise before it.
+impl LiveSession<'_> {
+    /// Sends these requests, then injects the fault. A crash is injected while the last requests are still in flight.
     pub(super) async fn with_fault(
         &mut self,
         requests: &[(usize, &Line)],
@@ -42,24 +42,23 @@ impl Playing<'_> {
         self.inject(line).await
     }
 
-    /// Kills the member while it serves these requests.
     async fn crash(&mut self, requests: &[(usize, &Line)], line: &Line) -> anyhow::Result<()> {
         let micros = line.request["micros"].as_str();
         let micros = micros.and_then(|text| text.parse().ok()).unwrap_or(0);
         let member = format!("m{}", line.member);
         let cluster = self.admin.cluster();
         self.shared.step(line.member, "kill").await?;
-        self.shared.crashing.store(true, Ordering::Relaxed);
+        self.shared.crashing.store(true, Relaxed);
         let kill = async {
             tokio::time::sleep(Duration::from_micros(micros)).await;
             cluster.kill(&member).await
         };
         let (sent, killed) = join(self.send(requests), kill).await;
-        self.shared.crashing.store(false, Ordering::Relaxed);
-        lock(&self.shared.unanswered).clear();
-        // It has ended by itself.
+        self.shared.crashing.store(false, Relaxed);
+        lock(&self.shared.timed_out).clear();
+        // The member had already exited.
         if killed.is_err() {
-            self.shared.over.store(true, Ordering::Relaxed);
+            self.shared.aborted.store(true, Relaxed);
         }
         sent
     }
@@ -71,7 +70,7 @@ impl Playing<'_> {
         let member = format!("m{}", line.member);
         let cluster = self.admin.cluster();
         let away = *lock(&self.shared.away);
-        let is_there = line.member <= self.shared.members.load(Ordering::Relaxed);
+        let is_there = line.member <= self.shared.members.load(Relaxed);
         match fault {
             Fault::Wait => tokio::time::sleep(WAIT).await,
             Fault::Heal => self.heal().await?,
@@ -80,7 +79,7 @@ impl Playing<'_> {
             _ if away.is_some_and(|(away, _)| away == line.member) => {}
             Fault::Crash if !cluster.is_running(&member).await => {
                 cluster.restart(&member, None).await?;
-                self.returns(&member).await?;
+                self.await_recovery(&member).await?;
             }
             Fault::Restart | Fault::Crash => {
                 self.shared.step(line.member, "kill").await?;
@@ -95,7 +94,7 @@ impl Playing<'_> {
                     _ => cluster.cut(&member).await,
                 };
                 if done.is_err() {
-                    self.shared.over.store(true, Ordering::Relaxed);
+                    self.shared.aborted.store(true, Relaxed);
                     return Ok(());
                 }
                 *lock(&self.shared.away) = Some((line.member, fault));
@@ -104,37 +103,37 @@ impl Playing<'_> {
         Ok(())
     }
 
-    /// Adds a learner, if the cluster takes one, and starts it.
+    /// Adds a learner and starts it, if the cluster accepts it.
     async fn join(&mut self) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
-        let number = self.shared.members.load(Ordering::Relaxed) + 1;
+        let number = self.shared.members.load(Relaxed) + 1;
         let member = format!("m{number}");
         let url = cluster.prepare(&member, true).await?;
         let request = json!({"peerURLs": [url], "isLearner": true});
         let add = Line::new("Cluster/MemberAdd", request);
-        // `$added` never names a member that runs: a wrong address or a removal would then look like a bug.
+        // `$added` must never name a running member: changing its URL or removing it would then look like a bug.
         let added = lock(&self.shared.names).0["added"];
-        let answer = self.clients[0].ask(&add).await?;
+        let response = self.clients[0].ask(&add).await?;
         lock(&self.shared.names).0.insert("added".into(), added);
-        let listed = answer.and_then(|answer| recorded::response(&add.call, &answer));
+        let listed = response.and_then(|response| recorded::response(&add.call, &response));
         let members = match listed {
             Some(Response::Cluster { members, .. }) => members,
             _ => Vec::new(),
         };
-        // It would have to be given the names of all others, and one that was added and never started has none.
-        if members.iter().filter(|one| one.name.is_empty()).count() != 1 {
+        // The new member needs the names of all others, and a member that was added but never started has no name.
+        if members.iter().filter(|m| m.name.is_empty()).count() != 1 {
             cluster.forget(&member).await;
             return Ok(());
         }
         cluster.join(&member, &url, &members, true).await?;
         let began = Instant::now();
         while !self.serves(&member).await? && began.elapsed() < JOIN_LIMIT {
-            // Another has crashed, which the records show.
+            // Another member has crashed, which the run's records show.
             if cluster.is_running(&member).await {
                 return Ok(());
             }
-            // It had asked a member that did not know it yet.
-            self.shared.over.store(false, Ordering::Relaxed);
+            // The new member exited because it contacted a member that did not know about it yet.
+            self.shared.aborted.store(false, Relaxed);
             cluster.restart(&member, None).await?;
         }
         cluster.wait_until_known(&member).await?;
@@ -142,17 +141,16 @@ impl Playing<'_> {
         lock(&self.shared.names)
             .0
             .insert(format!("member{number}"), id.into());
-        self.shared.members.store(number, Ordering::Relaxed);
+        self.shared.members.store(number, Relaxed);
         Ok(())
     }
 
-    /// Whether the rest would have a majority, and find each other.
+    /// Whether the other members would keep quorum and reach each other if one failed.
     fn can_spare_one(&self) -> bool {
         let shared = &self.shared;
-        !shared.strained.load(Ordering::Relaxed) && !shared.misled.load(Ordering::Relaxed)
+        !shared.quorum_at_risk.load(Relaxed) && !shared.peer_url_changed.load(Relaxed)
     }
 
-    /// Ends the fault that goes on.
     pub(super) async fn heal(&mut self) -> anyhow::Result<()> {
         let Some((number, fault)) = lock(&self.shared.away).take() else {
             return Ok(());
@@ -170,10 +168,10 @@ impl Playing<'_> {
             Fault::Pause => return self.resume(number).await,
             _ => cluster.heal_network(&member).await.map(|_| ())?,
         }
-        self.returns(&member).await
+        self.await_recovery(&member).await
     }
 
-    /// Lets a member go on with a read waiting for it: what it answers before it knows what it has missed counts, too.
+    /// Resumes a paused member with a read already queued, to check its response before it has caught up.
     async fn resume(&mut self, number: u32) -> anyhow::Result<()> {
         let read = Line {
             member: number,
@@ -184,23 +182,22 @@ impl Playing<'_> {
             tokio::time::sleep(POLL).await;
             admin.cluster().resume(&format!("m{number}")).await
         };
-        let (answer, resumed) = join(self.clients[0].ask(&read), resume).await;
-        answer.and(resumed)
+        let (response, resumed) = join(self.clients[0].ask(&read), resume).await;
+        response.and(resumed)
     }
 
-    /// Kills a member and starts it again.
     pub(super) async fn restart(&mut self, member: &str) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
         if cluster.kill(member).await.is_err() {
-            // It has ended by itself.
-            self.shared.over.store(true, Ordering::Relaxed);
+            // The member had already exited.
+            self.shared.aborted.store(true, Relaxed);
             return Ok(());
         }
         cluster.restart(member, None).await?;
-        self.returns(member).await
+        self.await_recovery(member).await
     }
 
-    /// Waits for the rest: a write that reaches one of them before it knows the new leader may be lost, and waited for.
+    /// Waits until the other members serve: a write to a member that does not know the new leader may be lost.
     async fn others_serve(&mut self, member: &str) -> anyhow::Result<()> {
         let away = lock(&self.shared.away).map(|(away, _)| format!("m{away}"));
         let cluster = self.admin.cluster();
@@ -213,24 +210,24 @@ impl Playing<'_> {
         Ok(())
     }
 
-    /// Waits until a member serves again, and says so where it does not.
-    async fn returns(&mut self, member: &str) -> anyhow::Result<()> {
+    /// Waits until a member serves again, and reports a violation if it does not.
+    async fn await_recovery(&mut self, member: &str) -> anyhow::Result<()> {
         for client in &mut self.clients {
             client.sessions.clear();
         }
-        let misled = self.shared.misled.load(Ordering::Relaxed);
+        let peer_url_changed = self.shared.peer_url_changed.load(Relaxed);
         let waits = self.admin.cluster().waits().await;
         let serves = self.serves(member).await?;
-        if serves && !misled {
+        if serves && !peer_url_changed {
             self.others_serve(member).await?;
         }
-        // Members that have wrong addresses of others do not find them.
+        // A member with a wrong peer URL is expected to be unreachable.
         let cluster = self.admin.cluster();
-        let is_late = !serves && !misled && waits.starved().is_empty();
+        let is_late = !serves && !peer_url_changed && waits.starved().is_empty();
         if is_late && cluster.is_running(member).await && cluster.has_quorum().await {
             let title = format!("{member} does not serve after a restart");
             let kind = Kind::new(FindingKind::Unserved);
-            self.saw(Guarantee::Live, kind, title, Vec::new());
+            self.add_violation(Guarantee::Live, kind, title, Vec::new());
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Describes one cause that a hunt has found, and what shows it.
+//! A finding of a hunt, and its reproducer.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,10 @@ use scenarios::plan::StorePin;
 use serde::{Deserialize, Serialize};
 
 use super::sequence::Sequence;
-use super::sign::Seen;
+use super::sign::Sighting;
 
-/// What shows a find.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum ShownBy {
+pub(crate) enum Reproducer {
     Requests(Sequence),
     /// The text of a scenario file.
     Scenario(String),
@@ -20,9 +19,8 @@ pub(crate) enum ShownBy {
 pub(crate) const REQUESTS: &str = "requests.jsonl";
 pub(super) const SCENARIO: &str = "scenario.toml";
 
-/// How often a store shows it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Tried {
+pub(crate) struct ReproductionRate {
     pub(crate) store: String,
     pub(crate) shown: u64,
     pub(crate) runs: u64,
@@ -30,24 +28,24 @@ pub(crate) struct Tried {
 
 /// The content of `find.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Find {
-    /// That of its directory.
+pub(crate) struct HuntFinding {
+    /// The name of the finding's directory.
     pub(crate) name: String,
     pub(crate) sign: Symptom,
-    /// Other signs of the same cause.
+    /// Other symptoms with the same cause.
     #[serde(default)]
     pub(crate) also: BTreeSet<Symptom>,
     pub(crate) title: String,
     pub(crate) explanation: Vec<String>,
-    /// The known bug that it is.
+    /// The known bug that the finding is attributed to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) known: Option<String>,
-    /// The member crashes at each start.
+    /// Whether the member crashes again on every restart.
     pub(crate) ends_again: bool,
-    /// In how many sessions it was seen.
+    /// The number of sessions in which it was seen.
     pub(crate) times: u64,
-    pub(crate) tried: Vec<Tried>,
-    /// Where it was seen, as `--store` names it.
+    pub(crate) tried: Vec<ReproductionRate>,
+    /// The store on which it was seen, as a `--store` value.
     #[serde(default)]
     pub(crate) store: String,
     #[serde(default)]
@@ -55,17 +53,16 @@ pub(crate) struct Find {
     /// The releases of the members that produced it; empty unless the cluster was mixed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) releases: Vec<String>,
-    /// The seed of its scenario's plan.
     #[serde(default)]
     pub(crate) seed: u32,
-    /// It has yet to be shrunk and tried again.
+    /// Whether it still has to be shrunk and rerun.
     #[serde(default)]
     pub(crate) pending: bool,
 }
 
-impl Find {
-    pub(crate) fn of(seen: &Seen, store: &StorePin, seed: u32) -> Self {
-        let mut find = Self {
+impl HuntFinding {
+    pub(crate) fn of(seen: &Sighting, store: &StorePin, seed: u32) -> Self {
+        let mut finding = Self {
             times: 1,
             store: store.spec.clone(),
             version: store.version.clone(),
@@ -73,12 +70,12 @@ impl Find {
             pending: true,
             ..Self::default()
         };
-        find.saw(seen, false);
-        find
+        finding.update_from(seen, false);
+        finding
     }
 
-    /// Takes over what a smaller run showed: of fewer requests more is certain.
-    pub(crate) fn saw(&mut self, seen: &Seen, ends_again: bool) {
+    /// Updates the description from a rerun, whose shrunk sequence gives more precise evidence.
+    pub(crate) fn update_from(&mut self, seen: &Sighting, ends_again: bool) {
         self.sign.clone_from(&seen.sign);
         self.title.clone_from(&seen.title);
         self.explanation.clone_from(&seen.explanation);
@@ -91,7 +88,7 @@ impl Find {
         self.sign.is_same(sign) || self.also.iter().any(|other| other.is_same(sign))
     }
 
-    /// The worst first: a cluster that is gone, crashes, wrong data or answers, hangs.
+    /// The severity, lowest number first: a crash loop, a crash, wrong data or responses, a hang.
     fn rank(&self) -> u8 {
         match () {
             () if self.sign.is_crash() => u8::from(!self.ends_again),
@@ -100,18 +97,18 @@ impl Find {
         }
     }
 
-    /// Its place in a list: what is new comes first, and then the worst.
-    pub(crate) fn place(&self) -> (bool, bool, u8) {
+    /// Orders findings: new before known, reproduced before not reproduced, then by severity.
+    pub(crate) fn sort_key(&self) -> (bool, bool, u8) {
         (self.known.is_some(), !self.is_confirmed(), self.rank())
     }
 
-    /// What it costs, in a word or two.
+    /// A short description of the impact.
     pub(crate) fn cost(&self) -> &'static str {
         match self.rank() {
             0 => "members crash, again at each start",
             1 => "a member crashes",
             3 => "requests hang",
-            _ => "wrong data or answers",
+            _ => "wrong data or responses",
         }
     }
 

@@ -1,4 +1,4 @@
-//! Stores finds: a directory for each cause, with a page, the requests, and a run that shows it.
+//! Stores findings: one directory per cause, with a README, the reproducer, and a run that reproduced it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use checker::known::Symptom;
 use sha2::{Digest as _, Sha256};
 
 use super::avoid::{FEW, have_one_cause};
-use super::find::{Find, REQUESTS, SCENARIO, ShownBy};
+use super::find::{HuntFinding, REQUESTS, Reproducer, SCENARIO};
 use super::page::page;
 use super::sequence::Sequence;
 use crate::judging;
@@ -20,37 +20,38 @@ use crate::sparse::make_sparse;
 const FIND: &str = "find.json";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub(crate) find: Find,
-    pub(crate) shown_by: ShownBy,
+pub(crate) struct StoredFinding {
+    pub(crate) finding: HuntFinding,
+    pub(crate) repro: Reproducer,
 }
 
-impl Entry {
-    /// Whether it was reproduced by little.
+impl StoredFinding {
+    /// Whether the finding was reproduced by a scenario or a short sequence.
     pub(crate) fn is_shrunk(&self) -> bool {
-        let is_long = matches!(&self.shown_by, ShownBy::Requests(one) if one.lines.len() > 3 * FEW);
-        self.find.is_confirmed() && !is_long
+        let is_long =
+            matches!(&self.repro, Reproducer::Requests(sequence) if sequence.lines.len() > 3 * FEW);
+        self.finding.is_confirmed() && !is_long
     }
 
-    /// Whether a later sighting is to be shrunk in its place. What is new and was reproduced gives way only where eight
-    /// clients showed it and now one does: races among clients keep a sequence from being shrunk.
-    pub(crate) fn gives_way_to(&self, later: &ShownBy) -> bool {
-        let clients = |by: &ShownBy| match by {
-            ShownBy::Requests(sequence) => Some(sequence.setup.clients),
-            ShownBy::Scenario(_) => None,
+    /// Whether a later sighting should replace this finding and be shrunk instead. A new finding that has reproduced is
+    /// replaced only if it needed several clients and the later one needs one: races between clients prevent shrinking.
+    pub(crate) fn is_superseded_by(&self, later: &Reproducer) -> bool {
+        let clients = |by: &Reproducer| match by {
+            Reproducer::Requests(sequence) => Some(sequence.setup.clients),
+            Reproducer::Scenario(_) => None,
         };
-        let is_surer = clients(&self.shown_by) > Some(1) && clients(later) == Some(1);
-        let is_kept = self.find.known.is_none() && self.find.is_confirmed() && !is_surer;
-        !self.find.pending && !self.is_shrunk() && !is_kept
+        let is_surer = clients(&self.repro) > Some(1) && clients(later) == Some(1);
+        let is_kept = self.finding.known.is_none() && self.finding.is_confirmed() && !is_surer;
+        !self.finding.pending && !self.is_shrunk() && !is_kept
     }
 
-    /// Whether both have one cause. What is new is never taken for a known bug here: only its mark says so.
+    /// Whether two findings have the same cause. A new one never merges with a known bug: only a signature attributes it.
     pub(crate) fn has_cause_of(&self, other: &Self) -> bool {
-        let by_requests = || match (&self.shown_by, &other.shown_by) {
-            (ShownBy::Requests(one), ShownBy::Requests(other)) => have_one_cause(one, other),
+        let by_requests = || match (&self.repro, &other.repro) {
+            (Reproducer::Requests(one), Reproducer::Requests(other)) => have_one_cause(one, other),
             _ => false,
         };
-        let (one, other) = (&self.find, &other.find);
+        let (one, other) = (&self.finding, &other.finding);
         one.known == other.known
             && (one.known.is_some()
                 || one.shows(&other.sign)
@@ -61,50 +62,50 @@ impl Entry {
     fn read(dir: &Path) -> anyhow::Result<Self> {
         let text =
             |name| read_text(&dir.join(name)).with_context(|| dir.join(name).display().to_string());
-        let find = serde_json::from_str(&text(FIND)?);
-        let mut find: Find = find.with_context(|| dir.join(FIND).display().to_string())?;
-        // Not what the file says: it may have been copied, or come from a stranger.
-        find.name = dir.file_name().unwrap_or_default().to_string_lossy().into();
+        let mut finding: HuntFinding = serde_json::from_str(&text(FIND)?)
+            .with_context(|| dir.join(FIND).display().to_string())?;
+        // Ignore the name in the file: the directory may have been copied, or be untrusted.
+        finding.name = dir.file_name().unwrap_or_default().to_string_lossy().into();
         let requests = dir.join(REQUESTS);
-        let shown_by = match requests.exists() {
-            true => ShownBy::Requests(Sequence::parse(
+        let repro = if requests.exists() {
+            Reproducer::Requests(Sequence::parse(
                 &requests.display().to_string(),
                 &text(REQUESTS)?,
-            )?),
-            false => ShownBy::Scenario(text(SCENARIO)?),
+            )?)
+        } else {
+            Reproducer::Scenario(text(SCENARIO)?)
         };
-        Ok(Self { find, shown_by })
+        Ok(Self { finding, repro })
     }
 }
 
-/// One find for each cause, the worst first, with the sightings of all.
-pub(crate) fn by_cause<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Find> {
+/// Merges findings with the same cause and sums their sightings. The most severe comes first.
+pub(crate) fn by_cause<'a>(entries: impl Iterator<Item = &'a StoredFinding>) -> Vec<HuntFinding> {
     let mut entries: Vec<_> = entries.collect();
-    entries.sort_by_key(|entry| (entry.find.place(), entry.find.pending));
-    let mut causes: Vec<Entry> = Vec::new();
+    entries.sort_by_key(|entry| (entry.finding.sort_key(), entry.finding.pending));
+    let mut causes: Vec<StoredFinding> = Vec::new();
     for entry in entries {
         match causes.iter_mut().find(|cause| cause.has_cause_of(entry)) {
-            Some(cause) => cause.find.times += entry.find.times,
+            Some(cause) => cause.finding.times += entry.finding.times,
             None => causes.push(entry.clone()),
         }
     }
-    causes.into_iter().map(|entry| entry.find).collect()
+    causes.into_iter().map(|entry| entry.finding).collect()
 }
 
-/// The finds of a directory, by name.
-pub(crate) struct Finds {
+pub(crate) struct FindingStore {
     dir: PathBuf,
-    entries: BTreeMap<String, Entry>,
+    entries: BTreeMap<String, StoredFinding>,
 }
 
-impl Finds {
+impl FindingStore {
     pub(crate) fn open(dir: PathBuf) -> anyhow::Result<Self> {
         let mut entries = BTreeMap::new();
         for entry in fs::read_dir(&dir).with_context(|| format!("cannot read {}", dir.display()))? {
             let path = entry?.path();
             if path.join(FIND).exists() {
-                let entry = Entry::read(&path)?;
-                entries.insert(entry.find.name.clone(), entry);
+                let entry = StoredFinding::read(&path)?;
+                entries.insert(entry.finding.name.clone(), entry);
             }
         }
         Ok(Self { dir, entries })
@@ -114,12 +115,11 @@ impl Finds {
         &self.dir
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Entry> + Clone {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &StoredFinding> + Clone {
         self.entries.values()
     }
 
-    /// A name that no find has. It ends in the number of the shard, so that no machine's find replaces another's where
-    /// they come together.
+    /// An unused name for a finding. It ends in the shard's number, so that names from different machines never collide.
     pub(crate) fn name_for(&self, sign: &Symptom, shard: Option<usize>) -> String {
         let text = match sign.site.split(" < ").next() {
             None | Some("") => format!("{} {} {}", sign.call, sign.what, sign.by),
@@ -141,18 +141,18 @@ impl Finds {
             .unwrap_or_default()
     }
 
-    /// Writes a find, in place of the one of its name. With a run, that replaces the one that is there.
-    pub(crate) fn put(&mut self, entry: Entry, run: Option<&Path>) -> anyhow::Result<()> {
-        let Entry { find, shown_by } = &entry;
-        let dir = self.dir.join(&find.name);
+    /// Writes a finding, replacing any with the same name. If `run` is given, it replaces the stored run.
+    pub(crate) fn put(&mut self, entry: StoredFinding, run: Option<&Path>) -> anyhow::Result<()> {
+        let StoredFinding { finding, repro } = &entry;
+        let dir = self.dir.join(&finding.name);
         fs::create_dir_all(&dir)?;
-        let (file, text, stale) = match shown_by {
-            ShownBy::Requests(sequence) => (REQUESTS, sequence.text(), SCENARIO),
-            ShownBy::Scenario(text) => (SCENARIO, text.clone(), REQUESTS),
+        let (file, text, stale) = match repro {
+            Reproducer::Requests(sequence) => (REQUESTS, sequence.text(), SCENARIO),
+            Reproducer::Scenario(text) => (SCENARIO, text.clone(), REQUESTS),
         };
         write_whole(&dir.join(file), text.as_bytes())?;
         let _ = fs::remove_file(dir.join(stale));
-        write_whole(&dir.join("README.md"), page(find, shown_by).as_bytes())?;
+        write_whole(&dir.join("README.md"), page(finding, repro).as_bytes())?;
         if let Some(run) = run {
             let own = dir.join("run");
             let _ = fs::remove_dir_all(&own);
@@ -160,43 +160,45 @@ impl Finds {
             link_all(run, &own).context("cannot keep the run")?;
             judging::judge_and_write(&own, false)?;
         }
-        // Last: a directory without it is no find.
-        write_whole(&dir.join(FIND), &serde_json::to_vec_pretty(find)?)?;
-        self.entries.insert(find.name.clone(), entry);
+        // Written last: a directory without this file is not a finding.
+        write_whole(&dir.join(FIND), &serde_json::to_vec_pretty(finding)?)?;
+        self.entries.insert(finding.name.clone(), entry);
         Ok(())
     }
 
-    /// Changes what `find.json` alone has.
+    /// Updates only a finding's `find.json`.
     pub(crate) fn update(
         &mut self,
         name: &str,
-        change: impl FnOnce(&mut Find),
+        change: impl FnOnce(&mut HuntFinding),
     ) -> anyhow::Result<()> {
-        let find = &mut self.entries.get_mut(name).context("no such find")?.find;
-        change(find);
+        let entry = self.entries.get_mut(name).context("no such finding")?;
+        let finding = &mut entry.finding;
+        change(finding);
         write_whole(
             &self.dir.join(name).join(FIND),
-            &serde_json::to_vec_pretty(find)?,
+            &serde_json::to_vec_pretty(finding)?,
         )
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> std::io::Result<()> {
         self.entries.remove(name);
-        // First, so that nothing is left half if the hunt is killed now.
+        // Removed first, so that no partial finding remains if the hunt is killed now.
         fs::remove_file(self.dir.join(name).join(FIND))?;
         fs::remove_dir_all(self.dir.join(name))
     }
 }
 
-/// Copies a directory, by links where the file system has them: one run can show several finds.
+/// Copies a directory, using hard links if possible: several findings can share one run.
 fn link_all(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (from, to) = (entry.path(), to.join(entry.file_name()));
-        match entry.file_type()?.is_dir() {
-            true => link_all(&from, &to)?,
-            false => fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?,
+        if entry.file_type()?.is_dir() {
+            link_all(&from, &to)?;
+        } else {
+            fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
         }
     }
     Ok(())
@@ -205,39 +207,39 @@ fn link_all(from: &Path, to: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hunt::find::Tried;
+    use crate::hunt::find::ReproductionRate;
     use crate::hunt::sequence::{Line, Setup};
 
     #[test]
     fn a_long_find_of_eight_clients_gives_way_to_a_sighting_by_one() {
         let by = |clients, lines| {
-            ShownBy::Requests(Sequence {
+            Reproducer::Requests(Sequence {
                 setup: Setup::of(1, clients),
                 lines: vec![Line::new("KV/Put", serde_json::Value::Null); lines],
             })
         };
-        let confirmed = |shown_by| {
-            let tried = vec![Tried {
+        let confirmed = |repro| {
+            let tried = vec![ReproductionRate {
                 store: "etcd".into(),
                 shown: 2,
                 runs: 5,
             }];
-            let find = Find {
+            let finding = HuntFinding {
                 tried,
-                ..Find::default()
+                ..HuntFinding::default()
             };
-            Entry { find, shown_by }
+            StoredFinding { finding, repro }
         };
-        assert!(confirmed(by(8, 200)).gives_way_to(&by(1, 400)));
-        assert!(!confirmed(by(8, 200)).gives_way_to(&by(8, 400)));
-        assert!(!confirmed(by(8, 2)).gives_way_to(&by(1, 400)));
-        assert!(!confirmed(by(1, 200)).gives_way_to(&by(1, 400)));
+        assert!(confirmed(by(8, 200)).is_superseded_by(&by(1, 400)));
+        assert!(!confirmed(by(8, 200)).is_superseded_by(&by(8, 400)));
+        assert!(!confirmed(by(8, 2)).is_superseded_by(&by(1, 400)));
+        assert!(!confirmed(by(1, 200)).is_superseded_by(&by(1, 400)));
     }
 
     #[test]
     fn finds_of_several_machines_are_merged_by_cause() {
         let dir = tempfile::tempdir().unwrap();
-        let mut finds = Finds::open(dir.path().into()).unwrap();
+        let mut finds = FindingStore::open(dir.path().into()).unwrap();
         for (what, known) in [
             ("a", None),
             ("a", None),
@@ -249,20 +251,20 @@ mod tests {
                 what: what.into(),
                 ..Symptom::default()
             };
-            let find = Find {
+            let finding = HuntFinding {
                 name: finds.name_for(&sign, None),
                 sign,
                 known: known.map(Into::into),
                 times: 1,
-                ..Find::default()
+                ..HuntFinding::default()
             };
-            let shown_by = ShownBy::Scenario(String::new());
-            finds.put(Entry { find, shown_by }, None).unwrap();
+            let repro = Reproducer::Scenario(String::new());
+            finds.put(StoredFinding { finding, repro }, None).unwrap();
         }
-        let causes = by_cause(Finds::open(dir.path().into()).unwrap().all());
+        let causes = by_cause(FindingStore::open(dir.path().into()).unwrap().all());
         let causes: Vec<_> = causes
             .iter()
-            .map(|find| (find.known.is_some(), find.times))
+            .map(|f| (f.known.is_some(), f.times))
             .collect();
         assert_eq!(causes, [(false, 2), (false, 1), (true, 2)]);
     }
@@ -270,20 +272,20 @@ mod tests {
     #[test]
     fn shards_keep_their_finds_of_one_cause_and_the_finished_one_is_listed() {
         let dir = tempfile::tempdir().unwrap();
-        // Each has opened the directory before the other wrote to it.
-        let shards = [1, 2].map(|shard| (shard, Finds::open(dir.path().into()).unwrap()));
+        // Both shards open the directory before either writes to it.
+        let shards = [1, 2].map(|shard| (shard, FindingStore::open(dir.path().into()).unwrap()));
         for (shard, mut finds) in shards {
-            let find = Find {
+            let finding = HuntFinding {
                 name: finds.name_for(&Symptom::default(), Some(shard)),
                 pending: shard == 1,
                 times: 1,
-                ..Find::default()
+                ..HuntFinding::default()
             };
-            let shown_by = ShownBy::Scenario(String::new());
-            finds.put(Entry { find, shown_by }, None).unwrap();
+            let repro = Reproducer::Scenario(String::new());
+            finds.put(StoredFinding { finding, repro }, None).unwrap();
         }
-        let causes = by_cause(Finds::open(dir.path().into()).unwrap().all());
-        let causes = Vec::from_iter(causes.iter().map(|find| (find.pending, find.times)));
+        let causes = by_cause(FindingStore::open(dir.path().into()).unwrap().all());
+        let causes = Vec::from_iter(causes.iter().map(|f| (f.pending, f.times)));
         assert_eq!(causes, [(false, 2)]);
     }
 }

@@ -1,12 +1,12 @@
-//! Looks for unknown bugs: draws requests, sends them to fresh clusters, and checks every guarantee that can be judged
-//! without a scenario.
+//! Searches for unknown bugs: generates requests, sends them to fresh clusters, and checks every guarantee that does not
+//! need a scenario.
 //!
-//! [`draw`] makes a [`sequence`] of requests out of the API's own description ([`calls`]); [`session`] plays it on a
-//! cluster of its own, with [`faults`] between the requests, compares what members hold before and after a restart
-//! ([`state`]) or the answers with those of a [`twin`], and has the checker judge the records; [`shrink`] finds the few
-//! requests that matter. [`places`] lists the functions that traffic reaches, to hold each of them once. [`finds`] stores
-//! one [`find`] for each cause, with a [`page`] and its [`script`], except for behaviour by design; [`avoid`] recognises
-//! requests that would only show a find again.
+//! - [`draw`] generates a [`sequence`] of requests from etcd's protobuf descriptors ([`calls`]).
+//! - [`session`] runs it with [`faults`] on a fresh cluster, compares the members' [`state`] or the responses of a [`twin`],
+//!   and checks the history. [`shrink`] reduces a failing sequence.
+//! - [`places`] lists the functions that traffic reaches, so that each can be paused in turn.
+//! - [`finds`] stores one finding ([`find`]) per cause, with a [`page`] and a [`script`]. Intended behaviour is not stored.
+//! - [`avoid`] recognises requests that would only trigger a finding again.
 
 pub(crate) mod avoid;
 pub(crate) mod calls;

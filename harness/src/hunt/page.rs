@@ -1,63 +1,66 @@
-//! Writes the page of a find, which a maintainer can take as an issue.
+//! Writes a finding's README.md, which can be filed as an issue.
 
 use std::fmt::Write as _;
 
 use reports::quoted;
 use scenarios::bugs::NEWEST;
 
-use super::find::{Find, REQUESTS, SCENARIO, ShownBy, Tried};
+use super::find::{HuntFinding, REQUESTS, Reproducer, ReproductionRate, SCENARIO};
 use super::script::script;
 use super::sequence::{Fault, Line, Sequence, Twin};
 use super::state;
-use super::twin::Answers;
+use super::twin::Responses;
 
 const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
 
-pub(super) fn page(find: &Find, shown_by: &ShownBy) -> String {
-    let mut text = format!("# {}\n\n* **Effect:** {}.\n", find.title, find.cost());
-    if let Some(known) = &find.known {
+pub(super) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
+    let mut text = format!("# {}\n\n* **Effect:** {}.\n", finding.title, finding.cost());
+    if let Some(known) = &finding.known {
         let _ = writeln!(text, "* **Known** as {known}.");
     }
-    let tried = find.tried.iter();
-    let tried =
-        tried.map(|Tried { store, shown, runs }| format!("{store} in {shown} of {runs} runs"));
+    let tried = finding.tried.iter();
+    let tried = tried.map(|ReproductionRate { store, shown, runs }| {
+        format!("{store} in {shown} of {runs} runs")
+    });
     let tried = tried.collect::<Vec<_>>().join(", ");
-    let _ = match find.is_confirmed() {
-        true => writeln!(text, "* **Seen** on {tried}."),
-        false => writeln!(
+    let _ = if finding.is_confirmed() {
+        writeln!(text, "* **Seen** on {tried}.")
+    } else {
+        writeln!(
             text,
             "* **Seen** on {} in `run/`, and not reproduced so far.",
-            find.store
-        ),
+            finding.store
+        )
     };
-    if !find.releases.is_empty() {
-        let releases = find.releases.join(" and ");
+    if !finding.releases.is_empty() {
+        let releases = finding.releases.join(" and ");
         let _ = writeln!(
             text,
             "* **Produced** by {releases}, in a cluster of several releases."
         );
     }
     let untried = NEWEST.iter().map(|version| format!("etcd@{version}"));
-    let is_tried =
-        |store: &String| *store == find.store || find.tried.iter().any(|one| one.store == *store);
+    let is_tried = |store: &String| {
+        *store == finding.store || finding.tried.iter().any(|tried| tried.store == *store)
+    };
     let untried = Vec::from_iter(untried.filter(|store| !is_tried(store))).join(", ");
-    if find.known.is_none() && !untried.is_empty() {
+    if finding.known.is_none() && !untried.is_empty() {
         let _ = writeln!(
             text,
-            "* **Not tried** on {untried}. To try one, name it as `--store` in the command below."
+            "* **Not tried** on {untried}. To try one, pass it as `--store` in the command below."
         );
     }
-    if find.sign.is_crash() {
+    if finding.sign.is_crash() {
         text.push_str(
             "* **Before you publish this:** these requests may crash other people's clusters. Unless the bug is fixed, \
              report it to\n  etcd's security contact first (https://github.com/etcd-io/etcd/blob/main/security/README.md).\n",
         );
     }
     text.push_str("\n## To reproduce\n\n");
-    let store = quoted(&find.store);
-    match shown_by {
-        ShownBy::Requests(sequence) => {
-            scripts(&mut text, find, sequence);
+    let store = quoted(&finding.store);
+    match repro {
+        Reproducer::Requests(sequence) => {
+            scripts(&mut text, finding, sequence);
             let other = sequence
                 .setup
                 .other_store()
@@ -68,8 +71,8 @@ pub(super) fn page(find: &Find, shown_by: &ShownBy) -> String {
                 "Or: `gauntlet hunt --replay {REQUESTS} --store {store}{other}`"
             );
         }
-        ShownBy::Scenario(_) => {
-            let seed = find.seed;
+        Reproducer::Scenario(_) => {
+            let seed = finding.seed;
             let _ = writeln!(
                 text,
                 "`gauntlet run ./{SCENARIO} --store {store} --seed {seed} --runs 10`"
@@ -77,19 +80,19 @@ pub(super) fn page(find: &Find, shown_by: &ShownBy) -> String {
         }
     }
     text.push_str("\n## What happened\n\n```text\n");
-    for line in find.explanation.iter().take(20) {
+    for line in finding.explanation.iter().take(20) {
         let _ = writeln!(text, "{}", line.replace("```", "'''"));
     }
     let _ = writeln!(
         text,
         "```\n\n## What was expected\n\n{}",
-        expected(find, shown_by)
+        expected(finding, repro)
     );
     text
 }
 
-fn scripts(text: &mut String, find: &Find, sequence: &Sequence) {
-    let release = find.version.parse().ok();
+fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence) {
+    let release = finding.version.parse().ok();
     let block =
         |sequence: &Sequence| format!("\n\n```sh\n{}```\n\n", script(sequence, release.as_ref()));
     text.push_str("Run this with bash, with `etcd` and `curl` on the path.");
@@ -101,15 +104,15 @@ fn scripts(text: &mut String, find: &Find, sequence: &Sequence) {
         );
     }
     match &sequence.setup.twin {
-        None => text.push_str(&block(&with_comparison(sequence, &find.sign.call))),
+        None => text.push_str(&block(&with_comparison(sequence, &finding.sign.call))),
         Some(twin) => {
             let second = match twin {
                 Twin::WithoutRefused | Twin::Store(_) => "\n\n".into(),
-                _ => block(&twin.of(sequence, &Answers::new()).0),
+                _ => block(&twin.of(sequence, &Responses::new()).0),
             };
             let _ = write!(
                 text,
-                "{}Compare with the answers {}.{second}",
+                "{}Compare with the responses {}.{second}",
                 block(sequence),
                 twin.describe()
             );
@@ -117,42 +120,44 @@ fn scripts(text: &mut String, find: &Find, sequence: &Sequence) {
     }
 }
 
-/// Adds the requests that end every session, if it is by this call that they show a difference.
+/// Appends the state queries and the restart that end every session, if `call` is one of those queries.
 fn with_comparison(sequence: &Sequence, call: &str) -> Sequence {
     let mut sequence = sequence.clone();
-    let questions = state::questions_of(call, &sequence.lines);
-    if !questions.is_empty() {
+    let queries = state::queries_of(call, &sequence.lines);
+    if !queries.is_empty() {
         for member in 1..=sequence.setup.members {
-            sequence.lines.extend(questions.iter().map(|line| Line {
+            sequence.lines.extend(queries.iter().map(|line| Line {
                 member,
                 ..line.clone()
             }));
         }
         sequence.lines.push(Line::of_fault(Fault::Restart, 1));
-        sequence.lines.extend(questions);
+        sequence.lines.extend(queries);
     }
     sequence
 }
 
-/// What should have happened, and where etcd guarantees it.
-fn expected(find: &Find, shown_by: &ShownBy) -> String {
-    if let ShownBy::Requests(sequence) = shown_by
+/// Describes the expected behaviour, with a link to etcd's guarantee.
+fn expected(finding: &HuntFinding, repro: &Reproducer) -> String {
+    if let Reproducer::Requests(sequence) = repro
         && let Some(twin) = &sequence.setup.twin
-        && find.sign.call.contains('/')
+        && finding.sign.call.contains('/')
     {
         let when = twin.describe();
-        return format!("The same answers {when} (https://etcd.io/docs/latest/learning/api/).");
+        return format!("The same responses {when} (https://etcd.io/docs/latest/learning/api/).");
     }
-    match find.sign.by.as_str() {
+    match finding.sign.by.as_str() {
         "process-stays-up" => {
-            "No request crashes a member: it is answered, or refused with an error.".into()
+            "No request crashes a member: it succeeds, or is rejected with an error.".into()
         }
-        "live" => "Every request is answered, or refused with an error.".into(),
-        "durable" => format!("A member holds after a restart what it held before ({GUARANTEES})."),
+        "live" => "Every request succeeds, or is rejected with an error.".into(),
+        "durable" => {
+            format!("A restart preserves a member's data ({GUARANTEES}).")
+        }
         "converges" => {
             format!("Members that have applied the same log hold the same data ({GUARANTEES}).")
         }
-        _ => format!("What {GUARANTEES} guarantees; `run/report.html` has the argument."),
+        _ => format!("The guarantees in {GUARANTEES} hold; see `run/report.html`."),
     }
 }
 
@@ -163,18 +168,18 @@ mod tests {
     #[test]
     fn the_newest_releases_that_a_new_find_was_not_tried_on_are_named() {
         let [a, b, c, d] = NEWEST.each_ref().map(|version| format!("etcd@{version}"));
-        let mut find = Find {
+        let mut finding = HuntFinding {
             store: d,
-            tried: vec![Tried {
+            tried: vec![ReproductionRate {
                 store: b,
                 shown: 0,
                 runs: 2,
             }],
-            ..Find::default()
+            ..HuntFinding::default()
         };
-        let shown_by = ShownBy::Scenario(String::new());
-        assert!(page(&find, &shown_by).contains(&format!("**Not tried** on {a}, {c}. ")));
-        find.known = Some("etcd #1".into());
-        assert!(!page(&find, &shown_by).contains("Not tried"));
+        let repro = Reproducer::Scenario(String::new());
+        assert!(page(&finding, &repro).contains(&format!("**Not tried** on {a}, {c}. ")));
+        finding.known = Some("etcd #1".into());
+        assert!(!page(&finding, &repro).contains("Not tried"));
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the functions of a release that traffic reaches, and makes scenarios that hold each of them for a moment.
+//! Finds the etcd functions that traffic reaches, and generates scenarios that briefly hold (pause) a thread in each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -16,28 +16,28 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::session::Player;
+use super::session::HuntRunner;
 use crate::admin::Admin;
 use crate::launcher::launcher;
 use crate::progress::Progress;
 use crate::run::phases;
 
-/// Functions that are held in one run.
+/// The number of sites held in one run.
 const AT_ONCE: usize = 4;
-/// Steps between the last hold under traffic and the first one without it.
+/// The number of steps between the last hold under traffic and the first hold without traffic.
 const BETWEEN: usize = 5;
-/// Addresses of one arm.
+/// The number of breakpoint addresses per request to the tracer.
 const ARMED_AT_ONCE: usize = 1_000;
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
-/// Names of functions in which nothing is decided: messages, texts, flags.
-const DULL: &[&str] = &[
+/// Name fragments of functions that are not worth holding: protobuf code, clients, start-up, logging and flags.
+const IGNORED: &[&str] = &[
     "pb.", "/client/", "/proxy/", "etcdmain", "embed.", ".init", ".String", "zap", "flags.",
     "cobra",
 ];
 
-/// Packages whose functions several goroutines run at once. They are swept first: a hold anywhere in raft's loop, or in
-/// one transaction of bbolt's, is much like any other there.
+/// Packages whose functions run in several goroutines at once. They are swept first, because all holds within the Raft
+/// loop, or within one bbolt transaction, have much the same effect.
 const SHARED: [&str; 6] = [
     "/mvcc.",
     "/v3rpc.",
@@ -47,52 +47,51 @@ const SHARED: [&str; 6] = [
     "/etcdserver.",
 ];
 
-/// The traffic that a function is held under: the cheapest that reaches it.
+/// The traffic under which a function is held: the cheapest kind that reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Load {
+enum TrafficKind {
     Keys,
     Users,
     Peers,
 }
 
-/// One end of a function.
+/// The entry or the return of a function, where a thread can be held.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct HoldSite {
     pub(crate) function: String,
     edge: String,
-    load: Load,
+    load: TrafficKind,
 }
 
-/// Both ends of the functions of etcd's that traffic reaches: found by a breakpoint at each, which is taken out when
-/// it is hit.
-pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
+/// The entries and returns of the etcd functions that traffic reaches, found with a one-shot breakpoint on each function.
+pub(crate) fn reached(runner: &HuntRunner) -> anyhow::Result<Vec<HoldSite>> {
     let mut places = Vec::new();
-    if player.subject.pin.kind != StoreKind::Etcd {
+    if runner.subject.pin.kind != StoreKind::Etcd {
         return Ok(places);
     }
-    let symbols = Symbols::open(&player.subject.program.binary)?;
+    let symbols = Symbols::open(&runner.subject.program.binary)?;
     let own = |name: &&str| {
-        name.starts_with("go.etcd.io/") && !DULL.iter().any(|dull| name.contains(dull))
+        name.starts_with("go.etcd.io/") && !IGNORED.iter().any(|fragment| name.contains(fragment))
     };
     let mut names: BTreeSet<&str> = symbols.names().filter(own).collect();
-    for load in [Load::Keys, Load::Users, Load::Peers] {
-        let scenario = Scenario::parse("places", &under(load, "places", &[]))?;
+    for load in [TrafficKind::Keys, TrafficKind::Users, TrafficKind::Peers] {
+        let scenario = Scenario::parse("places", &hold_scenario(load, "places", &[]))?;
         let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
-        plan.store = player.subject.pin.clone();
-        player.subject.without.fit(&mut plan);
-        let run = player.record(&plan, async |admin| {
-            look(admin, &plan, &symbols, &names).await
+        plan.store = runner.subject.pin.clone();
+        runner.subject.without.fit(&mut plan);
+        let run = runner.record(&plan, async |admin| {
+            trace_reached(admin, &plan, &symbols, &names).await
         })?;
         std::fs::remove_dir_all(run.dir)?;
         for function in symbols.functions() {
             if !run.result.contains(function.name) || !names.remove(function.name) {
                 continue;
             }
-            // What never returns, or leaves by a jump to another, has no end to be held at.
+            // A function that never returns, or ends in a tail call, has no return to hold.
             let returns = symbols.addresses(function, Edge::Return).is_ok();
             let edges = std::iter::once("entry").chain(returns.then_some("return"));
-            places.extend(edges.map(|edge| Place {
+            places.extend(edges.map(|edge| HoldSite {
                 function: function.name.into(),
                 edge: edge.into(),
                 load,
@@ -100,14 +99,14 @@ pub(crate) fn reached(player: &Player) -> anyhow::Result<Vec<Place>> {
         }
     }
     places.sort_by_cached_key(|place| {
-        let package = SHARED.iter().position(|one| place.function.contains(one));
+        let package = SHARED.iter().position(|name| place.function.contains(name));
         package.unwrap_or(SHARED.len())
     });
     Ok(places)
 }
 
 /// Sets the breakpoints, and then runs the plan until it kills the member.
-async fn look(
+async fn trace_reached(
     admin: &Admin,
     plan: &Plan,
     symbols: &Symbols,
@@ -118,11 +117,11 @@ async fn look(
         .cluster()
         .process("m1")
         .await
-        .context("m1 has ended")?;
+        .context("m1 has exited")?;
     let tracer = Tracer::start(&launcher(), process.pid()).await?;
     let mut events = tracer.events();
     let bias = symbols.bias_in(process.pid())?;
-    let functions = symbols.functions().filter(|one| names.contains(one.name));
+    let functions = symbols.functions().filter(|f| names.contains(f.name));
     let entries = functions.filter_map(|function| {
         let addresses = symbols.addresses(function, Edge::Entry).ok()?;
         Some((addresses.first()? + bias, function.name))
@@ -153,36 +152,36 @@ async fn look(
                 reached.extend(entries.get(&address).map(|name| (*name).to_owned()));
             }
             Ok(Event::Ended { .. } | Event::TracerEnded) | Err(RecvError::Closed) => break,
-            // The sweep goes without what was missed.
+            // Functions whose events were dropped are left out of the sweep.
             Ok(_) | Err(RecvError::Lagged(_)) => {}
         }
     }
     Ok(reached)
 }
 
-/// A scenario that holds these places twice. Under full traffic, other requests overtake the held thread. With clients
-/// paused, maintenance does: a write would wait for that thread with the database locked. The member is killed in the
-/// end, to see what it had saved by then.
-fn under(load: Load, name: &str, places: &[Place]) -> String {
+/// A scenario that holds each site twice. Under full traffic, other requests overtake the held thread. With clients paused,
+/// maintenance overtakes it; a write would instead wait for that thread with the database locked. Finally the member is
+/// killed, to check what it had persisted.
+fn hold_scenario(load: TrafficKind, name: &str, places: &[HoldSite]) -> String {
     let (members, traffic, own) = match load {
-        Load::Keys => (
+        TrafficKind::Keys => (
             1,
             "[[traffic.watchers]]\neach = 4\nlives = \"50..250 ms\"\nprogress = \"20..100 ms\"\n",
             "do = \"lease_churn\"\ncount = 5\nprefix = \"l/\"",
         ),
-        Load::Users => (
+        TrafficKind::Users => (
             1,
             "profile = \"auth\"\n\n[auth.users]\nalice = [\"k/\"]\n",
             "do = \"accounts\"",
         ),
-        Load::Peers => (3, "", "do = \"move_leader\"\ntarget = \"follower\""),
+        TrafficKind::Peers => (3, "", "do = \"move_leader\"\ntarget = \"follower\""),
     };
     let to_all = |action: &str| format!("do = \"{action}\"");
     let to_m1 = |action: &str, after: &str| {
         format!("do = \"{action}\"\ntarget = \"m1\"\nafter = \"{after} ms\"")
     };
     let holds = |name: &str, after: &str, millis: u32| {
-        let hold = |(number, Place { function, edge, .. }): (usize, &Place)| {
+        let hold = |(number, HoldSite { function, edge, .. }): (usize, &HoldSite)| {
             let [function, edge] = [function, edge].map(|text| Value::from(text.as_str()));
             format!(
                 "{}\nfault = \"{name} {number}\"\nsymbol = {function}\nedge = {edge}\nact = \"hold\"\n\
@@ -198,7 +197,7 @@ fn under(load: Load, name: &str, places: &[Place]) -> String {
     steps.push(to_all("clients_pause"));
     assert_eq!(steps.len(), places.len() + BETWEEN);
     steps.extend(holds("quiet", "0", 200));
-    // etcd's own loops run every 100 ms, and the hold of one function delays that of the next.
+    // etcd's background loops run every 100 ms, and holding one function delays the hold of the next.
     steps.extend([(); 3].map(|()| to_m1("defragment", "100")));
     steps.extend([to_all("compact"), to_all("clients_resume")]);
     steps.extend([to_m1("kill", "0..200"), to_m1("restart", "0")]);
@@ -213,19 +212,18 @@ fn under(load: Load, name: &str, places: &[Place]) -> String {
     text
 }
 
-/// The places of each run of a sweep.
-pub(crate) fn parts(places: &[Place]) -> impl Iterator<Item = &[Place]> {
-    let loads = places.chunk_by(|one, other| one.load == other.load);
+/// Splits the sites into batches, one for each run of the sweep.
+pub(crate) fn parts(places: &[HoldSite]) -> impl Iterator<Item = &[HoldSite]> {
+    let loads = places.chunk_by(|site, other| site.load == other.load);
     loads.flat_map(|places| places.chunks(AT_ONCE))
 }
 
-/// The scenario that holds the places of one part.
-pub(crate) fn scenario(part: &[Place], number: usize) -> String {
-    under(part[0].load, &format!("places-{number}"), part)
+pub(crate) fn scenario(part: &[HoldSite], number: usize) -> String {
+    hold_scenario(part[0].load, &format!("places-{number}"), part)
 }
 
-/// How many places of a part were held in its run: traffic does not reach each every time.
-pub(crate) fn held_in(run: &Path, part: &[Place]) -> anyhow::Result<usize> {
+/// How many of a batch's sites were actually held in its run: traffic does not reach every site every time.
+pub(crate) fn held_in(run: &Path, part: &[HoldSite]) -> anyhow::Result<usize> {
     let faults = Recorded::read(run)?.faults.list;
     let hit = faults.iter().filter_map(|record| match record {
         FaultRecord::Fault { step, action, .. } if action == "hit" => {
@@ -242,12 +240,12 @@ mod tests {
 
     #[test]
     fn a_part_of_a_sweep_is_a_scenario() {
-        let loads = [Load::Keys; 5]
+        let loads = [TrafficKind::Keys; 5]
             .into_iter()
-            .chain([Load::Users, Load::Peers]);
+            .chain([TrafficKind::Users, TrafficKind::Peers]);
         let function = "go.etcd.io/etcd/mvcc.(*store).Put";
         let places: Vec<_> = loads
-            .map(|load| Place {
+            .map(|load| HoldSite {
                 function: function.into(),
                 edge: "return".into(),
                 load,

@@ -1,7 +1,7 @@
-//! Plays a sequence on a cluster that serves, and notes what only a comparison of members shows.
+//! Runs a sequence on a started cluster, and collects violations that the history cannot show: hangs and state differences.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -13,65 +13,66 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 
 use super::calls;
-use super::client::{Client, POLL, QUIET, Records, Shared, Tally, is_auth, lock};
+use super::client::{Client, HistoryState, POLL, QUIET, Shared, Tally, is_auth, lock};
 use super::expiry::{self, NO_EXPIRY_WITHIN};
-use super::sequence::{Line, Names, Sequence, runs_second_store};
+use super::sequence::{Line, Placeholders, Sequence, runs_second_store};
 use super::state::{self, Difference, State};
-use super::twin::Answers;
+use super::twin::Responses;
 use crate::admin::Admin;
 use crate::judging::Evidence;
 use crate::rpc::{Session, Until};
 use crate::wind_down::enter;
 
-/// How long members may take to serve.
 const READY_LIMIT: Duration = Duration::from_secs(10);
-/// How long one of them is waited for before it is asked again: a read that came before there was a leader may wait
-/// for seconds. Later tries get as long as all before them took, since on a busy machine every read takes longer.
+/// The timeout of the first readiness probe: a read sent before a leader is elected may block for seconds. Later probes get
+/// as long as all earlier ones took, since every read is slower on a busy machine.
 const READY_TRY: Duration = Duration::from_millis(250);
-/// How long a member that has ended is looked at once it is started again.
+/// How long to watch a crashed member for a second crash after restarting it.
 const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
-/// How often a member is asked for all that it holds, where answers take too long.
+/// The number of attempts to read a member's state if requests time out.
 const STATE_TRIES: u32 = 3;
 
-/// What is looked at beside the records.
+/// What a session checks in addition to the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum CheckMode {
     /// Nothing else.
     Records,
-    /// The answers, for a twin.
-    Answers,
-    /// What members hold in the end and after a restart, and whether they crash again.
+    /// Collect the responses, to compare them with a twin's.
+    Responses,
+    /// Compare the members' final states, also after a restart, and check whether crashed members crash again.
     State,
 }
 
-/// How a sequence ended.
-pub(super) struct Ended {
+pub(super) struct SessionEnd {
     pub(super) evidence: Evidence,
     pub(super) tally: Tally,
     pub(super) sent: Vec<usize>,
-    pub(super) answers: Answers,
+    pub(super) responses: Responses,
     pub(super) ends_again: bool,
-    /// All that members hold could be compared.
+    /// Whether the members' states could be compared completely.
     pub(super) compared: bool,
 }
 
-/// A sequence that is being played.
-pub(super) struct Playing<'a> {
+pub(super) struct LiveSession<'a> {
     pub(super) admin: &'a Admin,
     pub(super) shared: Arc<Shared>,
     pub(super) clients: Vec<Client>,
     evidence: Evidence,
-    look: Look,
+    mode: CheckMode,
     is_mixed: bool,
     /// Members compact on a timer, which changes their hashes.
     compacts_by_itself: bool,
 }
 
-impl<'a> Playing<'a> {
-    pub(super) fn new(admin: &'a Admin, sequence: &Sequence, look: Look) -> anyhow::Result<Self> {
+impl<'a> LiveSession<'a> {
+    pub(super) fn new(
+        admin: &'a Admin,
+        sequence: &Sequence,
+        mode: CheckMode,
+    ) -> anyhow::Result<Self> {
         let ports = (0..3).map(|_| failpoints::ports::lease());
         let ports = ports.collect::<Result<Vec<_>, _>>()?;
-        let mut names = Names::default();
+        let mut names = Placeholders::default();
         for (number, port) in ports.iter().enumerate() {
             names
                 .0
@@ -85,21 +86,22 @@ impl<'a> Playing<'a> {
             clients: sequence.setup.clients,
             members: AtomicU32::new(sequence.setup.members),
             sent: Mutex::default(),
-            answers: (look == Look::Answers).then(Mutex::default),
+            responses: (mode == CheckMode::Responses).then(Mutex::default),
             passwords: Mutex::default(),
             names: Mutex::new(names),
             tally: Mutex::default(),
-            unanswered: Mutex::default(),
+            timed_out: Mutex::default(),
             auth_is_on: AtomicBool::new(false),
             late: AtomicBool::new(false),
             empty_fields: sequence.setup.empty_fields,
-            complete: watch::Sender::new(match sequence.setup.empty_fields {
-                true => Records::Over,
-                false => Records::Whole,
+            complete: watch::Sender::new(if sequence.setup.empty_fields {
+                HistoryState::Incomplete
+            } else {
+                HistoryState::Complete
             }),
-            misled: AtomicBool::new(false),
-            over: AtomicBool::new(false),
-            strained: AtomicBool::new(sequence.setup.members == 1),
+            peer_url_changed: AtomicBool::new(false),
+            aborted: AtomicBool::new(false),
+            quorum_at_risk: AtomicBool::new(sequence.setup.members == 1),
             crashing: AtomicBool::new(false),
             away: Mutex::default(),
             stop: watch::Sender::new(false),
@@ -118,7 +120,7 @@ impl<'a> Playing<'a> {
             clients: (1..=sequence.setup.clients).map(client).collect(),
             shared,
             evidence: Vec::new(),
-            look,
+            mode,
             is_mixed: sequence.setup.mixed.is_some(),
             compacts_by_itself: sequence
                 .setup
@@ -128,8 +130,8 @@ impl<'a> Playing<'a> {
         })
     }
 
-    pub(super) async fn play(mut self, sequence: &Sequence) -> anyhow::Result<Ended> {
-        let whole = self.look == Look::State;
+    pub(super) async fn play(mut self, sequence: &Sequence) -> anyhow::Result<SessionEnd> {
+        let whole = self.mode == CheckMode::State;
         enter(self.admin, Phase::Setup).await?;
         let members = self.admin.cluster().names().await;
         for member in &members {
@@ -145,7 +147,7 @@ impl<'a> Playing<'a> {
         lock(&self.shared.names)
             .0
             .insert("peer1".into(), port.into());
-        // A sequence may have been made for more members.
+        // The sequence may have been generated for a larger cluster.
         let first = self.admin.cluster().id("m1").await;
         for number in members.len() + 1..=5 {
             let name = format!("member{number}");
@@ -162,7 +164,7 @@ impl<'a> Playing<'a> {
         }
         enter(self.admin, Phase::Traffic).await?;
         let lines = sequence.lines.iter().enumerate();
-        let (last, lines): (Vec<_>, Vec<_>) = lines.partition(|(_, line)| line.unsettles());
+        let (last, lines): (Vec<_>, Vec<_>) = lines.partition(|(_, line)| line.is_disruptive());
         for part in lines.chunk_by(|(_, line), _| line.fault().is_none()) {
             match part.split_last() {
                 Some((last, requests)) if last.1.fault().is_some() => {
@@ -196,13 +198,13 @@ impl<'a> Playing<'a> {
         while watches.join_next().await.is_some() {}
         enter(self.admin, Phase::Stop).await?;
         let tally = lock(&self.shared.tally).clone();
-        Ok(Ended {
+        Ok(SessionEnd {
             evidence: self.evidence,
             tally,
             sent: std::mem::take(&mut *lock(&self.shared.sent)),
-            answers: self
+            responses: self
                 .shared
-                .answers
+                .responses
                 .iter()
                 .flat_map(|all| std::mem::take(&mut *lock(all)))
                 .collect(),
@@ -211,23 +213,23 @@ impl<'a> Playing<'a> {
         })
     }
 
-    /// Has the clients send these requests, and looks after those that are not answered.
+    /// Distributes these requests among the clients, and investigates any that time out.
     pub(super) async fn share(&mut self, requests: &[(usize, &Line)]) -> anyhow::Result<()> {
         let mut rest = requests.to_vec();
         while !rest.is_empty() && !self.is_over() {
             self.send(&rest).await?;
-            // One that is not answered stops all.
-            if lock(&self.shared.unanswered).is_empty() {
+            // A timeout stops all clients.
+            if lock(&self.shared.timed_out).is_empty() {
                 return Ok(());
             }
-            self.look_after().await?;
+            self.investigate_timeout().await?;
             let sent = lock(&self.shared.sent);
             rest.retain(|(number, _)| !sent.contains(number));
         }
         Ok(())
     }
 
-    /// Has each client send its share of these requests, in order, until one is not answered.
+    /// Has each client send its share of these requests, in order, until a request times out.
     pub(super) async fn send(&mut self, requests: &[(usize, &Line)]) -> anyhow::Result<()> {
         let clients = self.clients.len();
         let each = self.clients.iter_mut().enumerate();
@@ -239,10 +241,10 @@ impl<'a> Playing<'a> {
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.shared.over.load(Ordering::Relaxed)
+        self.shared.aborted.load(Relaxed)
     }
 
-    /// Waits until a member serves. It does not where it ends, which its records say.
+    /// Waits until a member serves. If it exits, quorum is lost or time is up, aborts the session and returns false.
     pub(super) async fn serves(&mut self, member: &str) -> anyhow::Result<bool> {
         let began = Instant::now();
         let read = calls::find("KV/Range").context("KV/Range")?;
@@ -253,14 +255,13 @@ impl<'a> Playing<'a> {
             .await
             .contains(&member.to_owned());
         let request = serde_json::json!({"key": "cmVhZHk=", "serializable": is_learner});
-        let request = read.encode(&request);
-        let request = request.map_err(anyhow::Error::msg)?;
+        let request = read.encode(&request).map_err(anyhow::Error::msg)?;
         let session = Session::new(&self.admin.cluster().client_endpoint(member).await?)?;
         while began.elapsed() < READY_LIMIT {
             let asked = session.exchange(&read.path, request.clone(), Until::End);
             match tokio::time::timeout(READY_TRY.max(began.elapsed()), asked).await {
                 Ok(Ok(_)) => return Ok(true),
-                // With auth on, it is refused after the quorum was asked.
+                // With auth enabled, the read is rejected only after it has reached quorum.
                 Ok(Err(status)) if is_auth(&status) => return Ok(true),
                 // A request of the sequence may have raised the alarm.
                 Ok(Err(status))
@@ -272,26 +273,26 @@ impl<'a> Playing<'a> {
             }
             let cluster = self.admin.cluster();
             if !cluster.is_running(member).await || !cluster.has_quorum().await {
-                self.shared.over.store(true, Ordering::Relaxed);
+                self.shared.aborted.store(true, Relaxed);
                 return Ok(false);
             }
             tokio::time::sleep(POLL).await;
         }
-        self.shared.over.store(true, Ordering::Relaxed);
+        self.shared.aborted.store(true, Relaxed);
         Ok(false)
     }
 
-    /// Says which calls hang, where the cluster serves all the same, and otherwise that it does not.
-    async fn look_after(&mut self) -> anyhow::Result<()> {
-        let unanswered = std::mem::take(&mut *lock(&self.shared.unanswered));
-        let Some(line) = unanswered.first() else {
+    /// Investigates a timeout. Reports a hanging call if the members still serve, and an unavailable cluster otherwise.
+    async fn investigate_timeout(&mut self) -> anyhow::Result<()> {
+        let timed_out = std::mem::take(&mut *lock(&self.shared.timed_out));
+        let Some(line) = timed_out.first() else {
             return Ok(());
         };
         let call = &line.call;
         let members = self.admin.cluster().names().await;
-        // Members that have wrong addresses of others cannot ask them, and none of the rest would be answered.
-        if self.is_over() || self.shared.misled.load(Ordering::Relaxed) || line.unsettles() {
-            self.shared.over.store(true, Ordering::Relaxed);
+        // With a wrong peer URL, members cannot reach each other, so the remaining requests would time out too.
+        if self.is_over() || self.shared.peer_url_changed.load(Relaxed) || line.is_disruptive() {
+            self.shared.aborted.store(true, Relaxed);
             return Ok(());
         }
         self.heal().await?;
@@ -301,27 +302,28 @@ impl<'a> Playing<'a> {
             serve &= self.serves(member).await?;
         }
         if serve {
-            // On a busy machine an answer may take its time; what hangs does so again.
+            // Retry: a response may just be slow on a busy machine, but a real hang repeats.
             self.clients[0].ask(line).await?;
-            if std::mem::take(&mut *lock(&self.shared.unanswered)).is_empty() {
+            if std::mem::take(&mut *lock(&self.shared.timed_out)).is_empty() {
                 return Ok(());
             }
         }
         if !waits.starved().is_empty() {
-            self.shared.over.store(true, Ordering::Relaxed);
+            self.shared.aborted.store(true, Relaxed);
             return Ok(());
         }
-        let (kind, title) = match serve {
-            true => (
+        let (kind, title) = if serve {
+            (
                 FindingKind::Hangs,
-                format!("{call} is not answered, though members serve"),
-            ),
-            false => (
+                format!("{call} gets no response, although the members serve other requests"),
+            )
+        } else {
+            (
                 FindingKind::Unserved,
-                format!("nothing is answered any more after {call}"),
-            ),
+                format!("the cluster stops responding after {call}"),
+            )
         };
-        // A member that has ended is another finding.
+        // A member that has exited is reported as a separate finding.
         let mut running = true;
         for member in &members {
             running &= self.admin.cluster().is_running(member).await;
@@ -340,13 +342,12 @@ impl<'a> Playing<'a> {
                 options: Vec::from_iter(follows_change.then(|| AFTER_MEMBERSHIP_CHANGE.to_owned())),
                 ..Kind::new(kind)
             };
-            self.saw(Guarantee::Live, kind, title, Vec::new());
+            self.add_violation(Guarantee::Live, kind, title, Vec::new());
         }
         Ok(())
     }
 
-    /// Adds a violation to the evidence.
-    pub(super) fn saw(
+    pub(super) fn add_violation(
         &mut self,
         guarantee: Guarantee,
         kind: Kind,
@@ -359,7 +360,7 @@ impl<'a> Playing<'a> {
         self.evidence.push((guarantee, finding));
     }
 
-    /// Starts members that have ended by themselves, and says whether one does so again.
+    /// Restarts the members that crashed, and returns whether any of them crashes again.
     async fn ends_again(&mut self) -> anyhow::Result<bool> {
         let cluster = self.admin.cluster();
         let mut started = Vec::new();
@@ -389,11 +390,9 @@ impl<'a> Playing<'a> {
         let shared = self.shared.clone();
         // A request that timed out can take effect, and a lease can expire, between two reads.
         let keys_are_stable = || {
-            has_no_short_lease
-                && began.elapsed() < NO_EXPIRY_WITHIN
-                && !shared.late.load(Ordering::Relaxed)
+            has_no_short_lease && began.elapsed() < NO_EXPIRY_WITHIN && !shared.late.load(Relaxed)
         };
-        // Learners answer few questions.
+        // Learners reject most of these queries.
         let members = self.admin.cluster().voters().await;
         let mut before = Vec::new();
         for member in &members {
@@ -438,8 +437,10 @@ impl<'a> Playing<'a> {
             named.push(found.call);
             let Difference { call, field, .. } = &found;
             let title = match broken {
-                Guarantee::Durable => format!("{call} answers otherwise after a restart: {field}"),
-                _ => format!("members answer {call} differently: {field}"),
+                Guarantee::Durable => {
+                    format!("{call} responses differ after a restart: {field}")
+                }
+                _ => format!("members' responses to {call} differ: {field}"),
             };
             let values = [&found.one, &found.other].into_iter().zip(whose);
             let lines = values.map(|(value, who)| {
@@ -456,20 +457,20 @@ impl<'a> Playing<'a> {
                 field: field.clone(),
                 ..Kind::new(kind)
             };
-            self.saw(broken, kind, title, lines.collect());
+            self.add_violation(broken, kind, title, lines.collect());
         }
     }
 
-    /// What a member holds. A busy machine is given time; nothing where it is not answered all the same, which is a
-    /// finding then.
+    /// Reads a member's state, with retries for a busy machine. Returns `None` if requests keep timing out; a hang is
+    /// reported as a finding.
     async fn state(&mut self, member: u32) -> anyhow::Result<Option<State>> {
         let found = self.evidence.len();
         for _ in 0..STATE_TRIES {
-            let state = self.answers(member).await?;
-            if lock(&self.shared.unanswered).is_empty() {
+            let state = self.query_state(member).await?;
+            if lock(&self.shared.timed_out).is_empty() {
                 return Ok(Some(state));
             }
-            self.look_after().await?;
+            self.investigate_timeout().await?;
             if self.is_over() || self.evidence.len() > found {
                 break;
             }
@@ -477,10 +478,10 @@ impl<'a> Playing<'a> {
         Ok(None)
     }
 
-    async fn answers(&mut self, member: u32) -> anyhow::Result<State> {
+    async fn query_state(&mut self, member: u32) -> anyhow::Result<State> {
         let mut state = State::new();
-        let mut questions: Vec<_> = state::questions().into_iter().rev().collect();
-        while let Some((call, request)) = questions.pop() {
+        let mut queries: Vec<_> = state::queries().into_iter().rev().collect();
+        while let Some((call, request)) = queries.pop() {
             let line = Line {
                 member,
                 ..Line::new(call, request)
@@ -489,32 +490,32 @@ impl<'a> Playing<'a> {
                 if self.compacts_by_itself {
                     continue;
                 }
-                self.end_compaction(member).await?;
+                self.await_compaction(member).await?;
             }
-            let mut answer = self.clients[0].read(&line).await?;
-            if answer.is_none() && lock(&self.shared.unanswered).is_empty() {
-                // Its token may have been too old.
-                answer = self.clients[0].read(&line).await?;
+            let mut response = self.clients[0].read(&line).await?;
+            if response.is_none() && lock(&self.shared.timed_out).is_empty() {
+                // The auth token may have expired.
+                response = self.clients[0].read(&line).await?;
             }
-            let Some(answer) = answer else {
-                if !lock(&self.shared.unanswered).is_empty() {
+            let Some(response) = response else {
+                if !lock(&self.shared.timed_out).is_empty() {
                     break;
                 }
                 state.push((call, state::REFUSED.into()));
                 continue;
             };
-            let mut answer = state::lasting(call, answer);
+            let mut response = state::without_volatile_fields(call, response);
             if self.is_mixed {
-                state::across_releases(&line, &mut answer);
+                state::across_releases(&line, &mut response);
             }
-            questions.extend(state::further(call, &answer).into_iter().rev());
-            state.push((call, answer));
+            queries.extend(state::further(call, &response).into_iter().rev());
+            state.push((call, response));
         }
         Ok(state)
     }
 
-    /// Waits until a member has removed what was compacted last.
-    async fn end_compaction(&mut self, member: u32) -> anyhow::Result<()> {
+    /// Waits until a member has physically completed the last compaction.
+    async fn await_compaction(&mut self, member: u32) -> anyhow::Result<()> {
         let last = lock(&self.shared.names).0.get("compacted").copied();
         let Some(last) = last.filter(|last| *last > 0) else {
             return Ok(());

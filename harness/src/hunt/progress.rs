@@ -1,4 +1,4 @@
-//! How far a hunt is, in a file from which it goes on when it was stopped.
+//! A hunt's progress, saved to a file so that a stopped hunt can resume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,17 +9,15 @@ use serde::{Deserialize, Serialize};
 use super::session::{Tally, add};
 use crate::output::{self, OutputKind};
 
-/// The file, in the hunt's directory.
 pub(crate) const FILE: &str = "hunt.json";
 
-/// What a hunt has done.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Progress {
     stores: Vec<String>,
-    /// What else has to be the same for a hunt to be resumed: the binaries, the planted and forgotten bugs, the shard.
+    /// Other settings that must match for a hunt to resume: the binaries, the planted and forgotten bugs, and the shard.
     builds: String,
-    /// How long it is to go on in all, and went on, in seconds.
+    /// The total time limit and the time spent, in seconds.
     time_s: f64,
     spent_s: f64,
     /// The value of `--for`, in seconds. Absent in files of 6a309f8, in which it equals `time_s`.
@@ -27,22 +25,22 @@ pub(crate) struct Progress {
     finished: bool,
     first_seed: u64,
     sessions: u64,
-    /// Those that tested something.
+    /// The number of sessions that tested something.
     pub(crate) tested: u64,
     requests: u64,
     pub(crate) runs: u64,
     pub(crate) calls: Tally,
-    /// Seconds of sessions, which go on side by side, by what they were spent on.
+    /// Session time in seconds, by activity. Sessions run in parallel, so the sum can exceed the elapsed time.
     pub(crate) seconds: BTreeMap<String, f64>,
-    /// The parts of the sweep that are done.
+    /// The indexes of the sweep's completed batches.
     pub(crate) swept: BTreeSet<usize>,
-    /// Places that were armed, those of them that were held, and all.
+    /// The number of hold sites that were armed, that were actually held, and that exist.
     pub(crate) places: usize,
     pub(crate) places_held: usize,
     pub(crate) places_all: usize,
-    /// The finds that this hunt has seen. Its directory may have others, of earlier hunts.
+    /// The names of the findings that this hunt has seen. Its directory may also have findings of earlier hunts.
     pub(crate) finds: BTreeSet<String>,
-    /// How many of them each way to find bugs saw first.
+    /// How many of those findings each search strategy saw first.
     pub(crate) finds_by: BTreeMap<String, u64>,
     #[serde(skip)]
     path: PathBuf,
@@ -53,7 +51,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Goes on with the hunt of this directory, if it is of the same stores and was stopped; else begins one.
+    /// Resumes the stopped hunt in this directory if its stores and settings match, and otherwise starts a new one.
     pub(crate) fn open(
         out: &Path,
         stores: &[String],
@@ -63,13 +61,14 @@ impl Progress {
         drawn: u64,
     ) -> anyhow::Result<Self> {
         let path = out.join(FILE);
-        let stopped = std::fs::read(&path).ok();
-        let stopped = stopped.and_then(|text| serde_json::from_slice::<Self>(&text).ok());
-        let same = |one: &Self| {
-            !one.finished
-                && one.stores == stores
-                && (one.builds == builds || one.builds.is_empty())
-                && seed.is_none_or(|seed| seed == one.first_seed)
+        let stopped = std::fs::read(&path)
+            .ok()
+            .and_then(|text| serde_json::from_slice::<Self>(&text).ok());
+        let same = |saved: &Self| {
+            !saved.finished
+                && saved.stores == stores
+                && (saved.builds == builds || saved.builds.is_empty())
+                && seed.is_none_or(|seed| seed == saved.first_seed)
         };
         let mut state = stopped.filter(same).unwrap_or_else(|| Self {
             stores: stores.to_vec(),
@@ -99,7 +98,7 @@ impl Progress {
         match sessions {
             0 => format!("the first seed is {first_seed}"),
             _ => format!(
-                "going on after {sessions} sessions and {}",
+                "resuming after {sessions} sessions and {}",
                 time(self.before_s)
             ),
         }
@@ -109,12 +108,10 @@ impl Progress {
         &self.stores
     }
 
-    /// Whether its time is over.
     pub(crate) fn is_finished(&self) -> bool {
         self.finished
     }
 
-    /// How long it is to go on.
     pub(crate) fn left(&self) -> Duration {
         Duration::from_secs_f64((self.time_s - self.before_s).max(0.0))
     }
@@ -125,12 +122,11 @@ impl Progress {
         (duration(self.spent_s), duration(self.time_s))
     }
 
-    /// The same as text: `7s of 8h`.
+    /// The time spent and requested, as text: `7s of 8h`.
     pub(crate) fn time_used(&self) -> String {
         format!("{} of {}", time(self.spent_s), time(self.time_s))
     }
 
-    /// How many sessions have begun.
     pub(crate) fn sessions(&self) -> u64 {
         self.sessions
     }
@@ -164,8 +160,8 @@ impl Progress {
         self.save()
     }
 
-    /// `12 min: 45210 requests, 102 runs, 408 of 1600 places swept (371 held)`.
-    pub(crate) fn sum_up(&self) -> String {
+    /// A summary such as `12 min: 45210 requests, 102 runs, 408 of 1600 places swept (371 held)`.
+    pub(crate) fn summary(&self) -> String {
         let Self { requests, runs, .. } = self;
         let places = match self.places_all {
             0 => String::new(),
@@ -190,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hunt_that_was_stopped_goes_on_and_one_that_ended_does_not() {
+    fn only_a_stopped_hunt_resumes() {
         let dir = tempfile::tempdir().unwrap();
         let open = |store: &str| {
             let stores = [store.to_owned()];

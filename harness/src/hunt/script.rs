@@ -9,7 +9,7 @@ use semver::Version;
 use serde_json::Value;
 
 use super::calls;
-use super::sequence::{Fault, Line, Names, Sequence};
+use super::sequence::{Fault, Line, Placeholders, Sequence};
 use crate::rpc::Credentials;
 
 const BEGIN: &str = r#"cd "$(mktemp -d)"; trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT
@@ -26,7 +26,7 @@ start() {
 }
 "#;
 
-/// Functions that a script has only if it calls them.
+/// Shell functions that are included only if the script calls them.
 const HELPERS: [(&str, &str); 3] = [
     (
         "\ngrpc ",
@@ -45,14 +45,14 @@ const HELPERS: [(&str, &str); 3] = [
     ),
 ];
 
-/// The script, with flags as this release calls them. It ends by printing why members crashed, if any did.
+/// Builds the script, with flags spelt as this release expects. It ends by printing the panic of any member that crashed.
 pub(super) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
     let setup = &sequence.setup;
     let mut script = Script {
         uses: sequence.text(),
         ..Script::default()
     };
-    // The bytes of a request with names in it are not known beforehand.
+    // A request with placeholders cannot be encoded in advance.
     script.by_grpc = setup.empty_fields && !script.uses.contains('$');
     if setup.empty_fields && !script.by_grpc {
         script.add(
@@ -115,9 +115,9 @@ pub(super) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
 #[derive(Default)]
 struct Script {
     text: String,
-    /// The sequence as text, to see which names it uses.
+    /// The sequence as text, to check which placeholders it uses.
     uses: String,
-    /// Requests are sent with their empty fields, which the gateway for JSON would leave out.
+    /// Whether to send requests by gRPC with their empty fields, which the JSON gateway would omit.
     by_grpc: bool,
     logs_in: bool,
     passwords: BTreeMap<String, String>,
@@ -143,7 +143,7 @@ impl Script {
             "" => self.add("token=".into()),
             name => {
                 let first = Credentials::of(name);
-                let password = self.passwords.get(name).map_or(first.password(), |one| one);
+                let password = self.passwords.get(name).map_or(first.password(), |p| p);
                 let user = word(&serde_json::json!({"name": name, "password": password}));
                 self.add(format!(
                     "token= ask {n} auth/authenticate {user} > /dev/null; token=$(field token)"
@@ -215,7 +215,6 @@ fn grpc(line: &Line) -> Option<String> {
     Some(format!("grpc {} {} '{escaped}'", line.member, call.path))
 }
 
-/// A request as one word of the shell.
 fn word(request: &Value) -> String {
     match request {
         Value::Null => "{}".into(),
@@ -223,7 +222,7 @@ fn word(request: &Value) -> String {
     }
 }
 
-/// Quotes all of a text but the names in it.
+/// Quotes a string for the shell, and turns its placeholders into shell variables.
 fn with_variables(text: &str) -> String {
     let variable = |name: &str, difference| match difference {
         0 => format!("'${name}'"),
@@ -231,11 +230,11 @@ fn with_variables(text: &str) -> String {
     };
     format!(
         "'{}'",
-        Names::any().replace(&text.replace('\'', r"'\''"), variable)
+        Placeholders::any().replace(&text.replace('\'', r"'\''"), variable)
     )
 }
 
-/// Where etcd's gateway for JSON has a call, under `/v3/`.
+/// The path of a call in etcd's JSON gateway, relative to `/v3/`.
 fn gateway(call: &str) -> String {
     let (service, method) = call.split_once('/').unwrap_or((call, ""));
     let service = service.to_lowercase();
@@ -278,7 +277,7 @@ mod tests {
         );
     }
 
-    /// By the annotations of etcd's rpc.proto.
+    /// The paths are from the annotations in etcd's rpc.proto.
     #[test]
     fn the_gateway_has_calls_where_etcd_says() {
         for (call, path) in [

@@ -1,9 +1,9 @@
-//! Sequences of requests as text: a line of JSON for each, whose `request` curl can send as it is.
+//! The text format of request sequences: one JSON line per request, whose `request` field is valid for etcd's JSON gateway.
 //!
-//! The first line has the cluster. Values that only a running cluster has are given by name: `$revision` is the
-//! newest that was seen, `$compacted` the last that was compacted at, `$member1` the id of the first member, `$added` that
-//! of the last one that a request added, `$peer1` the first member's peer port, `$port1` a port that nobody listens on;
-//! the first two with a difference, as `$revision-3`. A line may also be a [`Fault`].
+//! The first line describes the cluster, and a line may also be a [`Fault`]. Values known only at run time are
+//! placeholders: `$revision` (the latest revision seen), `$compacted` (the last compacted revision), `$member1` (the first
+//! member's ID), `$added` (the ID of the member last added by a request), `$peer1` (the first member's peer port) and
+//! `$port1` (an unused port). The first two accept an offset, as in `$revision-3`.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +13,29 @@ use serde_json::{Value, json};
 
 use super::calls;
 
-/// What a sequence is played on.
+/// The cluster and clients that a sequence runs on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Setup {
     pub(crate) members: u32,
-    /// Clients that share the requests; one sends them in order.
+    /// The number of clients that share the requests. A single client sends them in order.
     pub(crate) clients: u32,
-    /// Further flags of every member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) flags: Vec<String>,
-    /// Entries after which a member takes a snapshot; whoever is far behind gets it then. Not by default.
+    /// etcd's `--snapshot-count`. A low value makes lagging members catch up by snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) snapshot_count: Option<u64>,
-    /// The store that every second member runs, where that is another.
+    /// The store that even-numbered members run, in a mixed cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mixed: Option<String>,
-    /// Empty fields are sent with length 0, and not left out. Records cannot say that, and have no requests then.
+    /// Send empty fields with length 0 instead of omitting them. The history cannot represent such requests.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) empty_fields: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) twin: Option<Twin>,
 }
 
-/// How a sequence is played a second time, on a fresh cluster, where it has to get the same answers.
+/// How a sequence is varied for a second run on a fresh cluster, which must return the same responses.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Twin {
@@ -45,7 +44,7 @@ pub(crate) enum Twin {
     Restarted,
     WithoutRefused,
     EmptyFields,
-    /// On another store, as `--store` names it.
+    /// Run it on another store, given as a `--store` value.
     Store(String),
 }
 
@@ -55,7 +54,7 @@ pub(crate) fn runs_second_store(number: u32) -> bool {
 }
 
 impl Setup {
-    /// So many members and clients, and nothing else.
+    /// A setup with these numbers of members and clients, and default options.
     pub(crate) fn of(members: u32, clients: u32) -> Self {
         Self {
             members,
@@ -68,7 +67,7 @@ impl Setup {
         }
     }
 
-    /// The second store that it needs.
+    /// The second store that the sequence needs, if any.
     pub(crate) fn other_store(&self) -> Option<&str> {
         match &self.twin {
             Some(Twin::Store(store)) => Some(store),
@@ -77,24 +76,23 @@ impl Setup {
     }
 }
 
-/// A call that is none. Only one member at a time is killed, paused or cut off: the others have a majority.
+/// A line that injects a fault. Only one member at a time is killed, paused or partitioned, so the others keep quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The member is killed and started again.
     Restart,
-    /// The same while the requests before it are under way: so many `micros` after they were sent.
+    /// Like `Restart`, but while the preceding requests are in flight: `micros` microseconds after they are sent.
     Crash,
     /// The member is killed until `heal`.
     Kill,
     /// The member is stopped by a signal until `heal`.
     Pause,
-    /// The other members do not reach it until `heal`; clients do.
+    /// The member is partitioned from its peers until `heal`. Clients can still reach it.
     Cut,
-    /// Ends the fault that goes on.
     Heal,
-    /// Half a second passes: leases end, and members elect another leader.
+    /// Waits half a second, so that leases can expire and members can elect a leader.
     Wait,
-    /// A learner joins, as the member after the last.
+    /// A learner joins, with the next member number.
     Join,
 }
 
@@ -115,7 +113,7 @@ impl Fault {
     }
 }
 
-/// The request for all keys, and of a deletion or a watch of them.
+/// The key range that covers all keys, for a read, a delete or a watch.
 pub(super) fn all_keys() -> Value {
     json!({"key": "AA==", "rangeEnd": "AA=="})
 }
@@ -124,12 +122,12 @@ pub(super) fn all_keys() -> Value {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Line {
-    /// As `KV/Put`, or the name of a [`Fault`].
+    /// A method such as `KV/Put`, or the name of a [`Fault`].
     pub(crate) call: String,
-    /// The member that is asked, counted from 1.
+    /// The target member, counted from 1.
     #[serde(default = "first", skip_serializing_if = "is_first")]
     pub(crate) member: u32,
-    /// Whose token goes with it: nobody's where it is empty, and root's where it is not given and auth is on.
+    /// The user whose token is sent. Empty means no token; the default is root if auth is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
     #[serde(default, skip_serializing_if = "Value::is_null")]
@@ -144,7 +142,7 @@ fn is_first(member: &u32) -> bool {
     *member == 1
 }
 
-/// Calls that can be operations of a transaction, with their names there.
+/// Calls that can be operations of a transaction, with their field names in `RequestOp`.
 pub(super) const OPERATIONS: [(&str, &str); 4] = [
     ("KV/Range", "requestRange"),
     ("KV/Put", "requestPut"),
@@ -174,13 +172,13 @@ impl Line {
         all.find_map(|(name, fault)| (name == self.call).then_some(fault))
     }
 
-    /// Its name as an operation of a transaction, if it can be one.
+    /// The request's field name in `RequestOp`, if it can be part of a transaction.
     pub(super) fn operation(&self) -> Option<&'static str> {
         let mut all = OPERATIONS.into_iter();
         all.find_map(|(call, name)| (call == self.call).then_some(name))
     }
 
-    /// A transaction of this request alone, if it can be in one.
+    /// Wraps the request in a transaction, if it can be part of one.
     pub(super) fn in_txn(self) -> Self {
         let Some(name) = self.operation() else {
             return self;
@@ -192,16 +190,16 @@ impl Line {
         }
     }
 
-    /// The user that it gives a password, and the password.
+    /// The user and the new password, if this request sets one.
     pub(super) fn sets_password(&self) -> Option<(&str, &str)> {
         let sets = ["Auth/UserAdd", "Auth/UserChangePassword"].contains(&self.call.as_str());
         let text = |field: &str| self.request[field].as_str().unwrap_or_default();
         sets.then(|| (text("name"), text("password")))
     }
 
-    /// Whether a cluster may not serve any more after it, by design: a member that runs is removed or given another
-    /// address, or a voter is added that nobody starts.
-    pub(crate) fn unsettles(&self) -> bool {
+    /// Whether this request may legitimately make the cluster unavailable: it removes a running member, changes a running
+    /// member's peer URL, or adds a voter that is never started.
+    pub(crate) fn is_disruptive(&self) -> bool {
         let id = self.request["ID"].as_str();
         let of_running = id.is_some_and(|id| id.starts_with("$member"));
         match self.call.as_str() {
@@ -219,7 +217,7 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
-    /// Leaves out the lines for members that have not joined: they would not be sent, and no file may have them.
+    /// Removes lines for members that have not joined. They would not be sent, and are invalid in a file.
     pub(super) fn drop_absent(&mut self) {
         let mut members = self.setup.members;
         self.lines.retain_mut(|line| {
@@ -246,7 +244,7 @@ impl Sequence {
         text
     }
 
-    /// Reads the text of a file that is called so. The error has its line.
+    /// Parses a sequence. Errors include `file` and the line number.
     pub(crate) fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
         let mut lines = text
             .lines()
@@ -265,11 +263,11 @@ impl Sequence {
         );
         anyhow::ensure!(
             setup.twin.is_none() || (setup.members, setup.clients) == (1, 1),
-            "{}: a twin needs one member and one client: answers of more differ by chance",
+            "{}: a twin needs one member and one client: with more, responses are not deterministic",
             wrong(number)
         );
         let mut members = setup.members;
-        let names = Names::any();
+        let names = Placeholders::any();
         let lines = lines.map(|(number, line)| {
             let line: Line = serde_json::from_str(line).with_context(|| wrong(number))?;
             let known = line.fault().is_some() || calls::find(&line.call).is_some();
@@ -294,12 +292,12 @@ impl Sequence {
     }
 }
 
-/// What names in requests stand for at some moment.
+/// The current value of each placeholder.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(pub(crate) BTreeMap<String, i128>);
+pub(crate) struct Placeholders(pub(crate) BTreeMap<String, i128>);
 
-impl Names {
-    /// Some value for each name: what a request is made of does not depend on it.
+impl Placeholders {
+    /// Arbitrary values for all placeholders, for callers that only need a request's structure.
     pub(super) fn any() -> Self {
         let members = (1..=9).map(|number| format!("member{number}"));
         let ports = (1..=3).map(|number| format!("port{number}"));
@@ -310,7 +308,6 @@ impl Names {
         Self(names.map(|name| (name, 20)).collect())
     }
 
-    /// The request with values for names.
     pub(crate) fn fill(&self, request: &Value) -> Value {
         match request {
             Value::String(text) => self
@@ -318,7 +315,7 @@ impl Names {
                     self.0[name].saturating_add(difference).to_string()
                 })
                 .into(),
-            Value::Array(list) => list.iter().map(|one| self.fill(one)).collect(),
+            Value::Array(list) => list.iter().map(|item| self.fill(item)).collect(),
             Value::Object(fields) => {
                 let fields = fields.iter();
                 let filled = fields.map(|(name, value)| (name.clone(), self.fill(value)));
@@ -328,7 +325,7 @@ impl Names {
         }
     }
 
-    /// Replaces each name in a text, and the difference after it.
+    /// Replaces each placeholder in a string, with its offset, by the result of `by`.
     pub(super) fn replace(&self, text: &str, by: impl Fn(&str, i128) -> String) -> String {
         let mut filled = String::new();
         let mut rest = text;
@@ -385,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_by_line() {
+    fn errors_name_the_line() {
         let setup = r#"{"members":1,"clients":1}"#;
         for (text, says) in [
             (String::new(), "x.jsonl:1: expected the cluster"),
@@ -403,7 +400,7 @@ mod tests {
                     "{setup}\n{}",
                     json!({"call": "KV/Put", "request": {"ky": ""}})
                 ),
-                "x.jsonl:2: KV/Put takes no such request",
+                "x.jsonl:2: KV/Put does not accept this request",
             ),
             (format!("{setup}\n{{\"cal\":1}}"), "x.jsonl:2"),
         ] {
@@ -413,10 +410,10 @@ mod tests {
     }
 
     #[test]
-    fn names_stand_for_numbers_of_the_moment() {
+    fn placeholders_are_substituted() {
         let names =
             [("revision", 10), ("port1", 2000)].map(|(name, value)| (name.to_owned(), value));
-        let names = Names(names.into());
+        let names = Placeholders(names.into());
         let given = json!({"revision": "$revision-3", "peerURLs": ["http://127.0.0.1:$port1/x"], "limit": 3, "a": "$b$revision+1"});
         let filled = json!({"revision": "7", "peerURLs": ["http://127.0.0.1:2000/x"], "limit": 3, "a": "$b11"});
         assert_eq!(names.fill(&given), filled);

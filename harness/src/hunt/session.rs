@@ -1,4 +1,4 @@
-//! Plays a sequence on a fresh cluster, and says what it showed.
+//! Runs a sequence on a fresh cluster, and returns its findings.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,11 +12,11 @@ use scenarios::{Overrides, Scenario};
 
 pub(crate) use super::client::Tally;
 use super::find::REQUESTS;
-use super::playing::{Look, Playing};
+use super::playing::{CheckMode, LiveSession};
 use super::sequence::{Fault, Line, Sequence, Setup, Twin};
-use super::sign::Seen;
+use super::sign::Sighting;
 use super::state::SHORT_TTL;
-use super::twin::Answers;
+use super::twin::Responses;
 use crate::admin::Admin;
 use crate::judging::{self, EVIDENCE, Evidence};
 use crate::launcher::launcher;
@@ -25,7 +25,7 @@ use crate::run::{Driven, Interrupted, RunOptions, record};
 use crate::run_dir;
 use crate::subject::{self, Subject};
 
-/// The plan of a session, but for its cluster.
+/// The base scenario of every session. Its cluster settings are overridden.
 const PLAN: &str = r#"
 name = "hunt"
 title = "hunt"
@@ -38,57 +38,53 @@ snapshot_count = 10000
 clients = 1
 "#;
 
-/// What a sequence is played by.
 #[derive(Clone)]
-pub(crate) struct Player {
+pub(crate) struct HuntRunner {
     pub(crate) subject: Subject,
-    /// Further stores, by what sequences call them.
+    /// The stores that sequences may refer to, by `--store` value.
     pub(crate) others: BTreeMap<String, Subject>,
-    /// Where run directories go.
     pub(crate) out: PathBuf,
-    /// The bug that is put into every member.
     pub(crate) planted: Option<Planted>,
 }
 
-/// What playing a sequence came to.
-pub(crate) struct Played {
+pub(crate) struct PlayResult {
     pub(crate) dir: PathBuf,
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) seen: Vec<Sighting>,
     pub(crate) tally: Tally,
-    /// The lines that were sent before it was over, in this order.
+    /// The lines that were sent before the session ended, in sending order.
     pub(crate) sent: Sequence,
-    /// A member ended by itself, and did so again when it was started.
+    /// Whether a member crashed, and crashed again when restarted.
     pub(crate) ends_again: bool,
-    /// All that members hold could be compared in the end, or all answers with the twin's.
+    /// Whether the final states, or the responses and the twin's, could be compared completely.
     pub(crate) compared: bool,
-    answers: Answers,
+    responses: Responses,
     evidence: Evidence,
 }
 
-impl Played {
+impl PlayResult {
     fn judge(&mut self) -> anyhow::Result<()> {
         if !self.evidence.is_empty() {
             std::fs::write(self.dir.join(EVIDENCE), serde_json::to_vec(&self.evidence)?)?;
         }
-        self.seen = Seen::of_run(&self.dir, &judging::judgement(&self.dir)?)?;
+        self.seen = Sighting::of_run(&self.dir, &judging::judgement(&self.dir)?)?;
         Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 
-    /// Whether it shows a known bug that the other does not.
-    fn is_alone_with_a_bug(&self, other: &Self) -> bool {
-        let is_own = |own: &Seen| other.seen.iter().all(|one| one.known != own.known);
+    /// Whether this run has a finding whose attribution the other run lacks.
+    fn has_bug_absent_from(&self, other: &Self) -> bool {
+        let is_own = |own: &Sighting| other.seen.iter().all(|seen| seen.known != own.known);
         self.seen.iter().any(is_own)
     }
 
-    /// Whether it shows more than wrong answers by known bugs.
-    fn is_find(&self) -> bool {
+    /// Whether the run has a new finding or a crash, as opposed to only wrong responses from known bugs.
+    fn is_new_or_crash(&self) -> bool {
         self.seen
             .iter()
-            .any(|one| one.known.is_none() || one.sign.is_crash())
+            .any(|seen| seen.known.is_none() || seen.sign.is_crash())
     }
 }
 
-impl Player {
+impl HuntRunner {
     pub(crate) fn new(subject: Subject, out: PathBuf) -> Self {
         Self {
             subject,
@@ -98,7 +94,7 @@ impl Player {
         }
     }
 
-    /// The same on another store, as it is.
+    /// A copy of this runner for another store, without a planted bug.
     pub(crate) fn on(&self, subject: Subject) -> Self {
         Self {
             subject,
@@ -107,11 +103,11 @@ impl Player {
         }
     }
 
-    /// Plays a sequence. Its run directory stays.
-    pub(crate) fn play(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<Played> {
+    /// Runs a sequence, and keeps its run directory.
+    pub(crate) fn play(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<PlayResult> {
         match &sequence.setup.twin {
             Some(twin) => self.play_twice(sequence, twin, seed),
-            None => self.play_once(sequence, seed, Look::State),
+            None => self.play_once(sequence, seed, CheckMode::State),
         }
     }
 
@@ -124,25 +120,30 @@ impl Player {
         quickly: bool,
     ) -> anyhow::Result<bool> {
         let out = tempfile::tempdir_in(&self.out)?;
-        let player = Self {
+        let runner = Self {
             out: out.path().into(),
             ..self.clone()
         };
         let play = |sequence: &Sequence| {
             let played = if quickly && sequence.setup.twin.is_none() {
-                player.play_once(sequence, 1, Look::Records)
+                runner.play_once(sequence, 1, CheckMode::Records)
             } else {
-                player.play(sequence, 1)
+                runner.play(sequence, 1)
             };
             Ok(played?.seen.iter().any(|seen| seen.sign.is_same(sign)))
         };
         reproduces(sequence, play)
     }
 
-    fn play_twice(&self, sequence: &Sequence, twin: &Twin, seed: u64) -> anyhow::Result<Played> {
+    fn play_twice(
+        &self,
+        sequence: &Sequence,
+        twin: &Twin,
+        seed: u64,
+    ) -> anyhow::Result<PlayResult> {
         let began = Instant::now();
-        let mut first = self.play_once(sequence, seed, Look::Answers)?;
-        if first.is_find() {
+        let mut first = self.play_once(sequence, seed, CheckMode::Responses)?;
+        if first.is_new_or_crash() {
             first.sent.setup.twin = None;
             return Ok(first);
         }
@@ -152,23 +153,23 @@ impl Player {
             }
             _ => None,
         };
-        let (lines, numbers) = twin.of(sequence, &first.answers);
-        let second = other
-            .as_ref()
-            .unwrap_or(self)
-            .play_once(&lines, seed, Look::Answers)?;
-        // A known bug that only the twin triggers is the difference.
-        if other.is_none() && (second.is_find() || second.is_alone_with_a_bug(&first)) {
+        let (lines, numbers) = twin.of(sequence, &first.responses);
+        let second =
+            other
+                .as_ref()
+                .unwrap_or(self)
+                .play_once(&lines, seed, CheckMode::Responses)?;
+        // If only the twin triggers a known bug, that bug explains the difference.
+        if other.is_none() && (second.is_new_or_crash() || second.has_bug_absent_from(&first)) {
             std::fs::remove_dir_all(&first.dir)?;
             return Ok(second);
         }
         std::fs::remove_dir_all(&second.dir)?;
         run_dir::point(&self.out, "latest", &first.dir);
         add(&mut first.tally, &second.tally);
-        // A wrong answer of one store is a find of that store, and no difference besides; nor is a known bug that only
-        // the first has met.
+        // Do not also report a difference if either store has its own finding, or only the first run hit a known bug.
         if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty())
-            || first.is_alone_with_a_bug(&second)
+            || first.has_bug_absent_from(&second)
         {
             return Ok(first);
         }
@@ -176,14 +177,16 @@ impl Player {
         if began.elapsed().as_secs() >= SHORT_TTL.cast_unsigned() {
             return Ok(first);
         }
-        let answers = second.answers.into_iter();
-        let answers: Answers = answers
-            .filter_map(|(at, answer)| Some((numbers[at]?, answer)))
+        let responses = second.responses.into_iter();
+        let responses: Responses = responses
+            .filter_map(|(at, response)| Some((numbers[at]?, response)))
             .collect();
-        first.compared = first.answers.len() == sequence.lines.len()
-            && answers.len() == numbers.iter().flatten().count()
+        first.compared = first.responses.len() == sequence.lines.len()
+            && responses.len() == numbers.iter().flatten().count()
             && sequence.lines.iter().all(super::twin::is_repeatable);
-        if let Some((number, found)) = twin.difference(&sequence.lines, &first.answers, &answers) {
+        if let Some((number, found)) =
+            twin.difference(&sequence.lines, &first.responses, &responses)
+        {
             if first.seen.is_empty() {
                 first.sent.lines.truncate(number + 1);
             }
@@ -193,15 +196,23 @@ impl Player {
         Ok(first)
     }
 
-    fn play_once(&self, sequence: &Sequence, seed: u64, look: Look) -> anyhow::Result<Played> {
+    fn play_once(
+        &self,
+        sequence: &Sequence,
+        seed: u64,
+        mode: CheckMode,
+    ) -> anyhow::Result<PlayResult> {
         let plan = self.plan(sequence, seed)?;
-        let phases =
-            async |admin: &Admin| Playing::new(admin, sequence, look)?.play(sequence).await;
+        let phases = async |admin: &Admin| {
+            LiveSession::new(admin, sequence, mode)?
+                .play(sequence)
+                .await
+        };
         let Driven {
             dir, result: ended, ..
         } = self.record(&plan, phases)?;
         let lines = ended.sent.iter().map(|at| sequence.lines[*at].clone());
-        let mut played = Played {
+        let mut played = PlayResult {
             dir,
             seen: Vec::new(),
             sent: Sequence {
@@ -211,7 +222,7 @@ impl Player {
             tally: ended.tally,
             ends_again: ended.ends_again,
             compared: ended.compared,
-            answers: ended.answers,
+            responses: ended.responses,
             evidence: ended.evidence,
         };
         played.sent.drop_absent();
@@ -238,7 +249,7 @@ impl Player {
             private: false,
             first_port: None,
         };
-        // Sessions go on side by side: a second thread for each would only be woken for every request.
+        // Sessions already run in parallel. A second thread per session would only add a wake-up to every request.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -257,9 +268,9 @@ impl Player {
             .mixed
             .iter()
             .filter_map(|store| self.others.get(store));
-        plan.swaps = mixed.map(|other| other.pin.clone()).collect();
+        plan.swaps = mixed.clone().map(|other| other.pin.clone()).collect();
         plan.cluster.members = sequence.setup.members;
-        // Nobody can depose a lone member, and others elect another leader the sooner.
+        // Use short timeouts: a single member cannot lose leadership, and larger clusters elect a new leader sooner.
         (plan.cluster.heartbeat_ms, plan.cluster.election_ms) = match sequence.setup.members {
             1 => (10, 100),
             _ => (20, 200),
@@ -276,18 +287,16 @@ impl Player {
             plan.cluster.flags.push(no_fsync.into());
         }
         if plan.store.kind == StoreKind::Embedded {
-            // It rejects flags that it does not have.
+            // The embedded store rejects unknown flags.
             plan.cluster
                 .flags
                 .retain(|flag| subject::embedded_takes(flag));
         }
-        // Their heaps are small, and collecting them less often saves a seventh of a session's processor time.
+        // Members' heaps are small, and collecting garbage less often saves a seventh of a session's CPU time.
         plan.cluster.env = vec!["GOGC=400".into()];
-        // Members hash passwords quickly then.
+        // With an auth plan, members use a cheap password hash.
         plan.auth = Some(AuthPlan { users: Vec::new() });
         plan.planted.clone_from(&self.planted);
-        let mixed = sequence.setup.mixed.iter();
-        let mixed = mixed.filter_map(|store| self.others.get(store));
         let subjects = std::iter::once(&self.subject).chain(mixed);
         let programs = subjects.map(|subject| &subject.program);
         // A member that rejects a flag of a replayed sequence reports that when it starts.

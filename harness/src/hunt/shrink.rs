@@ -1,4 +1,4 @@
-//! Finds the few requests of a sequence that matter, and of each the fields that do.
+//! Reduces a sequence to the requests and fields that are needed to reproduce a finding.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::sequence::{Fault, Line, OPERATIONS, Sequence, Setup};
 
-/// Fields without which a request means something else: a lease would expire, a user could not log in.
+/// Fields that are never removed: without them a lease would expire, or a user could not log in.
 const NEEDED: [&str; 2] = ["TTL", "password"];
 
-/// Makes a sequence smaller as long as it `shows` the same, or until the time is over.
+/// Shrinks a sequence as long as `shows` reports that the finding reproduces, or until the deadline.
 pub(crate) fn shrink(
     mut sequence: Sequence,
     until: Instant,
@@ -26,7 +26,7 @@ pub(crate) fn shrink(
     };
     search.kinds()?;
     search.cluster()?;
-    // Less of one thing is needed once there is less of another.
+    // Repeat until nothing changes: one reduction can enable another.
     loop {
         let before = search.sequence.clone();
         search.lines()?;
@@ -39,16 +39,15 @@ pub(crate) fn shrink(
 }
 
 struct Search<'a> {
-    /// The smallest so far.
     sequence: Sequence,
     until: Instant,
     shows: &'a mut dyn FnMut(&Sequence) -> anyhow::Result<bool>,
-    /// Hashes of the sequences that did not show it: each try starts a cluster.
+    /// Hashes of the sequences already tried, since each attempt starts a cluster.
     failed: HashSet<u64>,
 }
 
 impl Search<'_> {
-    /// Keeps a change if the sequence still shows the same then.
+    /// Keeps a change if the finding still reproduces with it.
     fn attempt(&mut self, change: impl FnOnce(&mut Sequence)) -> anyhow::Result<bool> {
         if Instant::now() >= self.until {
             return Ok(false);
@@ -67,7 +66,7 @@ impl Search<'_> {
         Ok(shown)
     }
 
-    /// Tries clusters that say more by showing the same.
+    /// Tries simpler clusters: one member, one client, fewer flags.
     fn cluster(&mut self) -> anyhow::Result<()> {
         let alone = |sequence: &mut Sequence| {
             (sequence.setup.members, sequence.setup.mixed) = (1, None);
@@ -90,9 +89,9 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Tries the last requests with little else, and then without what takes its time at every try.
+    /// Tries only the last requests, and then the sequence without the kinds of line that make every attempt slow.
     fn kinds(&mut self) -> anyhow::Result<()> {
-        // The first lines make keys and leases.
+        // The first seven lines create keys and leases.
         for (first, tail) in [(0, 1), (7, 1), (7, 20)] {
             let last = self.sequence.lines.len().saturating_sub(tail);
             if self.attempt(|sequence| drop(sequence.lines.drain(first.min(last)..last)))? {
@@ -114,7 +113,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Leaves out halves, then quarters, and so on down to single lines.
+    /// Tries removing halves, then quarters, and so on down to single lines.
     fn lines(&mut self) -> anyhow::Result<()> {
         let mut size = self.sequence.lines.len();
         while size > 1 {
@@ -136,18 +135,18 @@ impl Search<'_> {
                     break;
                 }
             }
-            let mut place = 0;
-            while let Some(line) = without_part(&self.sequence.lines[number], place)
+            let mut index = 0;
+            while let Some(line) = without_part(&self.sequence.lines[number], index)
                 && Instant::now() < self.until
             {
-                place += usize::from(!self.attempt(|sequence| sequence.lines[number] = line)?);
+                index += usize::from(!self.attempt(|sequence| sequence.lines[number] = line)?);
             }
         }
         Ok(())
     }
 }
 
-/// The operations of a transaction as requests of their own, and then its branches without their condition.
+/// Simpler variants of a transaction: each operation as its own request, then each branch without the comparisons.
 fn within(line: &Line) -> Vec<Line> {
     let branches = ["success", "failure"].map(|branch| line.request[branch].as_array());
     let branches = branches.into_iter().flatten();
@@ -167,21 +166,21 @@ fn within(line: &Line) -> Vec<Line> {
         .collect()
 }
 
-/// The line without its part of this number, if it has so many: its user, or a field or element of its request.
-fn without_part(line: &Line, mut place: usize) -> Option<Line> {
+/// The line without its part at `index`, if there is one. The parts are its user, and its request's fields and elements.
+fn without_part(line: &Line, mut index: usize) -> Option<Line> {
     let mut line = line.clone();
     if line.user.is_some() {
-        if place == 0 {
+        if index == 0 {
             line.user = None;
             return Some(line);
         }
-        place -= 1;
+        index -= 1;
     }
-    remove(&mut line.request, &mut place).then_some(line)
+    remove(&mut line.request, &mut index).then_some(line)
 }
 
-/// Removes the part of this number, counted with those within it. Says whether there was one.
-fn remove(value: &mut Value, place: &mut usize) -> bool {
+/// Removes the field or element at `index`, counted depth-first. Returns whether there was one.
+fn remove(value: &mut Value, index: &mut usize) -> bool {
     match value {
         Value::Object(fields) => {
             let names: Vec<String> = fields
@@ -190,12 +189,12 @@ fn remove(value: &mut Value, place: &mut usize) -> bool {
                 .cloned()
                 .collect();
             for name in names {
-                if *place == 0 {
+                if *index == 0 {
                     fields.remove(&name);
                     return true;
                 }
-                *place -= 1;
-                if remove(&mut fields[&name], place) {
+                *index -= 1;
+                if remove(&mut fields[&name], index) {
                     return true;
                 }
             }
@@ -203,12 +202,12 @@ fn remove(value: &mut Value, place: &mut usize) -> bool {
         }
         Value::Array(list) => {
             for at in 0..list.len() {
-                if *place == 0 {
+                if *index == 0 {
                     list.remove(at);
                     return true;
                 }
-                *place -= 1;
-                if remove(&mut list[at], place) {
+                *index -= 1;
+                if remove(&mut list[at], index) {
                     return true;
                 }
             }
@@ -239,7 +238,7 @@ mod tests {
             lines,
         };
         let until = Instant::now() + Duration::from_secs(60);
-        let shrunk = shrink(sequence, until, |one| Ok(one.text().contains("lease"))).unwrap();
+        let shrunk = shrink(sequence, until, |s| Ok(s.text().contains("lease"))).unwrap();
         assert_eq!((shrunk.setup, shrunk.lines), (Setup::of(1, 1), vec![put]));
     }
 

@@ -8,7 +8,7 @@ use scenarios::bugs;
 
 /// One finding of a session.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct Sighting {
     pub(crate) sign: Symptom,
     pub(crate) title: String,
     pub(crate) explanation: Vec<String>,
@@ -20,7 +20,7 @@ pub(crate) struct Seen {
     pub(crate) releases: Vec<String>,
 }
 
-impl Seen {
+impl Sighting {
     /// The findings of the run in `dir`. Fails if the machine spoiled the run, for example with a full disk.
     pub(crate) fn of_run(dir: &Path, judgement: &Judgement) -> anyhow::Result<Vec<Self>> {
         if let Some(problem) = checker::judge::machine_problem(judgement) {
@@ -100,7 +100,7 @@ mod tests {
 
     /// The kind of each distinct finding, and whether it is known.
     fn seen(findings: &[(&str, &str, u64, Option<&str>)]) -> Vec<(String, bool)> {
-        let all = Seen::of_run(Path::new("run"), &verdict(findings)).unwrap();
+        let all = Sighting::of_run(Path::new("run"), &verdict(findings)).unwrap();
         all.into_iter()
             .map(|seen| (seen.sign.what, seen.known.is_some()))
             .collect()
@@ -112,7 +112,7 @@ mod tests {
         spoiled
             .options
             .push(("machine_problem".into(), "the disk is full".into()));
-        let error = Seen::of_run(Path::new("run"), &spoiled).unwrap_err();
+        let error = Sighting::of_run(Path::new("run"), &spoiled).unwrap_err();
         assert!(error.to_string().contains("the disk is full"), "{error}");
     }
 

@@ -1,4 +1,4 @@
-//! Compares what members show of themselves, whole: keys, leases, users and roles, members, alarms and hashes.
+//! Compares members' complete visible state: keys, leases, users, roles, membership, alarms and hashes.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,26 @@ use serde_json::{Value, json};
 use super::expiry::depends_on_keys;
 use super::sequence::{Line, all_keys};
 
-/// Leases of fewer seconds may expire during a session.
+/// A lease with a shorter TTL, in seconds, may expire during a session.
 pub(super) const SHORT_TTL: i64 = 60;
 
-/// The answer of a member that refuses one.
+/// Stands in for the response to a rejected query.
 pub(super) const REFUSED: &str = "refused";
 
-/// A question and its answer, as JSON.
+/// The name of each call that was queried, with its response as JSON.
 pub(super) type State = Vec<(&'static str, Value)>;
 
-/// What differs between two states.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Difference {
-    /// The call that shows it.
     pub(super) call: &'static str,
-    /// The field, without places in lists.
+    /// The path of the field, without list indexes.
     pub(super) field: String,
     pub(super) one: Value,
     pub(super) other: Value,
 }
 
-/// The requests that show a member's state, but for those that follow from the answers.
-pub(super) fn questions() -> [(&'static str, Value); 8] {
+/// The initial queries for a member's state. [`further`] derives the rest from their responses.
+pub(super) fn queries() -> [(&'static str, Value); 8] {
     [
         ("KV/Range", all_keys()),
         ("Lease/LeaseLeases", Value::Null),
@@ -41,18 +39,18 @@ pub(super) fn questions() -> [(&'static str, Value); 8] {
     ]
 }
 
-/// Calls with those that their answers give reason to.
+/// Each call that returns a list, with the call that returns the details of an element.
 const LISTS: [(&str, &str); 3] = [
     ("Lease/LeaseLeases", "Lease/LeaseTimeToLive"),
     ("Auth/UserList", "Auth/UserGet"),
     ("Auth/RoleList", "Auth/RoleGet"),
 ];
 
-/// The requests that an answer gives reason to: of each lease its keys, of each user and role its rights.
-pub(super) fn further(call: &str, answer: &Value) -> Vec<(&'static str, Value)> {
-    let each = |list: &str| answer[list].as_array().cloned().unwrap_or_default();
-    let lease = |one: Value| {
-        let request = json!({"ID": one["ID"], "keys": true});
+/// The detail queries for a list response: the keys of each lease, and the roles or permissions of each user or role.
+pub(super) fn further(call: &str, response: &Value) -> Vec<(&'static str, Value)> {
+    let each = |list: &str| response[list].as_array().cloned().unwrap_or_default();
+    let lease = |lease: Value| {
+        let request = json!({"ID": lease["ID"], "keys": true});
         ("Lease/LeaseTimeToLive", request)
     };
     match call {
@@ -69,53 +67,52 @@ pub(super) fn further(call: &str, answer: &Value) -> Vec<(&'static str, Value)> 
     }
 }
 
-/// The requests of one call that show the state which these lines leave.
-pub(super) fn questions_of(call: &str, lines: &[Line]) -> Vec<Line> {
-    let made = |by: &'static str| {
+/// The queries of one call that read the state created by these lines.
+pub(super) fn queries_of(call: &str, lines: &[Line]) -> Vec<Line> {
+    let requests_to = |by: &'static str| {
         lines
             .iter()
             .filter(move |line| line.call == by)
             .map(|line| &line.request)
     };
     let names = |by| {
-        made(by)
+        requests_to(by)
             .map(|request| request["name"].clone())
             .collect::<Value>()
     };
-    let leases: Vec<_> = made("Lease/LeaseGrant").collect();
+    let leases: Vec<_> = requests_to("Lease/LeaseGrant").collect();
     let lists =
         json!({"leases": leases, "users": names("Auth/UserAdd"), "roles": names("Auth/RoleAdd")});
     let further = LISTS.iter().flat_map(|(list, _)| further(list, &lists));
-    let all = questions().into_iter().chain(further);
+    let all = queries().into_iter().chain(further);
     all.filter(|(of, _)| *of == call)
         .map(|(call, request)| Line::new(call, request))
         .collect()
 }
 
-/// The answer without what is another each time: its header, what is left of a lease's time, and the order of lists
-/// that have none.
-pub(super) fn lasting(call: &str, mut answer: Value) -> Value {
-    if let Some(fields) = answer.as_object_mut() {
+/// Removes the volatile parts of a response: its header, a lease's remaining TTL, and the order of unordered lists.
+pub(super) fn without_volatile_fields(call: &str, mut response: Value) -> Value {
+    if let Some(fields) = response.as_object_mut() {
         fields.remove("header");
         if call == "Lease/LeaseTimeToLive" {
             fields.remove("TTL");
         }
     }
     if call != "KV/Range" {
-        sort(&mut answer);
+        sort(&mut response);
     }
-    answer
+    response
 }
 
-/// Leaves out what releases answer differently by design: only since 3.6 is a hash's revision named, and the role root
-/// shown with the permission that it has anyway.
-pub(super) fn across_releases(line: &Line, answer: &mut Value) {
+/// Removes intended differences between releases. Only since 3.6 does HashKV return its revision, and does RoleGet list the
+/// root role's implicit permission.
+pub(super) fn across_releases(line: &Line, response: &mut Value) {
     let field = match line.call.as_str() {
         "Maintenance/HashKV" => "hashRevision",
         "Auth/RoleGet" if line.request["role"] == "root" => "perm",
         _ => return,
     };
-    answer[field] = Value::Null;
+    response[field] = Value::Null;
 }
 
 fn sort(value: &mut Value) {
@@ -136,13 +133,13 @@ pub(super) fn differences(one: &State, other: &State, keys_are_stable: bool) -> 
     let is_current = |state: &State| !state.contains(&("KV/Range", REFUSED.into()));
     let mut found: Vec<Difference> = Vec::new();
     let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
-    for (call, answer) in one
+    for (call, response) in one
         .iter()
         .filter(|(call, _)| keys_are_stable || !depends_on_keys(call))
     {
         let number = seen.entry(call).or_default();
         let same = other.iter().filter(|(of, _)| of == call);
-        let beside = same.map(|(_, answer)| answer).nth(*number);
+        let beside = same.map(|(_, response)| response).nth(*number);
         *number += 1;
         let list = LISTS.iter().find(|(_, of)| of == call);
         let differs = |call: &str| found.iter().any(|known| known.call == call);
@@ -151,12 +148,12 @@ pub(super) fn differences(one: &State, other: &State, keys_are_stable: bool) -> 
         }
         let nothing = Value::Null;
         let beside = beside.unwrap_or(&nothing);
-        // Whoever logged in before the password was changed is answered by one member alone.
-        if [answer, beside].contains(&&Value::from(REFUSED)) {
+        // One member may accept a token from before a password change while another rejects it.
+        if [response, beside].contains(&&Value::from(REFUSED)) {
             continue;
         }
         // Hashes of different revisions are not comparable, so the revisions are the difference.
-        let revisions = (&answer["hashRevision"], &beside["hashRevision"]);
+        let revisions = (&response["hashRevision"], &beside["hashRevision"]);
         let first = match revisions {
             (ours, theirs) if ours == theirs => None,
             (Value::Null, _) | (_, Value::Null) => Some("hashRevision"),
@@ -164,7 +161,7 @@ pub(super) fn differences(one: &State, other: &State, keys_are_stable: bool) -> 
             _ => continue,
         };
         let first = first.map(|field| (field.to_owned(), revisions.0.clone(), revisions.1.clone()));
-        if let Some((field, one, other)) = first.or_else(|| difference(answer, beside)) {
+        if let Some((field, one, other)) = first.or_else(|| difference(response, beside)) {
             found.push(Difference {
                 call,
                 field,
@@ -206,16 +203,16 @@ mod tests {
     fn releases_may_show_the_role_root_differently_and_no_other() {
         for (role, differs) in [("root", false), ("reader", true)] {
             let line = Line::new("Auth/RoleGet", json!({"role": role}));
-            let mut answers = [json!({}), json!({"perm": [{"permType": "READWRITE"}]})];
-            answers
+            let mut responses = [json!({}), json!({"perm": [{"permType": "READWRITE"}]})];
+            responses
                 .iter_mut()
-                .for_each(|answer| across_releases(&line, answer));
-            assert_eq!(difference(&answers[0], &answers[1]).is_some(), differs);
+                .for_each(|response| across_releases(&line, response));
+            assert_eq!(difference(&responses[0], &responses[1]).is_some(), differs);
         }
     }
 
     #[test]
-    fn the_first_field_that_differs_is_named_without_places() {
+    fn the_first_differing_field_is_named_without_indexes() {
         let one = json!({"kvs": [{"key": "a"}, {"key": "b", "lease": "1"}], "count": 2});
         let mut other = one.clone();
         assert_eq!(difference(&one, &other), None);
@@ -238,12 +235,12 @@ mod tests {
                 "Lease/LeaseLeases",
                 json!({"leases": list.collect::<Vec<_>>()}),
             )];
-            let each = each.map(|answer| ("Lease/LeaseTimeToLive", answer));
+            let each = each.map(|response| ("Lease/LeaseTimeToLive", response));
             let roles = [("Auth/RoleList", json!({"roles": ["root"]}))];
             list.into_iter().chain(each).chain(roles).collect()
         };
         let found = differences(&state(&["1", "2"]), &state(&["2"]), true);
-        let calls: Vec<_> = found.iter().map(|one| one.call).collect();
+        let calls: Vec<_> = found.iter().map(|difference| difference.call).collect();
         assert_eq!(calls, ["Lease/LeaseLeases"]);
         assert_eq!(differences(&state(&["1"]), &state(&["1"]), true), []);
         assert_eq!(differences(&state(&["1", "2"]), &state(&["2"]), false), []);
@@ -271,10 +268,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_another_each_time_does_not_count() {
-        let answer =
+    fn volatile_fields_are_ignored() {
+        let response =
             json!({"header": {"revision": 3}, "TTL": 5, "grantedTTL": 9, "keys": ["b", "a"]});
-        let lasting = lasting("Lease/LeaseTimeToLive", answer);
-        assert_eq!(lasting, json!({"grantedTTL": 9, "keys": ["a", "b"]}));
+        let stable = without_volatile_fields("Lease/LeaseTimeToLive", response);
+        assert_eq!(stable, json!({"grantedTTL": 9, "keys": ["a", "b"]}));
     }
 }

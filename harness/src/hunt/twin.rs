@@ -1,7 +1,7 @@
-//! Plays a sequence a second time in a way that must not change its answers, and compares them.
+//! Runs a variant of a sequence (its twin) that must get the same responses, and compares the two.
 //!
-//! This needs no model, so it also covers what the checker does not judge: which requests are refused, and the answers
-//! about users, roles and leases.
+//! This needs no model, so it also covers what the checker does not: which requests are rejected, and responses about
+//! users, roles and leases.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +11,23 @@ use serde_json::{Value, json};
 use super::sequence::{Fault, Line, Sequence, Setup, Twin};
 use super::state;
 
-/// What a request was answered with.
+/// The response to a request, or the error message if it was rejected.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum TwinResponse {
     Accepted(Value),
-    Refused(String),
+    Rejected(String),
 }
 
-/// Definite answers, by the number of their line.
-pub(crate) type Answers = BTreeMap<usize, Answer>;
+/// Responses that do not depend on timing, by line index.
+pub(crate) type Responses = BTreeMap<usize, TwinResponse>;
 
-/// The kind of a finding that two stores answer differently.
+/// The finding kind for two stores whose responses differ.
 pub(crate) const STORES_DIFFER: &str = FindingKind::OtherStore.name();
 
-/// Restarts of a twin at most: each takes as long as a hundred requests.
+/// The maximum number of restarts in a twin. Each takes as long as a hundred requests.
 const RESTARTS_MAX: usize = 6;
 
-/// Whether the answers to a request, and to those after it, depend on nothing but the requests before: not on time, or
-/// on a number that the store draws.
+/// Whether the responses to this and later requests depend only on earlier requests, and not on time or on random IDs.
 pub(crate) fn is_repeatable(line: &Line) -> bool {
     let number = |field: &str| line.request[field].as_str()?.parse::<i64>().ok();
     match line.call.as_str() {
@@ -44,15 +43,19 @@ pub(crate) fn is_repeatable(line: &Line) -> bool {
 }
 
 impl Twin {
-    /// The sequence that is played second, and for each of its lines the number of the original.
-    pub(super) fn of(&self, first: &Sequence, answers: &Answers) -> (Sequence, Vec<Option<usize>>) {
+    /// Builds the twin sequence, with the index of the original line for each of its lines.
+    pub(super) fn of(
+        &self,
+        first: &Sequence,
+        responses: &Responses,
+    ) -> (Sequence, Vec<Option<usize>>) {
         let mut lines = Vec::new();
         let every = first.lines.len().div_ceil(RESTARTS_MAX);
         for (number, line) in first.lines.iter().enumerate() {
-            let is_refused = matches!(answers.get(&number), Some(Answer::Refused(_)));
+            let is_rejected = matches!(responses.get(&number), Some(TwinResponse::Rejected(_)));
             let left = first.lines.len() - 1 - number;
             match self {
-                Self::WithoutRefused if is_refused => continue,
+                Self::WithoutRefused if is_rejected => continue,
                 Self::Restarted if number > 0 && left.is_multiple_of(every) => {
                     lines.push((Line::of_fault(Fault::Restart, 1), None));
                 }
@@ -70,7 +73,7 @@ impl Twin {
         (Sequence { setup, lines }, numbers)
     }
 
-    /// How many transactions are put around a request.
+    /// The number of transactions that a request is wrapped in.
     fn depth(&self, line: &Line) -> usize {
         match self {
             _ if line.operation().is_none() => 0,
@@ -80,47 +83,47 @@ impl Twin {
         }
     }
 
-    /// What is different the second time, in words that follow a verb.
+    /// Describes how the twin differs, as a phrase that can follow a verb.
     pub(super) fn describe(&self) -> String {
         match self {
             Self::InTxn => "when requests are sent in a transaction".into(),
             Self::InNestedTxn => "when requests are sent in a nested transaction".into(),
             Self::Restarted => "when the member is restarted between requests".into(),
-            Self::WithoutRefused => "when the refused requests are left out".into(),
+            Self::WithoutRefused => "when the rejected requests are left out".into(),
             Self::EmptyFields => "when empty fields are sent with length 0".into(),
             Self::Store(store) => format!("on {store}"),
         }
     }
 
-    /// The first request that is answered differently. Nothing is compared after one whose outcome is unknown.
+    /// The first request whose responses differ. Nothing is compared after a request whose outcome is unknown.
     pub(super) fn difference(
         &self,
         lines: &[Line],
-        first: &Answers,
-        second: &Answers,
+        first: &Responses,
+        second: &Responses,
     ) -> Option<(usize, (Guarantee, Finding))> {
         let repeatable = lines.iter().take_while(|line| is_repeatable(line));
         for (number, line) in repeatable.enumerate() {
             let one = first.get(&number)?;
-            if *self == Self::WithoutRefused && matches!(one, Answer::Refused(_)) {
+            if *self == Self::WithoutRefused && matches!(one, TwinResponse::Rejected(_)) {
                 continue;
             }
             let (field, one, other) = match (one, second.get(&number)?) {
-                // Which of several reasons is named is not specified.
-                (Answer::Refused(_), Answer::Refused(_)) => continue,
-                (Answer::Refused(why), _) => (
+                // etcd does not specify which of several applicable errors it returns.
+                (TwinResponse::Rejected(_), TwinResponse::Rejected(_)) => continue,
+                (TwinResponse::Rejected(why), _) => (
                     format!("not {}", reason(why)),
                     json!(why),
                     json!("accepted"),
                 ),
-                (_, Answer::Refused(why)) => (reason(why), json!("accepted"), json!(why)),
-                // Nor is the order of keys that sort alike.
+                (_, TwinResponse::Rejected(why)) => (reason(why), json!("accepted"), json!(why)),
+                // Nor does it specify the order of keys that compare equal in a sort.
                 _ if matches!(self, Self::Store(_))
                     && line.request.to_string().contains("sortTarget") =>
                 {
                     continue;
                 }
-                (Answer::Accepted(one), Answer::Accepted(other)) => {
+                (TwinResponse::Accepted(one), TwinResponse::Accepted(other)) => {
                     let other = comparable(&line.call, other, self.depth(line));
                     match state::difference(&comparable(&line.call, one, 0), &other) {
                         Some(difference) => difference,
@@ -150,14 +153,14 @@ impl Twin {
         let (call, when) = (&line.call, self.describe());
         let explanation = vec![
             format!("{call} {:.300}", line.request.to_string()),
-            format!("as it is: {:.300}", one.to_string()),
+            format!("originally: {:.300}", one.to_string()),
             format!("{when}: {:.300}", other.to_string()),
         ];
-        let title = format!("{call} is answered differently {when}: {field}");
+        let title = format!("the response to {call} differs {when}: {field}");
         let mut finding = Finding::new(title, explanation);
         finding.kind = Some(Kind {
             request: call.clone(),
-            // Whichever field of the answer differs, the cause is in how the request was decoded.
+            // Whichever response field differs, the cause is in how the request was decoded.
             field: if *self == Self::EmptyFields {
                 String::new()
             } else {
@@ -173,22 +176,22 @@ fn reason(refusal: &str) -> String {
     refusal.trim_start_matches("etcdserver: ").to_owned()
 }
 
-/// What two clusters have to agree on of an answer that is within so many transactions.
-fn comparable(call: &str, answer: &Value, depth: usize) -> Value {
-    // Tokens and the ids of members are the cluster's own.
+/// The part of a response that must be equal on both clusters, unwrapped from `depth` transactions.
+fn comparable(call: &str, response: &Value, depth: usize) -> Value {
+    // Tokens and member IDs differ between clusters.
     if call == "Auth/Authenticate" || call.starts_with("Maintenance/") {
         return Value::Null;
     }
-    let inner = (0..depth).try_fold(answer, |txn, _| {
+    let inner = (0..depth).try_fold(response, |txn, _| {
         txn["responses"][0].as_object()?.values().next()
     });
     let mut inner = inner.cloned().unwrap_or_default();
     remove_headers(&mut inner);
     if call.starts_with("KV/") {
-        inner["revision"] = answer["header"]["revision"].clone();
+        inner["revision"] = response["header"]["revision"].clone();
         return inner;
     }
-    state::lasting(call, inner)
+    state::without_volatile_fields(call, inner)
 }
 
 fn remove_headers(value: &mut Value) {
@@ -210,7 +213,7 @@ mod tests {
         Line::new("KV/DeleteRange", json!({"key": "YQ=="}))
     }
 
-    fn field(twin: &Twin, lines: &[Line], first: Answers, second: Answers) -> Option<String> {
+    fn field(twin: &Twin, lines: &[Line], first: Responses, second: Responses) -> Option<String> {
         Some(twin.difference(lines, &first, &second)?.1.1.kind?.field)
     }
 
@@ -220,8 +223,8 @@ mod tests {
         let differs = |revision: &str, deleted: &str| {
             let inner = json!({"responseDeleteRange": {"header": {}, "deleted": deleted}});
             let within = json!({"header": {"revision": revision}, "responses": [inner]});
-            let [first, second] =
-                [alone.clone(), within].map(|one| [(0, Answer::Accepted(one))].into());
+            let [first, second] = [alone.clone(), within]
+                .map(|response| [(0, TwinResponse::Accepted(response))].into());
             field(&Twin::InTxn, &[delete()], first, second)
         };
         assert_eq!(differs("3", "1"), None);
@@ -232,11 +235,11 @@ mod tests {
     #[test]
     fn nothing_is_compared_after_an_unknown_outcome_or_a_lease_that_may_expire() {
         let (yes, no) = (
-            || Answer::Accepted(json!({})),
-            || Answer::Refused("no".into()),
+            || TwinResponse::Accepted(json!({})),
+            || TwinResponse::Rejected("no".into()),
         );
-        let first = || Answers::from([(0, yes()), (1, yes())]);
-        let second = || Answers::from([(0, yes()), (1, no())]);
+        let first = || Responses::from([(0, yes()), (1, yes())]);
+        let second = || Responses::from([(0, yes()), (1, no())]);
         let grant = |ttl| {
             [
                 Line::new("Lease/LeaseGrant", json!({"ID": "1", "TTL": ttl})),

@@ -19,7 +19,7 @@ use reports::browse::{self, Entry, Going, Hunt, Search, Side};
 use reports::suite::{Outcome, Suite};
 use scenarios::plan::Plan;
 
-use crate::hunt::find::Find;
+use crate::hunt::find::HuntFinding;
 use crate::hunt::progress::{self, Progress};
 use crate::run_dir;
 
@@ -117,13 +117,13 @@ impl RunIndex {
             .filter_map(|entry| {
                 let dir = join_path(&finds, entry.file_name().to_str()?);
                 let find = self.read(&join_path(&dir, "find.json"))?;
-                let find: Find = serde_json::from_slice(&find).ok()?;
+                let find: HuntFinding = serde_json::from_slice(&find).ok()?;
                 let run = join_path(&dir, "run");
                 let has_run = self.open(&join_path(&run, "report.html")).is_some();
                 Some((find, has_run.then_some(run)))
             })
             .collect();
-        finds.sort_by_key(|(find, _)| find.place());
+        finds.sort_by_key(|(find, _)| find.sort_key());
         let finds = finds.into_iter().map(|(find, run)| browse::Find {
             title: truncate_text(&find.title),
             known: find.known.as_deref().map(truncate_text),
@@ -134,7 +134,7 @@ impl RunIndex {
         Some(Hunt {
             dir: name.to_owned(),
             stores: truncate_text(&progress.stores().join(", ")),
-            done: progress.sum_up(),
+            done: progress.summary(),
             finished: progress.is_finished(),
             finds: finds.collect(),
         })

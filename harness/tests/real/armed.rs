@@ -90,7 +90,7 @@ fn a_bug_that_cannot_be_planted_is_refused_and_one_that_is_there_is_reported() {
     ];
     let present = gauntlet.call(&args);
     let printed = String::from_utf8_lossy(&present.stderr).into_owned();
-    assert!(printed.contains("has #14685 as it is"), "{printed}");
+    assert!(printed.contains("already has #14685"), "{printed}");
 }
 
 const NEVER_HIT: &str = r#"

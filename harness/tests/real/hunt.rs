@@ -187,7 +187,7 @@ fn two_stores_that_answer_differently_are_a_find() {
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let verdict = text(&gauntlet.out.path().join("hunt/replays/latest/verdict.json"));
     assert!(
-        verdict.contains("KV/Txn is answered differently on embedded"),
+        verdict.contains("the response to KV/Txn differs on embedded"),
         "{verdict}"
     );
 }

@@ -77,6 +77,9 @@ fn how_a_command_ended_and_what_the_store_did_are_two_things() {
 
     let (code, printed) = test(&["true"]);
     assert_eq!(code, Some(4), "{printed}");
-    assert!(printed.contains("asked this cluster nothing"), "{printed}");
+    assert!(
+        printed.contains("sent no requests to this cluster"),
+        "{printed}"
+    );
     assert_eq!(test(&["/no/such/command"]).0, Some(64));
 }

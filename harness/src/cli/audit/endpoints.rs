@@ -11,23 +11,23 @@ use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConf
 use crate::cli::usage;
 use crate::install::parse_version;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Certificates for clients, as etcdctl takes them.
+/// Client TLS flags, named as in etcdctl.
 #[derive(Debug, clap::Args)]
 pub(super) struct Tls {
-    /// The authority that signed the members' certificates, if this machine does not trust it.
+    /// CA certificate for verifying the members, if the system does not trust their CA.
     #[arg(long, value_name = "FILE", requires = "endpoints")]
     cacert: Option<PathBuf>,
-    /// A client's certificate.
+    /// Client certificate.
     #[arg(long, value_name = "FILE", requires = "key")]
     cert: Option<PathBuf>,
-    /// Its key.
+    /// Private key of the client certificate.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
 }
 
-/// Asks each member for its version; each version is named once.
+/// Queries each member's version, and returns the distinct versions in order.
 pub(super) fn versions(urls: &[String], tls: &Tls) -> anyhow::Result<Vec<Version>> {
     let agent = tls.agent()?;
     let mut versions = Vec::new();
@@ -43,19 +43,19 @@ pub(super) fn versions(urls: &[String], tls: &Tls) -> anyhow::Result<Vec<Version
 
 fn version(agent: &Agent, url: &str) -> anyhow::Result<Version> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct VersionResponse {
         etcdserver: String,
     }
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(usage(format!(
-            "--endpoints {url}: a member is named by its client URL, for example http://127.0.0.1:2379"
+            "--endpoints {url}: expected a member's client URL, for example http://127.0.0.1:2379"
         )));
     }
     let address = format!("{}/version", url.trim_end_matches('/'));
     let ask = || {
-        let answer = agent.get(&address).call()?.body_mut().read_to_string()?;
-        let answer: Answer = serde_json::from_str(&answer)?;
-        parse_version(&answer.etcdserver).map_err(anyhow::Error::msg)
+        let response = agent.get(&address).call()?.body_mut().read_to_string()?;
+        let response: VersionResponse = serde_json::from_str(&response)?;
+        parse_version(&response.etcdserver).map_err(anyhow::Error::msg)
     };
     ask().map_err(|error| {
         usage(format!(
@@ -76,7 +76,7 @@ impl Tls {
             let client = ClientCert::new_with_certs(&certificates(cert)?, private);
             tls = tls.client_cert(Some(client));
         }
-        let config = Agent::config_builder().timeout_global(Some(ANSWER_WITHIN));
+        let config = Agent::config_builder().timeout_global(Some(RESPONSE_TIMEOUT));
         Ok(config.tls_config(tls.build()).build().new_agent())
     }
 }
@@ -88,15 +88,15 @@ fn certificates(file: &Path) -> anyhow::Result<Vec<Certificate<'static>>> {
         _ => None,
     });
     let (certificates, file) = (Vec::from_iter(items), file.display());
-    match certificates.is_empty() {
-        true => Err(usage(format!("{file} has no certificate in PEM form"))),
-        false => Ok(certificates),
+    if certificates.is_empty() {
+        Err(usage(format!("{file} has no certificate in PEM form")))
+    } else {
+        Ok(certificates)
     }
 }
 
 fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
-    let read = std::fs::read(file);
-    read.map_err(|error| usage(format!("cannot read {}: {error}", file.display())))
+    std::fs::read(file).map_err(|error| usage(format!("cannot read {}: {error}", file.display())))
 }
 
 #[cfg(test)]
@@ -106,18 +106,18 @@ mod tests {
 
     use super::*;
 
-    /// A server that gives each of its callers one answer.
-    fn answering(answers: &'static [&'static str]) -> String {
+    /// Starts a server that responds to each connection with the next of these bodies. Returns its URL.
+    fn serve(bodies: &'static [&'static str]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
-            for answer in answers {
+            for body in bodies {
                 let mut stream = listener.accept().unwrap().0;
                 let asked = stream.read(&mut [0; 1024]).unwrap();
                 assert!(asked > 0);
-                let length = answer.len();
+                let length = body.len();
                 let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {length}\r\n\r\n");
-                stream.write_all((head + answer).as_bytes()).unwrap();
+                stream.write_all((head + body).as_bytes()).unwrap();
             }
         });
         url
@@ -130,11 +130,11 @@ mod tests {
             cert: None,
             key: None,
         };
-        let new = answering(&[r#"{"etcdserver":"3.6.4","etcdcluster":"3.5.0"}"#]);
-        let old = answering(&[r#"{"etcdserver":"3.5.12"}"#]);
+        let new = serve(&[r#"{"etcdserver":"3.6.4","etcdcluster":"3.5.0"}"#]);
+        let old = serve(&[r#"{"etcdserver":"3.5.12"}"#]);
         let found = versions(&[new, old], &tls).unwrap();
         assert_eq!(found, [Version::new(3, 5, 12), Version::new(3, 6, 4)]);
-        for url in ["127.0.0.1:2379".to_owned(), answering(&["hello"])] {
+        for url in ["127.0.0.1:2379".to_owned(), serve(&["hello"])] {
             let error = versions(&[url], &tls).unwrap_err().to_string();
             assert!(error.contains("client URL"), "{error}");
         }

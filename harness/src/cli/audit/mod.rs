@@ -1,4 +1,4 @@
-//! `gauntlet audit`: the known bugs of a release, and what fixes them.
+//! `gauntlet audit`: lists the known bugs of a release, and the upgrades that fix them.
 
 mod endpoints;
 mod proof;
@@ -25,49 +25,47 @@ Examples:
   gauntlet audit /usr/bin/etcd --prove
   gauntlet audit --endpoints https://127.0.0.1:2379 --cacert ca.crt --cert client.crt --key client.key
 
-Nothing is installed or run but with --prove, which runs the scenarios of these bugs on that
-release here, for two minutes at most. A cluster is asked for its version (GET /version) and for
-nothing else.
+Nothing is installed or run unless you pass --prove, which runs the bugs' scenarios against that
+release locally, for at most two minutes. The only request to a running cluster is GET /version.
 
-Exit code 0: no known bug affects the release. 1: some do. 2: the record does not reach back to
-it.";
+Exit codes: 0 no known bug affects the release, 1 at least one does, 2 the release is older than
+the known-bug list.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// A version of etcd, or the path of a binary.
+    /// An etcd version, or the path of an etcd binary.
     #[arg(required_unless_present = "endpoints", conflicts_with = "endpoints")]
     store: Option<String>,
-    /// Members of a running cluster, by their client URLs.
+    /// Client URLs of a running cluster's members.
     #[arg(long, value_name = "URLS", value_delimiter = ',')]
     endpoints: Vec<String>,
     #[command(flatten)]
     tls: endpoints::Tls,
-    /// Show the bugs by running the release here.
+    /// Reproduce the bugs by running the release locally.
     #[arg(long)]
     prove: bool,
-    /// Directory that run directories go to.
+    /// Parent directory for run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
-    /// Print one JSON object per release on standard output, and nothing else there.
+    /// Print only JSON on standard output, one object per release.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     known: KnownBugs,
 }
 
-/// What the record says of a release.
+/// The known bugs of one release, with upgrade advice.
 #[derive(Debug, Serialize)]
 struct Audit {
     version: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    /// The bugs that affect it, the worst first.
+    /// The bugs that affect the release, most severe first.
     bugs: Vec<Row>,
-    /// The upgrade that fixes most within the branch, then the one that fixes most of all.
+    /// The best upgrade within the release's branch, then the best upgrade overall.
     upgrades: Vec<Upgrade>,
 }
 
-/// A bug that affects the release.
 #[derive(Debug, Serialize)]
 struct Row {
     #[serde(skip)]
@@ -75,14 +73,13 @@ struct Row {
     id: &'static str,
     title: &'static str,
     costs: &'static str,
-    /// How to live with it until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     workaround: Option<&'static str>,
     severity: &'static str,
-    /// The first later release without it; none while it is open.
+    /// The first later release with the fix; `None` while the bug is open.
     #[serde(rename = "mended_in")]
     fixed_in: Option<String>,
-    /// The release's branch, if that has no fix.
+    /// The release's branch, if the bug is not fixed in that branch.
     open_in: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     proof: Option<Proof>,
@@ -99,9 +96,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             let (subject, out) = (resolve(&spec, &[])?, args.out.join("audit"));
             prove(&subject, &mut audit.bugs, &out, args.json)?;
         }
-        match args.json {
-            true => outln!("{}", serde_json::to_string(&audit)?),
-            false => out(format_args!("{}", text(&audit))),
+        if args.json {
+            outln!("{}", serde_json::to_string(&audit)?);
+        } else {
+            out(format_args!("{}", text(&audit)));
         }
         exit = exit.merge(audit.exit(&version));
     }
@@ -109,10 +107,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::new(exit, releases).and(listed).json(args.json))
 }
 
-/// The releases that are meant, each with the store that runs it.
+/// The versions to audit, each with the `--store` value that runs it.
 fn versions(args: &Args) -> anyhow::Result<Vec<(Version, String)>> {
     let Some(spec) = &args.store else {
-        let with_spec = |one: Version| (one.clone(), format!("etcd@{one}"));
+        let with_spec = |version: Version| (version.clone(), format!("etcd@{version}"));
         let asked = endpoints::versions(&args.endpoints, &args.tls)?;
         return Ok(asked.into_iter().map(with_spec).collect());
     };
@@ -135,17 +133,19 @@ impl Audit {
         let row = |(bug, range)| Row::new(bug, range, &release);
         Self {
             version: version.to_string(),
-            note: beyond(version, &release),
+            note: coverage_note(version, &release),
             upgrades: upgrades(&release, &bugs),
             bugs: bugs.into_iter().map(row).collect(),
         }
     }
 
     fn exit(&self, version: &Version) -> Exit {
-        match self.bugs.is_empty() {
-            false => Exit::Violated,
-            true if *version < FIRST => Exit::Inconclusive,
-            true => Exit::Holds,
+        if !self.bugs.is_empty() {
+            Exit::Violated
+        } else if *version < FIRST {
+            Exit::Inconclusive
+        } else {
+            Exit::Holds
         }
     }
 }
@@ -168,46 +168,45 @@ impl Row {
     }
 }
 
-/// What the record does not know of this version.
-fn beyond(version: &Version, release: &Version) -> Option<String> {
+/// A warning if the known-bug list does not fully cover this version.
+fn coverage_note(version: &Version, release: &Version) -> Option<String> {
     if *release < FIRST {
         return Some(format!(
-            "The record of bugs begins with etcd {FIRST}: what {version} has, it does not say."
+            "The known-bug list begins with etcd {FIRST}, so it does not cover {version}."
         ));
     }
     let mut branches = NEWEST.iter();
-    let newest = branches.find(|one| (one.major, one.minor) == (release.major, release.minor));
+    let newest =
+        branches.find(|newest| (newest.major, newest.minor) == (release.major, release.minor));
     let known = match newest {
         Some(newest) if release <= newest && version.pre == Prerelease::EMPTY => return None,
         Some(newest) if release <= newest => {
             return Some(format!(
-                "{version} is judged as {release}, which it leads to; it may lack some of its fixes."
+                "{version} is judged as {release}; as a pre-release, it may lack some of that release's fixes."
             ));
         }
         Some(newest) => newest,
         None => &NEWEST[NEWEST.len() - 1],
     };
     Some(format!(
-        "{version} is newer than the record of bugs, which ends with etcd {known}: some of these may be fixed by now, and what is new in it is not known."
+        "{version} is newer than the known-bug list, which ends with etcd {known}: some of these bugs may be fixed, and newer bugs are not listed."
     ))
 }
 
-/// A release to go to.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Upgrade {
     to: String,
-    /// Releases to pass on the way: etcd is upgraded by one minor version at a time.
+    /// Intermediate releases: etcd is upgraded one minor version at a time.
     by_way_of: Vec<String>,
-    /// The number of bugs that it fixes.
     #[serde(rename = "mends")]
     fixes: usize,
-    /// Those that it has, too.
+    /// Bugs of the current release that the target also has.
     leaves: Vec<String>,
-    /// Those that it has instead.
+    /// Bugs that the target has and the current release does not.
     brings: Vec<String>,
 }
 
-/// The newest release of the branch, and the one that fixes most of all, if that is another.
+/// The newest release of the same branch, and the release that fixes the most bugs if that is a different one.
 fn upgrades(from: &Version, has: &[(&'static Bug, &'static Range)]) -> Vec<Upgrade> {
     if has.is_empty() {
         return Vec::new();
@@ -216,27 +215,24 @@ fn upgrades(from: &Version, has: &[(&'static Bug, &'static Range)]) -> Vec<Upgra
     let same = |to: &&&Version| (to.major, to.minor) == (from.major, from.minor);
     let within = later.iter().find(same).map(|to| upgrade(from, to, has));
     let all = later.iter().map(|to| upgrade(from, to, has));
-    // Of equals the first, which is the nearest.
-    let best = all.reduce(|best, one| match rank(&one) > rank(&best) {
-        true => one,
-        false => best,
-    });
+    // On a tie, keep the first, which is the nearest release.
+    let best = all.min_by_key(|upgrade| Reverse(rank(upgrade)));
     let best = best.filter(|best| best.fixes > 0 && within.as_ref() != Some(best));
     let within = within.filter(|within| within.fixes > 0);
     within.into_iter().chain(best).collect()
 }
 
-fn rank(one: &Upgrade) -> (usize, Reverse<usize>) {
-    (one.fixes, Reverse(one.brings.len()))
+fn rank(upgrade: &Upgrade) -> (usize, Reverse<usize>) {
+    (upgrade.fixes, Reverse(upgrade.brings.len()))
 }
 
 fn upgrade(from: &Version, to: &Version, has: &[(&'static Bug, &'static Range)]) -> Upgrade {
-    let had = |bug: &&Bug| has.iter().any(|(one, _)| one.id == bug.id);
+    let had = |bug: &&Bug| has.iter().any(|(other, _)| other.id == bug.id);
     let there = bugs::of_release(to).into_iter().map(|(bug, _)| bug);
     let (leaves, brings): (Vec<&Bug>, Vec<&Bug>) = there.partition(had);
-    // Of what was only reported nobody knows which release has its cause.
+    // A bug that is only known from a report has no known first release.
     let brings = brings.iter().filter(|bug| bug.source != Source::Report);
-    let between = NEWEST.iter().filter(|one| *one > from && *one < to);
+    let between = NEWEST.iter().filter(|v| *v > from && *v < to);
     Upgrade {
         to: to.to_string(),
         by_way_of: between.map(ToString::to_string).collect(),
@@ -246,10 +242,8 @@ fn upgrade(from: &Version, to: &Version, has: &[(&'static Bug, &'static Range)])
     }
 }
 
-/// Columns that text keeps to.
 const WIDTH: usize = 80;
 
-/// An audit in words.
 fn text(audit: &Audit) -> String {
     let mut text = String::new();
     let (count, version) = (audit.bugs.len(), &audit.version);
@@ -261,17 +255,17 @@ fn text(audit: &Audit) -> String {
     if audit.upgrades.is_empty() && (count > 0 || audit.note.is_none()) {
         say(&mut text, 0, &affected);
     }
-    for (place, upgrade) in audit.upgrades.iter().enumerate() {
+    for (index, upgrade) in audit.upgrades.iter().enumerate() {
         let way = match upgrade.by_way_of.as_slice() {
             [] => String::new(),
-            way => format!(", by way of {}", way.join(" and ")),
+            way => format!(", via {}", way.join(" and ")),
         };
         let (to, fixes) = (&upgrade.to, upgrade.fixes);
-        let advice = match place {
+        let advice = match index {
             0 => format!(
                 "Upgrade to {to}{way}: it fixes {fixes} of the {count} known bugs of etcd {version}."
             ),
-            _ => format!("{to} fixes most, {fixes}{way}."),
+            _ => format!("{to} fixes the most, {fixes}{way}."),
         };
         say(&mut text, 0, &advice);
         describe_upgrade(&mut text, upgrade);
@@ -295,7 +289,7 @@ fn text(audit: &Audit) -> String {
     text
 }
 
-/// Its name with the release that fixes it, what is wrong, what it costs, and whether it was shown.
+/// Appends a bug's name, fix release, title, impact, workaround and proof.
 fn describe(text: &mut String, row: &Row) {
     let name = row.bug.name();
     let fix = match (&row.fixed_in, &row.open_in) {
@@ -309,7 +303,7 @@ fn describe(text: &mut String, row: &Row) {
     say(text, 4, row.title);
     say(text, 4, row.costs);
     if let Some(workaround) = row.workaround {
-        say(text, 4, &format!("until then: {workaround}"));
+        say(text, 4, &format!("workaround: {workaround}"));
     }
     if let Some(proof) = &row.proof {
         say(text, 4, &proof.to_string());
@@ -322,7 +316,7 @@ fn say(text: &mut String, indent: usize, what: &str) {
     }
 }
 
-/// What is still open after an upgrade, and what is new then.
+/// Appends the bugs that remain after an upgrade, and the bugs that it introduces.
 fn describe_upgrade(text: &mut String, upgrade: &Upgrade) {
     if !upgrade.leaves.is_empty() {
         let leaves = upgrade.leaves.len();
@@ -332,8 +326,10 @@ fn describe_upgrade(text: &mut String, upgrade: &Upgrade) {
             &format!("Still open there: {leaves} of those below."),
         );
     }
-    let there = upgrade.to.parse();
-    let there = there.map_or_else(|_| Vec::new(), |to| bugs::of_release(&to));
+    let there = upgrade
+        .to
+        .parse()
+        .map_or_else(|_| Vec::new(), |to| bugs::of_release(&to));
     for name in &upgrade.brings {
         let bug = there.iter().find(|(bug, _)| bug.name() == *name);
         let title = bug.map_or("", |(bug, _)| bug.title.as_str());
@@ -380,17 +376,17 @@ mod tests {
     }
 
     #[test]
-    fn gaps_in_the_record_are_reported() {
+    fn versions_outside_the_list_are_reported() {
         let (_, exit, text) = audit("3.3.25");
         assert_eq!(exit, Exit::Inconclusive);
         assert!(
-            text.starts_with("The record of bugs begins with etcd 3.4.0"),
+            text.starts_with("The known-bug list begins with etcd 3.4.0"),
             "{text}"
         );
         for version in ["3.5.99", "3.8.0-alpha.0"] {
             let (_, exit, text) = audit(version);
             assert_eq!(exit, Exit::Violated);
-            assert!(text.contains(" is newer than the record of bugs"), "{text}");
+            assert!(text.contains(" is newer than the known-bug list"), "{text}");
         }
         assert!(audit("3.6.0-rc.1").2.contains("is judged as 3.6.0"));
     }
@@ -403,7 +399,7 @@ mod tests {
     #[test]
     fn the_branch_comes_first_and_new_bugs_of_an_upgrade_are_listed() {
         let found = of("3.5.5");
-        let to: Vec<_> = found.iter().map(|one| one.to.as_str()).collect();
+        let to: Vec<_> = found.iter().map(|upgrade| upgrade.to.as_str()).collect();
         assert_eq!(to, ["3.5.37", "3.7.5"]);
         assert!(found[0].fixes > 20);
         let brings = ["etcd #22376", "flipped-bit-cuts", "corrupt-for-nothing"];
@@ -414,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_the_newest_of_a_branch_may_go_to_another_or_nowhere() {
+    fn the_newest_patch_upgrades_only_to_another_branch() {
         let found = of("3.5.37");
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].to, "3.7.5");

@@ -11,29 +11,27 @@ use scenarios::bugs::Bug;
 use serde::Serialize;
 
 use super::Row;
-use crate::cli::campaign::{Cell, Jobs, Outcome, made, run};
+use crate::cli::campaign::{Cell, Jobs, Outcome, create_output_dir, run};
 use crate::console::errln;
 use crate::judging;
 use crate::subject::Subject;
 
-/// The time for all proofs together.
+/// The time limit for all proofs together.
 const LIMIT: Duration = Duration::from_secs(120);
-/// What a scenario takes, before it was run once.
+/// The assumed duration of a scenario that has not run yet.
 const USUAL: Duration = Duration::from_secs(15);
-/// Runs of a scenario at most.
 const RUNS_MAX: u64 = 3;
 
-/// Whether a bug could be shown here.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub(super) enum Proof {
-    /// A run broke a guarantee as this bug does, and as no other known one.
+    /// A run had a violation that matches this bug and no other known bug.
     Proven {
         scenario: String,
         time_to_verdict_ms: u64,
         dir: PathBuf,
     },
-    /// Its scenario was run so often, and it did not show.
+    /// The bug did not reproduce in `runs` runs of its scenario.
     NotShown {
         scenario: String,
         runs: u64,
@@ -69,15 +67,14 @@ impl fmt::Display for Proof {
     }
 }
 
-/// A scenario that is to show bugs.
 struct Task {
     scenario: Scenario,
     runs: u64,
-    /// What a run of it takes.
+    /// The expected duration of one run.
     takes: Duration,
 }
 
-/// Runs the scenarios of these bugs until they have shown them, several at a time, and notes the outcome.
+/// Runs the bugs' scenarios in parallel until each bug reproduces or a limit is reached, and sets each row's proof.
 pub(super) fn prove(
     subject: &Subject,
     rows: &mut [Row],
@@ -106,7 +103,7 @@ pub(super) fn prove(
         let (count, version) = (tasks.len(), &subject.pin.version);
         errln!("gauntlet: running {count} scenarios on etcd {version}");
     }
-    let (out, began) = (made(out)?, Instant::now());
+    let (out, began) = (create_output_dir(out)?, Instant::now());
     let make = |task: &mut Task| {
         let start = Instant::now();
         if task.runs == RUNS_MAX || began.elapsed() + task.takes >= LIMIT {
@@ -128,7 +125,7 @@ pub(super) fn prove(
             if row.bug.shown_by() != Some(scenario) {
                 continue;
             }
-            let shows = |one: &Known| one.issue == row.bug.name() && !one.ambiguous;
+            let shows = |known: &Known| known.issue == row.bug.name() && !known.ambiguous;
             let proof = task.proof(outcome.as_ref(), known.iter().any(shows));
             is_shown |= proof.as_ref().is_some_and(Proof::is_proven);
             is_open |= proof.is_none();
@@ -147,13 +144,13 @@ pub(super) fn prove(
 }
 
 impl Task {
-    /// What its last run says of a bug, or all of them if there is no further one; nothing where one is to follow.
+    /// The proof after `run`, or after all runs if `run` is `None`. Returns `None` if another run is needed.
     fn proof(&self, run: Option<&Outcome>, shows: bool) -> Option<Proof> {
         let (scenario, runs) = (self.scenario.name.clone(), self.runs);
         let seconds = LIMIT.as_secs();
         Some(match run {
             None if runs == 0 => Proof::NotProvable {
-                why: format!("{seconds} s were over before {scenario} could run"),
+                why: format!("the limit of {seconds} s expired before {scenario} could run"),
             },
             None => Proof::NotShown { scenario, runs },
             Some(run) => match (&run.why, &run.dir) {
@@ -171,10 +168,10 @@ impl Task {
     }
 }
 
-/// The scenario that shows a bug, or why none can be counted on.
+/// The scenario that reliably reproduces a bug, or why there is none.
 fn scenario_of(bug: &'static Bug) -> Result<&'static str, String> {
     bug.shown_by().ok_or_else(|| match bug.sometimes.first() {
-        Some(name) => format!("it shows too rarely in {name}"),
-        None => "no scenario shows it yet".into(),
+        Some(name) => format!("it reproduces too rarely in {name}"),
+        None => "no scenario reproduces it yet".into(),
     })
 }

@@ -1,4 +1,4 @@
-//! `gauntlet bisect`: the first release that behaves otherwise.
+//! `gauntlet bisect`: finds the release that introduced or fixed a failure.
 
 mod search;
 
@@ -12,16 +12,18 @@ use scenarios::bugs::{self, Bug};
 use semver::Version;
 use serde::Serialize;
 
-use super::campaign::{Cell, Outcome, made};
+use super::campaign::{Cell, Outcome, create_output_dir};
 use super::hunt::replay;
-use super::odds::Count;
+use super::odds::HitCount;
 use super::usage;
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, outln};
 use crate::hunt::sequence::Sequence;
 use crate::install::{self, InstallError, Options, Wanted};
 use crate::subject::{self, Subject, SubjectError};
-use search::{FailureDiff, Found, Likely, Look, NO_VERDICT, Search, count, next_end};
+use search::{
+    Classification, FailureDiff, NO_VERDICT, Priority, ReleaseRuns, Search, count, next_end,
+};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -29,35 +31,35 @@ Examples:
   gauntlet bisect auth-txn-read --from 3.6 --to 3.7
   gauntlet bisect hunt/finds/NAME/requests.jsonl --from 3.6.0 --to 3.6
 
-Runs the scenario on both ends. If one of them violates a guarantee that holds on the other, it
-installs releases between them and names the first that behaves like the newer end. One violation
-is enough; a release that passes is run until the chance of a miss is below 1 %, as far as --runs
-allows. A release that cannot be installed is skipped, and named in the result.
+Runs the scenario on the --from and --to releases. If only one of them violates a guarantee, bisect
+installs releases in between and reports the first that behaves like --to. One violation marks a
+release as affected. A release that passes is rerun, up to --runs times, until the chance of a missed
+violation is below 1 %. A release that cannot be installed is skipped and listed in the result.
 
 Releases are ordered by version. Branches get their fixes separately, so bisect each of them.
 
-Exit code 0: a release is named. 4: both ends behave alike, or the scenario cannot be run.";
+Exit codes: 0 a release was found, 4 both ends behave alike or the scenario cannot run.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The scenario by name (see `gauntlet list`), the path of a scenario file, or the requests.jsonl of a hunt's find.
+    /// A scenario name (see `gauntlet list`), a scenario file, or the requests.jsonl of a hunt's finding.
     scenario: String,
-    /// The older end, for example 3.5.0, or 3.5 for the newest of a branch.
+    /// The older release, for example 3.5.0, or 3.5 for the newest patch of that branch.
     #[arg(long, value_name = "VERSION")]
     from: Wanted,
-    /// The newer end.
+    /// The newer release.
     #[arg(long, value_name = "VERSION")]
     to: Wanted,
-    /// Number of runs of each release at most.
+    /// Maximum number of runs per release.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     runs: u64,
-    /// The first run's seed, on every release.
+    /// Seed of the first run on each release.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Directory that run directories go to.
+    /// Parent directory for run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
-    /// Print one JSON object on standard output, and nothing else there.
+    /// Print only JSON on standard output, as one object.
     #[arg(long)]
     json: bool,
 }
@@ -97,18 +99,19 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let newer = args.to.release(&options)?;
     if older >= newer {
         return Err(usage(format!(
-            "--from {older} --to {newer}: --from names the older release"
+            "--from {older} --to {newer}: --from must be the older release"
         )));
     }
-    let answer = bisect(args, &test, &options, [&older, &newer])?;
-    match args.json {
-        true => outln!("{}", serde_json::to_string(&answer)?),
-        false => outln!("{}", answer.text()),
+    let result = bisect(args, &test, &options, [&older, &newer])?;
+    if args.json {
+        outln!("{}", serde_json::to_string(&result)?);
+    } else {
+        outln!("{}", result.text());
     }
-    let releases = &answer.releases;
-    let tested = releases.iter().filter(|look| look.passed_over.is_none());
+    let releases = &result.releases;
+    let tested = releases.iter().filter(|t| t.passed_over.is_none());
     let coverage = Coverage::some_of(tested.count(), releases.len(), "release(s) tried");
-    Ok(Conclusion::new(Exit::of(answer.exit), coverage).json(args.json))
+    Ok(Conclusion::new(Exit::of(result.exit), coverage).json(args.json))
 }
 
 fn bisect(
@@ -116,31 +119,31 @@ fn bisect(
     test: &Test,
     options: &Options,
     ends: [&Version; 2],
-) -> anyhow::Result<Answer> {
-    let out = made(&args.out)?;
-    let run = |look: &mut Look, subject: &Subject| {
-        let seed = args.seed.wrapping_add(look.runs.len() as u64);
+) -> anyhow::Result<BisectResult> {
+    let out = create_output_dir(&args.out)?;
+    let run = |tested: &mut ReleaseRuns, subject: &Subject| {
+        let seed = args.seed.wrapping_add(tested.runs.len() as u64);
         let outcome = test.run(subject, seed, &out)?;
-        errln!("etcd {}: {}", look.version, in_a_line(&outcome));
-        look.add(outcome);
+        errln!("etcd {}: {}", tested.version, summary_line(&outcome));
+        tested.add(outcome);
         anyhow::Ok(())
     };
-    let say = |look: &Look, sign: Option<&FailureDiff>| {
+    let say = |tested: &ReleaseRuns, sign: Option<&FailureDiff>| {
         if !args.json {
-            outln!("{}", row(look, sign));
+            outln!("{}", row(tested, sign));
         }
     };
     let subjects = [store(ends[0])?, store(ends[1])?];
-    let mut looks = ends.map(Look::new);
+    let mut looks = ends.map(ReleaseRuns::new);
     while let Some(end) = next_end(&looks, args.runs) {
         run(&mut looks[end], &subjects[end])?;
     }
     let sign = FailureDiff::between(&looks);
-    for look in &looks {
-        say(look, sign.as_ref());
+    for tested in &looks {
+        say(tested, sign.as_ref());
     }
     let is_known = looks.iter().all(|end| end.passed_over.is_none());
-    let mut answer = Answer {
+    let mut result = BisectResult {
         scenario: match test {
             Test::Scenario(scenario) => scenario.name.clone(),
             Test::Requests(_) => args.scenario.clone(),
@@ -150,59 +153,61 @@ fn bisect(
         exit: Exit::NothingRan.code(),
     };
     let Some(sign) = sign.filter(|_| is_known) else {
-        return Ok(answer);
+        return Ok(result);
     };
 
-    let mut search = search(&answer.scenario, options, ends)?;
+    let mut search = search(&result.scenario, options, ends)?;
     while let Some(at) = search.next() {
-        let mut look = Look::new(search.version(at));
-        match store(&look.version) {
+        let mut tested = ReleaseRuns::new(search.version(at));
+        match store(&tested.version) {
             Ok(subject) => {
-                let seen = count(&answer.releases, &sign);
-                while look.is_open(&sign, seen, args.runs) {
-                    run(&mut look, &subject)?;
+                let seen = count(&result.releases, &sign);
+                while tested.is_open(&sign, seen, args.runs) {
+                    run(&mut tested, &subject)?;
                 }
-                if look.shown(&sign) + look.held(&sign) == 0 {
-                    look.passed_over.get_or_insert(NO_VERDICT.into());
+                if tested.shown(&sign) + tested.held(&sign) == 0 {
+                    tested.passed_over.get_or_insert(NO_VERDICT.into());
                 }
             }
             Err(SubjectError::Install(
                 InstallError::NoSource { .. } | InstallError::NoRelease { .. },
             )) => {
-                look.passed_over = Some("it could not be installed".to_owned());
+                tested.passed_over = Some("it could not be installed".to_owned());
             }
             Err(error) => return Err(error.into()),
         }
-        say(&look, Some(&sign));
-        let found = match &look.passed_over {
-            Some(_) => Found::Nothing,
-            None if (look.shown(&sign) > 0) == sign.fixed => Found::LikeOlder,
-            None => Found::LikeNewer,
+        say(&tested, Some(&sign));
+        let found = match &tested.passed_over {
+            Some(_) => Classification::Nothing,
+            None if (tested.shown(&sign) > 0) == sign.fixed => Classification::LikeOlder,
+            None => Classification::LikeNewer,
         };
         search.learn(at, found);
-        answer.releases.push(look);
+        result.releases.push(tested);
     }
-    let found = Boundary::new(&answer.scenario, &answer.releases, &sign, &search);
-    (answer.found, answer.exit) = (Some(found), Exit::Holds.code());
-    Ok(answer)
+    let found = Boundary::new(&result.scenario, &result.releases, &sign, &search);
+    (result.found, result.exit) = (Some(found), Exit::Holds.code());
+    Ok(result)
 }
 
-/// What is between the ends, and where to look first.
+/// Builds the search over the releases between the two ends, with a priority for each.
 fn search(scenario: &str, options: &Options, ends: [&Version; 2]) -> anyhow::Result<Search> {
     let known = install::releases(options);
     let listing = install::list(options)?;
-    let installed = listing.installed.into_iter().map(|one| one.version);
-    let listed = listing.installable.into_iter().map(|one| one.version);
+    let installed = listing.installed.into_iter().map(|release| release.version);
+    let listed = listing.installable.into_iter().map(|r| r.version);
     let listed = BTreeSet::from_iter(installed.chain(listed));
     let changes = BTreeSet::from_iter(changes(scenario).map(|(release, ..)| release));
-    let next = |version: &Version| known.iter().find(|one| *one > version);
+    let next = |version: &Version| known.iter().find(|later| *later > version);
     let likely = |version: &Version| {
         let change =
-            changes.contains(version) || next(version).is_some_and(|one| changes.contains(one));
-        match change {
-            true => Likely::Change,
-            false if listed.contains(version) => Likely::Listed,
-            false => Likely::Unlisted,
+            changes.contains(version) || next(version).is_some_and(|next| changes.contains(next));
+        if change {
+            Priority::Change
+        } else if listed.contains(version) {
+            Priority::Listed
+        } else {
+            Priority::Unlisted
         }
     };
     Ok(Search::new(ends[0], ends[1], &known, likely))
@@ -213,7 +218,7 @@ fn store(version: &Version) -> Result<Subject, SubjectError> {
     subject::resolve(&spec, &[], &mut |line| errln!("{line}"))
 }
 
-fn in_a_line(run: &Outcome) -> String {
+fn summary_line(run: &Outcome) -> String {
     let (seed, seconds) = (&run.seed, run.time_to_verdict_ms as f64 / 1000.0);
     match &run.why {
         Some(why) => format!("seed {seed}: {why}"),
@@ -221,39 +226,37 @@ fn in_a_line(run: &Outcome) -> String {
     }
 }
 
-/// The result of a search.
 #[derive(Serialize)]
-struct Answer {
+struct BisectResult {
     scenario: String,
-    /// Nothing where both ends behave alike, or one says nothing.
+    /// `None` if both ends behave alike, or one of them reached no verdict.
     found: Option<Boundary>,
-    /// Every release that was looked at, in that order; the older end first, then the newer.
-    releases: Vec<Look>,
+    /// Every release that was tried, in order, starting with the older end and the newer end.
+    releases: Vec<ReleaseRuns>,
     exit: u8,
 }
 
-/// Where releases begin to behave otherwise.
+/// The point in the release history at which the behaviour changes.
 #[derive(Serialize)]
 struct Boundary {
     change: Direction,
-    /// The first that behaves as the newer end, after those that may do so, too.
+    /// Candidates for the first release that behaves like the newer end. All but the last could not be tested.
     first: Vec<Version>,
-    /// The last release that behaves as the older end.
+    /// The last release that behaves like the older end.
     last_before: Version,
-    /// The release next to the change that shows it, and the one that does not.
+    /// The tested releases on either side of the change: with the failure, and without it.
     shown_by: Version,
     not_shown_by: Version,
-    /// The chance that the latter has it all the same.
+    /// The probability that `not_shown_by` has the bug although it did not reproduce.
     chance_of_error: f64,
-    /// The known bugs that fit, by their ids.
     known: Vec<&'static str>,
-    /// How often releases that have it showed it.
+    /// How often the failure reproduced on affected releases.
     #[serde(skip)]
-    seen: Count,
-    /// In how many runs the release that does not show it did not.
+    seen: HitCount,
+    /// The number of runs of `not_shown_by` that did not reproduce the failure.
     #[serde(skip)]
     held: u64,
-    /// A run that shows it.
+    /// The directory of a run that reproduced the failure.
     #[serde(skip)]
     dir: Option<PathBuf>,
 }
@@ -266,47 +269,47 @@ enum Direction {
     Introduced,
 }
 
-/// Columns that text keeps to.
 const WIDTH: usize = 80;
 
-/// The row of a release.
-fn row(look: &Look, sign: Option<&FailureDiff>) -> String {
-    let text = match &look.passed_over {
+fn row(tested: &ReleaseRuns, sign: Option<&FailureDiff>) -> String {
+    let text = match &tested.passed_over {
         Some(why) => format!("skipped: {why}"),
-        None => behaviour(look, sign),
+        None => behaviour(tested, sign),
     };
     let lines = reports::wrap(&text, WIDTH - 11).join(&format!("\n{:11}", ""));
-    format!("  {:<8} {lines}", look.version.to_string())
+    format!("  {:<8} {lines}", tested.version.to_string())
 }
 
-fn behaviour(look: &Look, sign: Option<&FailureDiff>) -> String {
+fn behaviour(tested: &ReleaseRuns, sign: Option<&FailureDiff>) -> String {
     let of = |verdict| {
-        let runs = look.runs.iter().filter(|run| run.verdict == Some(verdict));
-        runs.count() as u64
+        let runs = tested.runs.iter();
+        runs.filter(|run| run.verdict == Some(verdict)).count() as u64
     };
-    let shown = sign.map_or(0, |sign| look.shown(sign));
+    let shown = sign.map_or(0, |sign| tested.shown(sign));
     let (what, count) = match (sign, of(Verdict::Violated)) {
-        (Some(sign), _) if shown > 0 => {
-            (format!("violates {}", sign.broken(look).join(", ")), shown)
-        }
+        (Some(sign), _) if shown > 0 => (
+            format!("violates {}", sign.broken(tested).join(", ")),
+            shown,
+        ),
         (_, 0) => ("holds".to_owned(), of(Verdict::Holds)),
         (_, violated) => ("violates only what both ends violate".to_owned(), violated),
     };
-    format!("{what} in {count} of {}", runs(look.runs.len() as u64))
+    format!("{what} in {count} of {}", runs(tested.runs.len() as u64))
 }
 
 impl Boundary {
-    fn new(scenario: &str, looks: &[Look], sign: &FailureDiff, search: &Search) -> Self {
+    fn new(scenario: &str, looks: &[ReleaseRuns], sign: &FailureDiff, search: &Search) -> Self {
         let (last, first) = (search.last(), search.first());
         let newest = first[first.len() - 1];
-        let (shown_by, not_shown_by) = match sign.fixed {
-            true => (last, newest),
-            false => (newest, last),
+        let (shown_by, not_shown_by) = if sign.fixed {
+            (last, newest)
+        } else {
+            (newest, last)
         };
-        let look = |version: &Version| looks.iter().find(|look| look.version == *version);
-        let runs = look(shown_by).map_or(&[][..], |look| &look.runs);
+        let tested = |version: &Version| looks.iter().find(|tested| tested.version == *version);
+        let runs = tested(shown_by).map_or(&[][..], |tested| &tested.runs);
         let shows = runs.iter().find(|run| sign.shown_by(run));
-        let held = look(not_shown_by).map_or(0, |look| look.held(sign));
+        let held = tested(not_shown_by).map_or(0, |tested| tested.held(sign));
         let seen = count(looks, sign);
         let fits = |&(release, fixed, _): &Change| fixed == sign.fixed && first.contains(&release);
         let known = changes(scenario).filter(fits);
@@ -329,7 +332,7 @@ impl Boundary {
     }
 }
 
-/// `fixed in 3.5.22 or 3.5.23 (the first could not be tested)`.
+/// Describes a change, for example `fixed in 3.5.22 or 3.5.23 (the first could not be tested)`.
 fn named(change: Direction, first: &[Version]) -> String {
     let change = match change {
         Direction::Fixed => "fixed",
@@ -347,14 +350,14 @@ fn named(change: Direction, first: &[Version]) -> String {
     }
 }
 
-/// A release that introduced a known bug, or that fixed it.
+/// A release, whether it fixed (`true`) or introduced a known bug, and that bug.
 type Change = (&'static Version, bool, &'static Bug);
 
-/// The releases that introduced or fixed the bugs that a scenario is known to show.
+/// The releases that introduced or fixed the known bugs that a scenario reproduces.
 fn changes(scenario: &str) -> impl Iterator<Item = Change> {
     let shown = move |bug: &&Bug| {
         let mut scenarios = bug.scenarios.iter().chain(&bug.sometimes);
-        scenarios.any(|one| one == scenario)
+        scenarios.any(|name| name == scenario)
     };
     bugs::record().iter().filter(shown).flat_map(|bug| {
         bug.releases.ranges().iter().flat_map(move |range| {
@@ -364,27 +367,28 @@ fn changes(scenario: &str) -> impl Iterator<Item = Change> {
     })
 }
 
-impl Answer {
+impl BisectResult {
     fn text(&self) -> String {
         let Some(found) = &self.found else {
             let mut ends = self.releases.iter();
             return match ends.find(|end| end.passed_over.is_some()) {
                 Some(end) => format!("nothing to compare: {} reached no verdict", end.version),
-                None => "both ends behave alike; what is rare may need more --runs".to_owned(),
+                None => "both ends behave alike; a rare failure may need more --runs".to_owned(),
             };
         };
         let mut text = format!("{}: {}", self.scenario, named(found.change, &found.first));
         if let Some(dir) = &found.dir {
-            let _ = write!(text, "\n  {} shows it in {}", found.shown_by, dir.display());
+            let (release, dir) = (&found.shown_by, dir.display());
+            let _ = write!(text, "\n  {release} reproduced it in {dir}");
         }
-        let (without, Count { shown, runs: all }) = (&found.not_shown_by, found.seen);
+        let (without, HitCount { shown, runs: all }) = (&found.not_shown_by, found.seen);
         let (held, all, chance) = (runs(found.held), runs(all), percent(found.chance_of_error));
         let mut more = vec![format!(
-            "{without} did not in {held}. Releases that have it showed it in {shown} of {all}, so the chance \
-             that {without} has it all the same is {chance}."
+            "{without} did not in {held}. Affected releases reproduced it in {shown} of {all}, so the chance \
+             that {without} is affected anyway is {chance}."
         )];
         let known = found.known.iter().filter_map(|id| bugs::find(id));
-        more.extend(known.map(|bug| format!("That fits {bug}: {}.", bug.title)));
+        more.extend(known.map(|bug| format!("This matches {bug}: {}.", bug.title)));
         let branch = |end: usize| {
             let version = &self.releases[end].version;
             (version.major, version.minor)

@@ -1,4 +1,4 @@
-//! Decides what is run next: what distinguishes two releases, when that is clear, and which release is halfway.
+//! The bisection algorithm: finds the failure that distinguishes two releases, and chooses the next release to run.
 
 use checker::known::Failure;
 use checker::verdict::Guarantee;
@@ -6,38 +6,37 @@ use semver::Version;
 use serde::Serialize;
 
 use crate::cli::campaign::Outcome;
-use crate::cli::odds::Count;
+use crate::cli::odds::HitCount;
 
-/// Runs that reached no verdict, before a release is given up.
-const UNDECIDED: usize = 3;
+/// A release is skipped after this many runs if none of them reached a verdict.
+const INCONCLUSIVE_MAX: usize = 3;
 
 pub(super) const NO_VERDICT: &str = "no run reached a verdict";
 
-/// The chance to be wrong about a release that is low enough.
-const LOW: f64 = 0.01;
+/// The acceptable probability of classifying an affected release as unaffected.
+const ERROR_MAX: f64 = 0.01;
 
-/// What was seen of a release.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Look {
+pub(super) struct ReleaseRuns {
     pub(super) version: Version,
-    /// Why it says nothing, if it does not.
+    /// Why the release was skipped, if it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) passed_over: Option<String>,
     pub(super) runs: Vec<Outcome>,
 }
 
-/// The failures that one end of the range has and the other lacks.
+/// The failures that occur on one end of the range and not on the other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FailureDiff {
-    /// Whether the older end shows it: then it was fixed, else introduced.
+    /// True if the older end fails (the bug was fixed), false if the newer end does (it was introduced).
     pub(super) fixed: bool,
-    /// What the end without it breaks all the same.
+    /// Unrelated failures, which also occur on the unaffected end.
     other: Vec<Failure>,
 }
 
 impl FailureDiff {
-    /// Of the older end and the newer.
-    pub(super) fn between(ends: &[Look; 2]) -> Option<Self> {
+    /// Compares the older end with the newer end. Returns `None` if they have the same failures.
+    pub(super) fn between(ends: &[ReleaseRuns; 2]) -> Option<Self> {
         let [old, new] = [ends[0].all(), ends[1].all()];
         let (fixed, other) = match (are_among(&old, &new), are_among(&new, &old)) {
             (false, _) => (true, new),
@@ -51,11 +50,11 @@ impl FailureDiff {
         !are_among(&run.shown, &self.other)
     }
 
-    /// The guarantees that it breaks, in the runs of a release.
-    pub(super) fn broken(&self, look: &Look) -> Vec<&'static str> {
-        let shown = look.all().into_iter();
-        let own = shown.filter(|one| !are_among(std::slice::from_ref(one), &self.other));
-        let mut broken: Vec<_> = own.filter_map(|one| one.guarantee).collect();
+    /// The guarantees that the distinguishing failures violated in a release's runs.
+    pub(super) fn broken(&self, tested: &ReleaseRuns) -> Vec<&'static str> {
+        let shown = tested.all().into_iter();
+        let own = shown.filter(|failure| !are_among(std::slice::from_ref(failure), &self.other));
+        let mut broken: Vec<_> = own.filter_map(|failure| failure.guarantee).collect();
         broken.sort_unstable();
         broken.dedup();
         broken.into_iter().map(Guarantee::name).collect()
@@ -67,7 +66,7 @@ fn are_among(some: &[Failure], all: &[Failure]) -> bool {
         .all(|failure| all.iter().any(|other| failure.is_across_releases(other)))
 }
 
-impl Look {
+impl ReleaseRuns {
     pub(super) fn new(version: &Version) -> Self {
         Self {
             version: version.clone(),
@@ -79,58 +78,58 @@ impl Look {
     pub(super) fn add(&mut self, run: Outcome) {
         self.runs.push(run);
         let last = &self.runs[self.runs.len() - 1];
-        let gives_up = self.runs.len() >= UNDECIDED && !self.runs.iter().any(Outcome::is_decided);
+        let gives_up =
+            self.runs.len() >= INCONCLUSIVE_MAX && !self.runs.iter().any(Outcome::is_decided);
         if last.is_skipped() || gives_up {
             self.passed_over = Some(last.why.clone().unwrap_or(NO_VERDICT.into()));
         }
     }
 
-    /// Whether it needs a further run: it neither shows the sign, nor has it not often enough.
-    pub(super) fn is_open(&self, sign: &FailureDiff, seen: Count, most: u64) -> bool {
-        let is_undecided = self.shown(sign) == 0 && seen.missed(self.held(sign)) >= LOW;
+    /// Whether another run is needed: the failure has not reproduced, and too few runs have passed to rule it out.
+    pub(super) fn is_open(&self, sign: &FailureDiff, seen: HitCount, most: u64) -> bool {
+        let is_undecided = self.shown(sign) == 0 && seen.missed(self.held(sign)) >= ERROR_MAX;
         is_undecided && self.passed_over.is_none() && (self.runs.len() as u64) < most
     }
 
-    /// Number of runs that show it.
+    /// The number of runs that reproduced the failure.
     pub(super) fn shown(&self, sign: &FailureDiff) -> u64 {
         self.runs.iter().filter(|run| sign.shown_by(run)).count() as u64
     }
 
-    /// Number of runs that reached a verdict without showing it.
+    /// The number of runs that reached a verdict without reproducing the failure.
     pub(super) fn held(&self, sign: &FailureDiff) -> u64 {
         let runs = self.runs.iter();
         let held = runs.filter(|run| run.is_decided() && !sign.shown_by(run));
         held.count() as u64
     }
 
-    /// Everything that its runs showed.
     fn all(&self) -> Vec<Failure> {
         let shown = self.runs.iter().flat_map(|run| &run.shown);
         shown.cloned().collect()
     }
 }
 
-/// How often releases that show it did so.
-pub(super) fn count(looks: &[Look], sign: &FailureDiff) -> Count {
-    let mut count = Count::default();
-    for look in looks {
-        let shown = look.shown(sign);
+/// How often the failure reproduced on affected releases.
+pub(super) fn count(looks: &[ReleaseRuns], sign: &FailureDiff) -> HitCount {
+    let mut count = HitCount::default();
+    for tested in looks {
+        let shown = tested.shown(sign);
         if shown > 0 {
             count.shown += shown;
-            count.runs += shown + look.held(sign);
+            count.runs += shown + tested.held(sign);
         }
     }
     count
 }
 
-/// The end to run next: by turns until something distinguishes them, then the one without it. `None` when that is
-/// clear, an end says nothing, or its runs are used up.
-pub(super) fn next_end(ends: &[Look; 2], most: u64) -> Option<usize> {
+/// The index of the end to run next. The ends alternate until they differ; after that only the unaffected end runs. Returns
+/// `None` once the difference is certain, an end is skipped, or the end has had `most` runs.
+pub(super) fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
     let next = match FailureDiff::between(ends) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
         Some(sign) => {
             let without = usize::from(sign.fixed);
-            if count(ends, &sign).missed(ends[without].held(&sign)) < LOW {
+            if count(ends, &sign).missed(ends[without].held(&sign)) < ERROR_MAX {
                 return None;
             }
             without
@@ -140,48 +139,45 @@ pub(super) fn next_end(ends: &[Look; 2], most: u64) -> Option<usize> {
     (can && (ends[next].runs.len() as u64) < most).then_some(next)
 }
 
-/// How informative a release is likely to be; the most first.
+/// The order in which releases are tried, most informative first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Likely {
-    /// A known bug was introduced or fixed there.
+pub(super) enum Priority {
+    /// A known bug was introduced or fixed in this release or the next.
     Change,
-    /// A source is known to have it.
+    /// The release is installed, or an installation source lists it.
     Listed,
-    /// It may not be there.
+    /// No source lists the release, so it may not be installable.
     Unlisted,
 }
 
-/// What a release turned out to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum Classification {
     LikeOlder,
     LikeNewer,
     /// It could not be installed or run.
     Nothing,
 }
 
-/// Halves the releases between the last one that behaves as the older end and the first that behaves
-/// as the newer.
+/// A binary search between the last release that behaves like the older end and the first that behaves like the newer.
 #[derive(Clone, Debug)]
 pub(super) struct Search {
-    /// Those that were passed over are no longer likely at all.
-    releases: Vec<(Version, Option<Likely>)>,
+    /// Each release with its priority, which is `None` once it has been skipped.
+    releases: Vec<(Version, Option<Priority>)>,
     last: usize,
     first: usize,
 }
 
 impl Search {
-    /// Between the two ends, both of them known.
+    /// Starts a search over the `known` releases between two ends that were already tested.
     pub(super) fn new(
         older: &Version,
         newer: &Version,
         known: &[Version],
-        likely: impl Fn(&Version) -> Likely,
+        likely: impl Fn(&Version) -> Priority,
     ) -> Self {
-        let between = known.iter().filter(|one| *one > older && *one < newer);
+        let between = known.iter().filter(|v| *v > older && *v < newer);
         let all = [older].into_iter().chain(between).chain([newer]);
-        let releases = all.map(|version| (version.clone(), Some(likely(version))));
-        let releases: Vec<_> = releases.collect();
+        let releases: Vec<_> = all.map(|v| (v.clone(), Some(likely(v)))).collect();
         Self {
             last: 0,
             first: releases.len() - 1,
@@ -189,7 +185,7 @@ impl Search {
         }
     }
 
-    /// The next to look at: of the likeliest, the one in the middle.
+    /// The next release to test: among those of the highest priority, the nearest to the middle.
     pub(super) fn next(&self) -> Option<usize> {
         let middle = usize::midpoint(self.last, self.first);
         let open = self.last + 1..self.first;
@@ -201,20 +197,20 @@ impl Search {
         &self.releases[at].0
     }
 
-    pub(super) fn learn(&mut self, at: usize, found: Found) {
+    pub(super) fn learn(&mut self, at: usize, found: Classification) {
         match found {
-            Found::LikeOlder => self.last = at,
-            Found::LikeNewer => self.first = at,
-            Found::Nothing => self.releases[at].1 = None,
+            Classification::LikeOlder => self.last = at,
+            Classification::LikeNewer => self.first = at,
+            Classification::Nothing => self.releases[at].1 = None,
         }
     }
 
-    /// The last release that behaves as the older end.
+    /// The last release that behaves like the older end.
     pub(super) fn last(&self) -> &Version {
         &self.releases[self.last].0
     }
 
-    /// The first that behaves as the newer end, after those that may do so, too.
+    /// The first release known to behave like the newer end, preceded by the skipped releases just before it.
     pub(super) fn first(&self) -> Vec<&Version> {
         let between = &self.releases[self.last + 1..=self.first];
         between.iter().map(|(version, _)| version).collect()
@@ -227,7 +223,7 @@ mod tests {
 
     use super::*;
 
-    /// A run that breaks linearizability in these ways.
+    /// A run that violates linearizability with these kinds of finding.
     fn run(broken: &[&str]) -> Outcome {
         let shown = broken.iter().map(|what| Failure {
             guarantee: Some(Guarantee::Linearizable),
@@ -244,7 +240,7 @@ mod tests {
         }
     }
 
-    fn undecided() -> Outcome {
+    fn inconclusive() -> Outcome {
         Outcome {
             exit: Exit::HarnessFault.code(),
             why: Some("no port is free".into()),
@@ -252,8 +248,11 @@ mod tests {
         }
     }
 
-    fn ends(older: &[Outcome], newer: &[Outcome]) -> (Look, Look, Option<FailureDiff>) {
-        let mut ends = [(); 2].map(|()| Look::new(&Version::new(3, 5, 0)));
+    fn ends(
+        older: &[Outcome],
+        newer: &[Outcome],
+    ) -> (ReleaseRuns, ReleaseRuns, Option<FailureDiff>) {
+        let mut ends = [(); 2].map(|()| ReleaseRuns::new(&Version::new(3, 5, 0)));
         while let Some(end) = next_end(&ends, 20) {
             let run = [older, newer][end][ends[end].runs.len()].clone();
             ends[end].add(run);
@@ -291,42 +290,44 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_to_no_verdict_is_passed_over() {
-        let (old, _, sign) = ends(&vec![undecided(); 20], &often(&[]));
+    fn a_release_without_a_verdict_is_skipped() {
+        let (old, _, sign) = ends(&vec![inconclusive(); 20], &often(&[]));
         assert_eq!(old.passed_over.as_deref(), Some("no port is free"));
         assert_eq!((old.runs.len(), sign), (3, None));
         let (.., sign) = ends(&often(&["lost"]), &often(&[]));
-        let mut look = Look::new(&Version::new(3, 5, 1));
-        let mut runs = vec![undecided(), run(&["lost"]), run(&[])].into_iter();
-        while look.is_open(sign.as_ref().unwrap(), Count::default(), 20) {
-            look.add(runs.next().unwrap());
+        let mut tested = ReleaseRuns::new(&Version::new(3, 5, 1));
+        let mut runs = vec![inconclusive(), run(&["lost"]), run(&[])].into_iter();
+        while tested.is_open(sign.as_ref().unwrap(), HitCount::default(), 20) {
+            tested.add(runs.next().unwrap());
         }
-        assert_eq!((look.runs.len(), look.passed_over), (2, None));
+        assert_eq!((tested.runs.len(), tested.passed_over), (2, None));
     }
 
-    /// Looks for the release that fixes something, where only some can be installed. Gives the last that
-    /// has it, those that may be the first to fix it, and how many were looked at.
+    /// Searches for the patch `fixed` when only the `served` patches can be installed. Returns the last affected patch, the
+    /// candidates for the fix, and the number of releases tested.
     fn find(fixed: u64, served: &[u64], listed: &[u64], guess: u64) -> (u64, Vec<u64>, usize) {
         let release = |patch| Version::new(3, 5, patch);
         let known = Vec::from_iter((0..=36).map(release));
         let likely = |version: &Version| match version.patch {
-            patch if patch == guess || patch + 1 == guess => Likely::Change,
-            patch if listed.contains(&patch) => Likely::Listed,
-            _ => Likely::Unlisted,
+            patch if patch == guess || patch + 1 == guess => Priority::Change,
+            patch if listed.contains(&patch) => Priority::Listed,
+            _ => Priority::Unlisted,
         };
         let mut search = Search::new(&release(0), &release(36), &known, likely);
         let mut looked = 0;
         while let Some(at) = search.next() {
             let patch = search.version(at).patch;
             looked += usize::from(served.contains(&patch));
-            let found = match served.contains(&patch) {
-                false => Found::Nothing,
-                true if patch < fixed => Found::LikeOlder,
-                true => Found::LikeNewer,
+            let found = if !served.contains(&patch) {
+                Classification::Nothing
+            } else if patch < fixed {
+                Classification::LikeOlder
+            } else {
+                Classification::LikeNewer
             };
             search.learn(at, found);
         }
-        let first = search.first().into_iter().map(|one| one.patch);
+        let first = search.first().into_iter().map(|version| version.patch);
         (search.last().patch, first.collect(), looked)
     }
 
@@ -343,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_source_has_is_part_of_the_answer() {
+    fn uninstallable_releases_remain_candidates() {
         let served = [0, 5, 7, 8, 9, 10, 11, 12, 15, 16, 21, 24, 30, 36];
         let (last, first, looked) = find(22, &served, &served, 99);
         assert_eq!((last, first), (21, vec![22, 23, 24]));
@@ -357,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_saves_time_and_decides_nothing() {
+    fn known_bugs_affect_only_the_search_order() {
         let all = Vec::from_iter(0..=36);
         assert_eq!(find(23, &all, &all, 23), (22, vec![23], 2));
         assert_eq!(find(7, &all, &all, 23).0, 6);

@@ -1,4 +1,4 @@
-//! `gauntlet ci`: one command that guards a pipeline.
+//! `gauntlet ci`: runs a suite of scenarios in a CI pipeline.
 
 mod publish;
 mod split;
@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use reports::suite::{self, Control, Problem, Scope, Suite};
 use scenarios::Scenario;
 
-use super::campaign::{Jobs, drawn_seed, made};
+use super::campaign::{Jobs, create_output_dir, random_seed};
 use super::run::duration;
 use super::shard::Shard;
 use super::upload::{self, Uploader};
@@ -22,7 +22,7 @@ use crate::console::causes;
 use crate::output;
 use crate::signals;
 use crate::subject::EMBEDDED;
-use work::{Board, Work};
+use work::{ProgressDisplay, Work};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -34,33 +34,32 @@ Examples:
 
 Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected bug that
 did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran (with --strict: a scenario
-was skipped), 70 gauntlet or an upload failed. A violation counts whatever later runs do.
+was skipped), 70 gauntlet or an upload failed. A violation fails the suite even if later runs pass.
 
-docs/ci.md has this for GitHub, Prow, GitLab and Jenkins.";
+docs/ci.md has examples for GitHub, Prow, GitLab and Jenkins.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Scenarios by name or by the path of a file, instead of a suite.
+    /// Scenario names or files to run instead of a suite.
     #[arg(conflicts_with = "suite")]
     scenarios: Vec<String>,
-    /// What to run: smoke (a minute), full (every scenario but lease-checkpoints), nightly (every scenario ten times, one
-    /// of them for minutes, and a hunt for unknown bugs).
+    /// The suite to run: smoke (about a minute), full (every scenario except lease-checkpoints), or nightly (every scenario
+    /// ten times, including one long run, and a hunt for unknown bugs).
     #[arg(long, value_enum, default_value = "smoke")]
-    suite: Choice,
-    /// A store, as of `gauntlet run`. May be repeated.
+    suite: SuiteName,
+    /// A store to test, as for `gauntlet run`. May be repeated.
     #[arg(long, default_value = EMBEDDED)]
     pub(super) store: Vec<String>,
     /// Number of runs of each scenario on each store [default: 1; nightly: 10].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     runs: Option<u64>,
-    /// Go on with further seeds for this time, for example 3h. Every scenario runs once at least.
+    /// Keep running with new seeds for this long, for example 3h. Every scenario runs at least once.
     #[arg(long = "for", value_name = "TIME", value_parser = duration, conflicts_with = "runs")]
     time: Option<Duration>,
-    /// Number of runs at the same time; auto: as many as the processors have time for.
+    /// Number of parallel runs, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     pub(super) jobs: Jobs,
-    /// Run only this part of the suite, for example 2/4 on the second of four machines. auto/4 takes the index from the
-    /// CI system.
+    /// Run one part of the suite, for example 2/4 on the second of four machines. auto/4 reads the CI job's index.
     #[arg(long, value_name = "I/N")]
     pub(super) shard: Option<Shard>,
     #[command(flatten)]
@@ -68,13 +67,13 @@ pub(super) struct Args {
     /// Exit with 4 if a scenario could not run here.
     #[arg(long)]
     strict: bool,
-    /// The first run's seed; the next runs count up from it. Drawn when not given.
+    /// Seed of the first run; later runs count up from it [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// Plant a known bug in the stores, in the scenarios that show it: to see the pipeline fail.
+    /// Plant a known bug in the scenarios that reproduce it, to verify that the pipeline fails.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
-    /// Directory for results.json, and for the runs in which something is new.
+    /// Directory for results.json, and for runs with a new violation, a harness failure or no verdict.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     #[command(flatten)]
@@ -86,10 +85,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     signals::install_handlers();
     let mut uploader = Uploader::new(&args.upload, args.shard)?;
     args.known.read()?;
-    let out_dir = made(&args.out)?;
+    let out_dir = create_output_dir(&args.out)?;
     output::check_in(&args.out, &publish::REPORT_FILES)?;
-    let subjects = args.store.iter().map(|spec| resolve(spec, &[]));
-    let subjects = subjects.collect::<anyhow::Result<Vec<_>>>()?;
+    let subjects = args
+        .store
+        .iter()
+        .map(|spec| resolve(spec, &[]))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let mut scenarios = super::scenarios(&args.scenarios)?;
     let mut name = args.scenarios.join(" ");
     if scenarios.is_empty() {
@@ -97,7 +99,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         scenarios = args.suite.scenarios();
     }
     // The hunt gets the last third of the time.
-    let hunts = args.scenarios.is_empty() && args.suite == Choice::Nightly;
+    let hunts = args.scenarios.is_empty() && args.suite == SuiteName::Nightly;
     if hunts {
         output::check_in(&args.out.join("hunt"), &hunt::STATE_FILES)?;
     }
@@ -107,9 +109,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         subjects: &subjects,
         scenarios: &scenarios,
         until: args.time.map(|time| start + of_suite(time)),
-        first_seed: args.seed.unwrap_or_else(drawn_seed),
+        first_seed: args.seed.unwrap_or_else(random_seed),
         out: &out_dir,
-        board: Board::new(),
+        board: ProgressDisplay::new(),
         uploader: &mut uploader,
         suite: Suite {
             major: suite::MAJOR,
@@ -190,7 +192,7 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
     suite.hunt = Some(summary.covered);
 }
 
-/// The scenarios of `smoke`: one of each kind of fault that stock binaries and most machines allow.
+/// The scenarios of `smoke`: one for each kind of fault that works with stock binaries on most machines.
 const SMOKE: [&str; 6] = [
     "steady",
     "random-kills",
@@ -200,38 +202,36 @@ const SMOKE: [&str; 6] = [
     "watch-progress",
 ];
 
-/// Scenarios that take minutes, while all others together take two: the nightly suite has them.
+/// Scenarios that take minutes each, while all others together take two. Only the nightly suite runs them.
 const SLOW: [&str; 1] = ["lease-checkpoints"];
 
 /// How long the nightly suite hunts.
 const HUNT: Duration = Duration::from_secs(600);
 
-/// How long traffic takes in a long run.
 const LONG_MS: u64 = 180_000;
 
-/// A suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Choice {
-    /// For every change: a minute at most.
+enum SuiteName {
+    /// For every change; takes at most a minute.
     Smoke,
-    /// Every scenario, but for those that take minutes.
+    /// Every scenario except those that take minutes.
     Full,
-    /// Every scenario, again and again, and for minutes where its faults can go on.
+    /// Every scenario, repeatedly, with long runs of those whose faults can repeat.
     Nightly,
 }
 
-impl Choice {
+impl SuiteName {
     fn scenarios(self) -> Vec<Scenario> {
         let all = scenarios::library().iter();
-        let has = |one: &&Scenario| match self {
-            Self::Smoke => SMOKE.contains(&one.name.as_str()),
-            Self::Full => !SLOW.contains(&one.name.as_str()),
+        let has = |scenario: &&Scenario| match self {
+            Self::Smoke => SMOKE.contains(&scenario.name.as_str()),
+            Self::Full => !SLOW.contains(&scenario.name.as_str()),
             Self::Nightly => true,
         };
         all.filter(has).cloned().collect()
     }
 
-    /// Runs of each scenario, where nobody says how many.
+    /// The default number of runs per scenario.
     fn runs(self) -> u64 {
         match self {
             Self::Smoke | Self::Full => 1,
@@ -239,8 +239,7 @@ impl Choice {
         }
     }
 
-    /// How long traffic takes in every tenth run of a scenario whose faults can go on; as the scenario has it
-    /// where there is nothing here.
+    /// The traffic duration for every tenth run of a scenario whose faults can repeat. `None` keeps the scenario's own.
     fn long_ms(self) -> Option<u64> {
         (self == Self::Nightly).then_some(LONG_MS)
     }
@@ -251,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_smoked_is_there() {
-        assert_eq!(Choice::Smoke.scenarios().len(), SMOKE.len());
+    fn every_smoke_scenario_exists() {
+        assert_eq!(SuiteName::Smoke.scenarios().len(), SMOKE.len());
     }
 }

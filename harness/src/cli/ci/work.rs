@@ -1,4 +1,4 @@
-//! The runs of a suite, several at a time, and what is written of each.
+//! Executes a suite's runs in parallel, and records the result of each.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use scenarios::plan::StoreKind;
 use scenarios::{Overrides, Scenario, bugs};
 
 use super::{Args, split};
-use crate::cli::campaign::{Cell, Jobs, Outcome, Ready, run, tidy};
+use crate::cli::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy};
 use crate::cli::exit_of;
 use crate::cli::run::typed_time;
 use crate::cli::upload::Uploader;
@@ -21,42 +21,39 @@ use crate::progress::{Progress, spinner};
 use crate::run::Interrupted;
 use crate::subject::{self, EMBEDDED, Subject};
 
-/// The bug that is planted to see that it is caught, and where.
+/// The positive control: a bug that is planted to verify that gauntlet detects it, and the scenario to plant it in.
 const CONTROL: (&str, &str) = ("14685", "defrag-crash");
 const CONTROL_RUNS: u64 = 2;
-/// Further runs, with nothing beside them, of a scenario that decided nothing or did not show its known
-/// bug.
+/// Extra runs, one at a time, for a scenario that was inconclusive or did not reproduce its expected bug.
 const FURTHER_RUNS: u64 = 2;
 
-/// How often a line comes where there is no terminal to draw it over.
-const EVERY: Duration = Duration::from_secs(30);
-/// One run in so many is a long one, and the first is not.
+/// The interval between progress lines when the output is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// One in this many runs is a long run, starting with the second.
 const LONG_EVERY: u64 = 10;
 
 pub(super) struct Work<'a> {
     pub(super) args: &'a Args,
     pub(super) subjects: &'a [Subject],
     pub(super) scenarios: &'a [Scenario],
-    /// Until when further runs follow.
+    /// With `--for`, the time after which no extra run starts.
     pub(super) until: Option<Instant>,
     pub(super) first_seed: u64,
     pub(super) out: &'a Path,
-    /// What came of it so far.
     pub(super) suite: Suite,
-    pub(super) board: Board,
+    pub(super) board: ProgressDisplay,
     pub(super) uploader: &'a mut Uploader,
 }
 
-/// A scenario on a store, before it is run.
 struct Planned<'a> {
     cell: Cell<'a>,
-    /// The place of its store.
+    /// The index of the cell's store.
     store: usize,
-    /// How long it takes in a long run, where its faults can go on.
+    /// The traffic duration of a long run, if the scenario's faults can repeat.
     long_ms: Option<u64>,
 }
 
-/// The next run: of the planned cell of this place, or of the control where there is none.
+/// A run to execute, with the index of its planned cell, or `None` for the positive control.
 type Next<'a> = (Option<usize>, Cell<'a>);
 
 impl<'a> Work<'a> {
@@ -82,30 +79,30 @@ impl<'a> Work<'a> {
             cell.bug = Some(CONTROL.0);
             (None, cell)
         };
-        let usual = |number: u64, place: usize| {
-            let mut cell = planned[place].cell.clone();
+        let usual = |number: u64, index: usize| {
+            let mut cell = planned[index].cell.clone();
             cell.seed = first_seed.wrapping_add(number);
-            (Some(place), cell)
+            (Some(index), cell)
         };
         let has_time = |time_ms: &u64| {
             let over = Instant::now() + Duration::from_millis(*time_ms);
             until.is_none_or(|until| over < until)
         };
-        let next = |number: u64, place: usize| {
-            let long_ms = planned[place].long_ms;
+        let next = |number: u64, index: usize| {
+            let long_ms = planned[index].long_ms;
             let long_ms = long_ms.filter(|_| number % LONG_EVERY == 1);
-            let mut next = usual(number, place);
+            let mut next = usual(number, index);
             next.1.overrides.time_ms = long_ms.filter(has_time);
             next
         };
-        let of_all = |number| (0..planned.len()).map(move |place| next(number, place));
+        let of_all = |number| (0..planned.len()).map(move |index| next(number, index));
         // There is nothing to repeat if the shard is empty or every scenario is skipped.
         let can_repeat = std::cell::Cell::new(!planned.is_empty());
         let in_time = || can_repeat.get() && until.is_some_and(|until| Instant::now() < until);
         let further = (runs..).take_while(|_| in_time()).flat_map(of_all);
         let further = further.take_while(|_| in_time());
         let all = std::iter::once(control(0)).chain((0..runs).flat_map(of_all));
-        self.make(self.args.jobs, all.chain(further), &can_repeat)?;
+        self.execute(self.args.jobs, all.chain(further), &can_repeat)?;
 
         for number in 1..=FURTHER_RUNS {
             if self.suite.ended.is_some() {
@@ -113,13 +110,13 @@ impl<'a> Work<'a> {
             }
             let again = !self.suite.control.caught && number < CONTROL_RUNS;
             let mut runs = Vec::from_iter(again.then(|| control(number)));
-            for (place, cell) in self.suite.cells.iter().enumerate() {
+            for (index, cell) in self.suite.cells.iter().enumerate() {
                 if let Rating::Undecided | Rating::Absent = cell.outcome {
-                    runs.push(usual(cell.runs.len() as u64, place));
+                    runs.push(usual(cell.runs.len() as u64, index));
                 }
             }
-            self.board.all = self.board.made + runs.len() as u64;
-            self.make(Jobs::These(1), runs, &can_repeat)?;
+            self.board.all = self.board.finished + runs.len() as u64;
+            self.execute(Jobs::These(1), runs, &can_repeat)?;
         }
         self.board.bar.finish_and_clear();
         tidy(self.out, self.scenarios);
@@ -134,9 +131,9 @@ impl<'a> Work<'a> {
             let mut cell = Cell::new(scenario, &self.subjects[store], self.first_seed, self.out);
             if self.args.bug.is_some() {
                 cell.bug = self.args.bug.as_deref();
-                let ready = cell.draw();
+                let ready = cell.prepare();
                 let reproduces =
-                    |ready: &Ready| !ready.already_present && !ready.plan.expect.is_empty();
+                    |ready: &PreparedRun| !ready.already_present && !ready.plan.expect.is_empty();
                 if !ready.as_ref().is_ok_and(reproduces) {
                     cell.bug = None;
                 }
@@ -157,7 +154,7 @@ impl<'a> Work<'a> {
         Ok(split::take(planned, self.args.shard))
     }
 
-    /// How long a long run of a scenario takes; nothing where its faults cannot go on.
+    /// The traffic duration of a scenario's long run, or `None` if the suite has no long runs or the faults cannot repeat.
     fn long(&self, scenario: &Scenario) -> Result<Option<u64>, scenarios::Error> {
         let Some(long_ms) = self.args.suite.long_ms() else {
             return Ok(None);
@@ -171,17 +168,17 @@ impl<'a> Work<'a> {
     }
 
     /// Executes these runs and records their outcomes. Clears `can_repeat` once every cell has been skipped.
-    fn make<'c>(
+    fn execute<'c>(
         &mut self,
         jobs: Jobs,
         runs: impl IntoIterator<Item = Next<'c>>,
         can_repeat: &std::cell::Cell<bool>,
     ) -> anyhow::Result<()> {
-        let make = |(_, cell): &mut Next<'_>| outcome_of(cell);
-        let end = run(jobs, self.out, runs, make, |(place, cell), outcome| {
-            match place {
-                Some(place) => self.note(place, cell.subject, outcome)?,
-                None => note_control(outcome, &mut self.suite.control)?,
+        let execute = |(_, cell): &mut Next<'_>| outcome_of(cell);
+        let end = run(jobs, self.out, runs, execute, |(index, cell), outcome| {
+            match index {
+                Some(index) => self.record(index, cell.subject, outcome)?,
+                None => record_control(outcome, &mut self.suite.control)?,
             }
             self.uploader.retry_if_due();
             let mut runs = self.suite.cells.iter().map(|cell| &cell.runs);
@@ -195,12 +192,12 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Adds a run to its cell, and keeps its directory only if something is new in it.
-    fn note(&mut self, place: usize, subject: &Subject, mut outcome: Outcome) -> io::Result<()> {
-        let cell = &mut self.suite.cells[place];
-        let mut run = written(&outcome, subject);
+    /// Adds a run to its cell. Keeps the run directory only for a new violation, a harness failure or an inconclusive run.
+    fn record(&mut self, index: usize, subject: &Subject, mut outcome: Outcome) -> io::Result<()> {
+        let cell = &mut self.suite.cells[index];
+        let mut run = to_result(&outcome, subject);
         for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
-            if !cell.bugs.iter().any(|one| one.name == bug.name) {
+            if !cell.bugs.iter().any(|listed| listed.name == bug.name) {
                 cell.bugs.push(bug.clone());
             }
         }
@@ -221,7 +218,7 @@ impl<'a> Work<'a> {
             cell.runs.push(run);
         }
         cell.outcome = suite::Cell::outcome_of(&cell.runs);
-        self.board.show(&self.suite.cells, subject, place);
+        self.board.show(&self.suite.cells, subject, index);
         Ok(())
     }
 }
@@ -248,29 +245,29 @@ impl Planned<'_> {
     }
 }
 
-/// Runs a cell. Whatever goes wrong is an outcome, but for a signal.
+/// Runs a cell. Every error except an interruption by a signal becomes an outcome.
 fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
-    let outcome = cell.draw().and_then(|mut ready| {
+    let outcome = cell.prepare().and_then(|mut ready| {
         if let Some(time_ms) = cell.overrides.time_ms {
             let time = typed_time(Duration::from_millis(time_ms));
             ready.plan.typed = vec![ready.plan.scenario.clone(), time];
         }
         ready.run(&Progress::new("", true))
     });
-    outcome.or_else(|error| match error.is::<Interrupted>() {
-        true => Err(error),
-        false => Ok(Outcome {
+    match outcome {
+        Err(error) if !error.is::<Interrupted>() => Ok(Outcome {
             scenario: cell.scenario.name.clone(),
             seed: cell.seed.to_string(),
             exit: exit_of(&error).code(),
             why: Some(causes(&error)),
             ..Outcome::default()
         }),
-    })
+        result => result,
+    }
 }
 
-/// Notes whether the planted bug was caught, and removes what the run left.
-fn note_control(mut outcome: Outcome, control: &mut Control) -> std::io::Result<()> {
+/// Records whether the planted bug was detected, and deletes the run directory.
+fn record_control(mut outcome: Outcome, control: &mut Control) -> std::io::Result<()> {
     control.runs += 1;
     control.caught |= outcome.exit() == Exit::Violated;
     let why = outcome.why.take().unwrap_or(outcome.sentence.clone());
@@ -293,8 +290,7 @@ pub(super) fn store(subject: &Subject) -> Store {
     Store { spec, name, short }
 }
 
-/// A run as `results.json` has it.
-fn written(outcome: &Outcome, subject: &Subject) -> Run {
+fn to_result(outcome: &Outcome, subject: &Subject) -> Run {
     let missing = &outcome.missing_bugs;
     let result = match outcome.exit() {
         Exit::Holds | Exit::Known if !missing.is_empty() => Rating::Absent,
@@ -340,41 +336,40 @@ fn written(outcome: &Outcome, subject: &Subject) -> Run {
     }
 }
 
-/// What is shown meanwhile: each surprise as soon as it is there, and one line of progress.
-pub(super) struct Board {
+/// Live output: a progress line, and each unexpected result as soon as it occurs.
+pub(super) struct ProgressDisplay {
     bar: ProgressBar,
-    /// Runs that are expected.
+    /// The expected total number of runs.
     all: u64,
-    made: u64,
+    finished: u64,
     last: Instant,
 }
 
-impl Board {
+impl ProgressDisplay {
     pub(super) fn new() -> Self {
         Self {
             bar: spinner(ProgressStyle::with_template("{spinner} {elapsed}  {msg}")),
             all: 0,
-            made: 0,
+            finished: 0,
             last: Instant::now(),
         }
     }
 
-    /// A run of this cell is over.
-    fn show(&mut self, cells: &[suite::Cell], subject: &Subject, place: usize) {
-        self.made += 1;
-        self.all = self.all.max(self.made);
+    fn show(&mut self, cells: &[suite::Cell], subject: &Subject, index: usize) {
+        self.finished += 1;
+        self.all = self.all.max(self.finished);
         let surprises = cells.iter().filter(|cell| is_final_surprise(cell.outcome));
         let surprises = match surprises.count() {
             0 => String::new(),
             1 => "   1 surprise".to_owned(),
             many => format!("   {many} surprises"),
         };
-        let (made, all, scenario) = (self.made, self.all, &cells[place].scenario);
+        let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
         let store = store(subject).name;
-        let line = format!("{made} of {all}  {scenario} on {store}{surprises}");
+        let line = format!("{finished} of {all}  {scenario} on {store}{surprises}");
         if !self.bar.is_hidden() {
             self.bar.set_message(line);
-        } else if self.last.elapsed() >= EVERY {
+        } else if self.last.elapsed() >= LOG_INTERVAL {
             self.last = Instant::now();
             errln!("{line}");
         }

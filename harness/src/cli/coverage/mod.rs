@@ -1,4 +1,4 @@
-//! `gauntlet coverage`: what of etcd's code scenarios reach.
+//! `gauntlet coverage`: measures which parts of etcd's code the scenarios execute.
 
 mod tally;
 
@@ -10,7 +10,7 @@ use failpoints::symbol::Symbols;
 use reports::coverage::{html, text};
 use scenarios::Scenario;
 
-use super::campaign::{Cell, Jobs, drawn_seed, made, run, tidy};
+use super::campaign::{Cell, Jobs, create_output_dir, random_seed, run, tidy};
 use super::{KnownBugs, resolve, usage};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{errln, out};
@@ -24,32 +24,32 @@ Examples:
   gauntlet coverage --store etcd@3.7.4
   gauntlet coverage steady quota mine.toml --store etcd@3.6.17 --runs 3
 
-The release is built here with Go's own coverage, once, and needs Go. OUT/coverage.html and
-OUT/coverage.json have what all members of all runs reached: by package and function, the worst
-first, and by scenario.
+The release is built once from source with Go's coverage instrumentation, so Go is required.
+OUT/coverage.html and OUT/coverage.json combine all members of all runs. They list coverage by package
+and function, with the most uncovered statements first, and by scenario.
 
-Exit code 0: measured. 1: measured, and a guarantee was violated in a way that no known bug explains;
-the run is kept. 4: nothing ran.
+Exit codes: 0 coverage was measured, 1 it was measured and a run had a new violation (that run is
+kept), 4 nothing ran.
 
-Functions that no member can run, since nothing in the program calls them, do not count.";
+Functions that the etcd server never calls are not counted.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Scenarios by name or by the path of a file [default: all].
+    /// Scenario names or files [default: all].
     scenarios: Vec<String>,
-    /// The release of etcd, for example etcd@3.7.4.
+    /// The etcd release, for example etcd@3.7.4.
     #[arg(long)]
     store: String,
     /// Number of runs of each scenario.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     runs: u64,
-    /// Number of runs at the same time; auto: as many as the processors have time for.
+    /// Number of parallel runs, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
-    /// The first run's seed; the next runs count up from it. Drawn when not given.
+    /// Seed of the first run; later runs count up from it [default: random].
     #[arg(long)]
     seed: Option<u64>,
-    /// Directory for the page, and for run directories while they are needed.
+    /// Directory for the coverage report and for temporary run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
     #[command(flatten)]
@@ -71,7 +71,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let store = with_coverage(&args.store)?;
     install::coverage_tool()
         .map_err(|missing| usage(format!("coverage is measured by Go's tools: {missing}")))?;
-    let out_dir = made(&args.out)?;
+    let out_dir = create_output_dir(&args.out)?;
     let subject = resolve(&store, &[])?;
 
     let symbols = Symbols::open(&subject.program.binary)?;
@@ -90,20 +90,19 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(conclusion)
 }
 
-/// The build of a release that writes what it reached.
+/// The `--store` value of a release's coverage-instrumented build.
 fn with_coverage(store: &str) -> anyhow::Result<String> {
     match Store::parse(store) {
         Ok(Store::Release(version)) if version.build.is_empty() => Ok(format!("{store}+cover")),
         Ok(Store::Release(version)) if version.build.as_str() == "cover" => Ok(store.to_owned()),
         Err(error) if store.starts_with("etcd@") => Err(error.into()),
         _ => Err(usage(format!(
-            "--store {store}: coverage is measured of a release of etcd, which is built for it: write \
+            "--store {store}: coverage needs an etcd release that gauntlet can build; pass \
              etcd@VERSION, for example etcd@3.7.4"
         ))),
     }
 }
 
-/// Runs every scenario, and takes in what each run reached.
 fn measure(
     args: &Args,
     scenarios: &[Scenario],
@@ -111,12 +110,12 @@ fn measure(
     out: &Path,
     tally: &mut Tally,
 ) -> anyhow::Result<Conclusion> {
-    let first = args.seed.unwrap_or_else(drawn_seed);
+    let first = args.seed.unwrap_or_else(random_seed);
     let runs = (0..args.runs).flat_map(|number| {
-        (0..scenarios.len()).map(move |place| (place, first.wrapping_add(number)))
+        (0..scenarios.len()).map(move |index| (index, first.wrapping_add(number)))
     });
-    let make = |(place, seed): &mut (usize, u64)| {
-        let outcome = Cell::new(&scenarios[*place], subject, *seed, out).run()?;
+    let make = |(index, seed): &mut (usize, u64)| {
+        let outcome = Cell::new(&scenarios[*index], subject, *seed, out).run()?;
         let blocks = outcome.dir.as_deref().map(reached).transpose()?;
         anyhow::Ok((outcome, blocks))
     };
@@ -127,17 +126,17 @@ fn measure(
         out,
         runs,
         make,
-        |(place, _), (mut run, blocks)| {
+        |(index, _), (mut run, blocks)| {
             left -= 1;
-            let name = &scenarios[place].name;
+            let name = &scenarios[index].name;
             if let Some(blocks) = &blocks {
-                tally.add(place, blocks);
+                tally.add(index, blocks);
                 measured += 1;
                 errln!("gauntlet: {name} is measured, {left} runs left");
             } else {
-                tally.did_not_run(place, run.why.as_deref().unwrap_or("it has no verdict"));
+                tally.did_not_run(index, run.why.as_deref().unwrap_or("it has no verdict"));
             }
-            // What is new stays.
+            // Keep only runs with a new violation.
             match (&run.dir, run.exit()) {
                 (Some(dir), Exit::Violated | Exit::Liveness) => {
                     exit = Exit::Violated;
@@ -156,7 +155,7 @@ fn measure(
     Ok(Conclusion::new(exit, runs))
 }
 
-/// What the members of a run reached.
+/// The coverage blocks of all members of a run.
 fn reached(run: &Path) -> anyhow::Result<Vec<Block>> {
     let mut dirs = Vec::new();
     for member in std::fs::read_dir(run.join("members"))? {

@@ -8,10 +8,9 @@ use reports::coverage::{Coverage, Function, MAJOR, Package, Scenario};
 
 use crate::install::Block;
 
-/// Functions of etcd 3.7.4 that the program has, and that no member can run, by package. Nothing but its tests calls
-/// most of them: where a program looks methods up by their names, Go's linker keeps all that are exported, and what
-/// these call.
-const IDLE: &[(&str, &[&str])] = &[
+/// Functions that are linked into etcd 3.7.4 but that a member never calls, by package. Most are only called by tests: in a
+/// program that looks up methods by name, Go's linker keeps every exported method and its callees.
+const UNREACHABLE: &[(&str, &[&str])] = &[
     (
         "storage/mvcc",
         &[
@@ -26,7 +25,7 @@ const IDLE: &[(&str, &[&str])] = &[
             "(*txnReadWrite).DeleteRange",
         ],
     ),
-    // For Windows and CIFS, which rename no directory with a locked file in it.
+    // Only for Windows and CIFS, which cannot rename a directory that contains a locked file.
     ("storage/wal", &["(*WAL).renameWALUnlock"]),
     ("lease", &["(*Lease).SetLeaseItem"]),
     (
@@ -42,20 +41,19 @@ const IDLE: &[(&str, &[&str])] = &[
     ),
 ];
 
-fn is_idle(package: &str, function: &str) -> bool {
-    let of_package = IDLE.iter().find(|(name, _)| *name == package);
+fn is_unreachable(package: &str, function: &str) -> bool {
+    let of_package = UNREACHABLE.iter().find(|(name, _)| *name == package);
     of_package.is_some_and(|(_, functions)| functions.contains(&function))
 }
 
-/// Functions by file, line and name, and whether the program has them.
+/// Functions by file, line and name, each with whether it is linked into the binary.
 type Functions<'a> = BTreeMap<(&'a str, u32, &'a str), (Function, bool)>;
 
-/// What all runs so far reached.
 pub(super) struct Tally {
     scenarios: Vec<Scenario>,
-    /// The functions that the program has, by their full names.
+    /// The full names of the functions in the binary.
     linked: HashSet<String>,
-    /// By file and place: the block, and who reached it.
+    /// Each block by file and position, with the indexes of the scenarios that executed it.
     blocks: BTreeMap<(String, String), (Block, BTreeSet<usize>)>,
 }
 
@@ -76,11 +74,11 @@ impl Tally {
         }
     }
 
-    /// Takes in a run of the scenario at this place.
+    /// Adds the coverage of one run of the scenario with this index.
     pub(super) fn add(&mut self, scenario: usize, blocks: &[Block]) {
         self.scenarios[scenario].runs += 1;
         self.scenarios[scenario].why = None;
-        // What calls etcd's main function is ours.
+        // Skip gauntlet's own wrapper around etcd's main function.
         let theirs = |block: &&Block| block.file.starts_with("go.etcd.io/");
         for block in blocks.iter().filter(theirs) {
             let key = (block.file.clone(), block.place.clone());
@@ -92,12 +90,12 @@ impl Tally {
         }
     }
 
-    /// Whether some member can run it: the coverage of a package lists what its tests alone call, too.
+    /// Whether a member can execute a function. A package's coverage data also lists functions that only tests call.
     fn is_linked(&self, path: &str, function: &str) -> bool {
-        // Closures are listed without the name of what they are in.
+        // Closures are listed without the name of their enclosing function.
         ["func", "init"].contains(&function)
             || self.linked.contains(&format!("{path}.{function}"))
-                && !is_idle(&package(path), function)
+                && !is_unreachable(&package(path), function)
     }
 
     pub(super) fn did_not_run(&mut self, scenario: usize, why: &str) {
@@ -132,35 +130,36 @@ impl Tally {
                     (function, self.is_linked(path, name))
                 });
             function.statements += block.statements;
-            match by.is_empty() {
-                true => function.left.extend(lines(&block.place)),
-                false => function.reached += block.statements,
+            if by.is_empty() {
+                function.left.extend(lines(&block.place));
+            } else {
+                function.reached += block.statements;
             }
             function.by.extend(by);
         }
         let packages = packages.into_iter().map(|(name, functions)| {
-            let counts = |(one, linked): (Function, bool)| {
-                (one.reached > 0 || linked && one.statements > 0).then_some(one)
+            let counts = |(function, linked): (Function, bool)| {
+                (function.reached > 0 || linked && function.statements > 0).then_some(function)
             };
             let mut functions: Vec<_> = functions.into_values().filter_map(counts).collect();
-            for one in &mut functions {
-                one.by.sort_unstable();
-                one.by.dedup();
-                one.left = match one.reached {
+            for function in &mut functions {
+                function.by.sort_unstable();
+                function.by.dedup();
+                function.left = match function.reached {
                     0 => Vec::new(),
-                    _ => stretches(std::mem::take(&mut one.left)),
+                    _ => merge_ranges(std::mem::take(&mut function.left)),
                 };
             }
-            functions.sort_by_key(|one| Reverse(one.statements - one.reached));
+            functions.sort_by_key(|function| Reverse(function.statements - function.reached));
             Package {
                 name,
-                statements: functions.iter().map(|one| one.statements).sum(),
-                reached: functions.iter().map(|one| one.reached).sum(),
+                statements: functions.iter().map(|function| function.statements).sum(),
+                reached: functions.iter().map(|function| function.reached).sum(),
                 functions,
             }
         });
-        let mut packages: Vec<_> = packages.filter(|one| one.statements > 0).collect();
-        packages.sort_by_key(|one| Reverse(one.statements - one.reached));
+        let mut packages: Vec<_> = packages.filter(|package| package.statements > 0).collect();
+        packages.sort_by_key(|package| Reverse(package.statements - package.reached));
         Coverage {
             major: MAJOR,
             minor: 0,
@@ -174,15 +173,14 @@ impl Tally {
     }
 }
 
-/// The first and the last line of a block's place: `12.7,15.3`.
+/// The first and last line of a block position such as `12.7,15.3`.
 fn lines(place: &str) -> Option<(u32, u32)> {
     let line = |end: &str| end.split('.').next()?.parse().ok();
     let (first, last) = place.split_once(',')?;
     Some((line(first)?, line(last)?))
 }
 
-/// Lines that touch each other as one.
-fn stretches(mut lines: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
+fn merge_ranges(mut lines: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
     lines.sort_unstable();
     let mut joined: Vec<(u32, u32)> = Vec::new();
     for (first, last) in lines {
@@ -194,14 +192,13 @@ fn stretches(mut lines: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
     joined
 }
 
-/// A package's path without what all of them share: `storage/mvcc` of `go.etcd.io/etcd/server/v3/storage/mvcc`.
+/// Shortens a package path: `go.etcd.io/etcd/server/v3/storage/mvcc` becomes `storage/mvcc`.
 fn package(path: &str) -> String {
     let is_major = |part: &str| {
         let digits = part.strip_prefix('v').unwrap_or("");
         !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
     };
-    let parts = path.split('/').filter(|part| !is_major(part));
-    let parts: Vec<_> = parts.collect();
+    let parts: Vec<_> = path.split('/').filter(|part| !is_major(part)).collect();
     match parts.as_slice() {
         [_, "etcd", "server", rest @ ..] | [_, "etcd", rest @ ..] | [_, rest @ ..]
             if !rest.is_empty() =>
@@ -245,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reached_what_is_counted_once() {
+    fn repeated_runs_count_a_block_once() {
         let library = scenarios::library();
         let linked = ["A", "B"].map(|name| format!("go.etcd.io/etcd/server/v3/auth.{name}"));
         let mut tally = Tally::new(&library[..3], linked.into());
@@ -266,7 +263,7 @@ mod tests {
         let counts: Vec<_> = tallied
             .scenarios
             .iter()
-            .map(|one| (one.runs, one.reached, one.alone))
+            .map(|scenario| (scenario.runs, scenario.reached, scenario.alone))
             .collect();
         assert_eq!(counts, [(2, 5, 0), (1, 8, 3), (0, 0, 0)]);
         assert_eq!(tallied.scenarios[2].why.as_deref(), Some("no root"));
@@ -278,7 +275,7 @@ mod tests {
         assert_eq!(package.functions[1].by, [1]);
     }
 
-    /// Go names some functions otherwise in its coverage than in the program.
+    /// Some functions have different names in Go's coverage data and in the binary.
     #[test]
     fn a_function_that_ran_counts_whole() {
         let mut tally = Tally::new(&scenarios::library()[..1], HashSet::new());
@@ -299,6 +296,6 @@ mod tests {
     #[test]
     fn adjacent_lines_are_merged() {
         let lines = ["7.2,9.4", "30.1,30.9", "9.4,10.3", "11.2,12.3"].map(|at| lines(at).unwrap());
-        assert_eq!(stretches(lines.into()), [(7, 12), (30, 30)]);
+        assert_eq!(merge_ranges(lines.into()), [(7, 12), (30, 30)]);
     }
 }

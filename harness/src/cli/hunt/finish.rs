@@ -1,4 +1,4 @@
-//! Shrinks a find, and measures how often it shows, and on which releases.
+//! Shrinks a finding, and measures how often it reproduces and on which releases.
 
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -10,103 +10,107 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use scenarios::bugs::NEWEST;
 
-use super::worker::{Shown, show};
+use super::worker::{SessionResult, run_session};
 use crate::hunt::avoid::FEW;
-use crate::hunt::find::{ShownBy, Tried};
-use crate::hunt::finds::Entry;
+use crate::hunt::find::{Reproducer, ReproductionRate};
+use crate::hunt::finds::StoredFinding;
 use crate::hunt::sequence::Sequence;
-use crate::hunt::session::Player;
+use crate::hunt::session::HuntRunner;
 use crate::hunt::shrink::shrink;
 use crate::launcher::launcher;
 use crate::{install, signals, subject};
 
-/// How long one is shrunk at most; a known bug only has to be avoided.
+/// Time limits for shrinking one finding. A known bug gets less: it only needs shrinking enough to be avoided.
 const SHRINK_LIMIT: Duration = Duration::from_secs(150);
 const SHRINK_KNOWN_LIMIT: Duration = Duration::from_secs(60);
-/// After this, no further try for the rate begins: a slow scenario would take up a job for many minutes.
+/// The time limit for measuring the reproduction rate: a slow scenario would occupy a job for many minutes.
 const TRY_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
-/// Tries of what is left: of something new on the store that showed it, and otherwise.
+/// Runs of the shrunk finding: `TRIES` for a new finding on its original store, `FEW_TRIES` in all other cases.
 const TRIES: u64 = 5;
 const FEW_TRIES: u64 = 2;
 
-/// Shrinks it and tries what is left, until `by` at most: it stays pending where that is too soon. Gives a run that shows
-/// what is left.
+/// Shrinks a finding and reruns the result, until the deadline `by`. The finding stays pending if time runs out. Returns
+/// the directory of a run that reproduced it.
 pub(super) fn finish(
-    player: &Player,
-    entry: &mut Entry,
+    runner: &HuntRunner,
+    entry: &mut StoredFinding,
     by: Instant,
 ) -> anyhow::Result<Option<PathBuf>> {
     let now = Instant::now();
-    let limit = if entry.find.known.is_some() {
+    let limit = if entry.finding.known.is_some() {
         SHRINK_KNOWN_LIMIT
     } else {
         SHRINK_LIMIT
     };
-    // What is left is to be tried, too.
+    // Reserve a fifth of the time for rerunning the result.
     let time = by.saturating_duration_since(now) * 4 / 5;
     let until = now + time.min(limit);
-    let whole = entry.shown_by.clone();
-    if let ShownBy::Requests(sequence) = &mut entry.shown_by {
-        *sequence = smallest(player, sequence, &entry.find.sign, until)?;
+    let whole = entry.repro.clone();
+    if let Reproducer::Requests(sequence) = &mut entry.repro {
+        *sequence = smallest(runner, sequence, &entry.finding.sign, until)?;
     }
-    entry.find.pending = time < limit && Instant::now() >= until;
-    let Some(run) = try_out(player, entry, by)? else {
-        // The run that showed it first stays the evidence.
-        entry.shown_by = whole;
+    entry.finding.pending = time < limit && Instant::now() >= until;
+    let Some(run) = measure_rate(runner, entry, by)? else {
+        // The shrunk version did not reproduce, so keep the original reproducer and its run.
+        entry.repro = whole;
         return Ok(None);
     };
-    let Entry { find, shown_by } = entry;
-    match &*shown_by {
-        // Of many it is not known which does it.
-        ShownBy::Requests(sequence) if find.sign.is_crash() && sequence.lines.len() <= FEW => {
+    let StoredFinding { finding, repro } = entry;
+    match &*repro {
+        // Name the request only in a short sequence: in a long one, the trigger is unknown.
+        Reproducer::Requests(sequence)
+            if finding.sign.is_crash() && sequence.lines.len() <= FEW =>
+        {
             if let Some(line) = sequence.last_request() {
-                find.title = format!(
+                finding.title = format!(
                     "A request to {} crashes a member: {}",
-                    line.call, find.sign.says
+                    line.call, finding.sign.says
                 );
             }
         }
-        ShownBy::Scenario(_) if find.known.is_none() => {
-            find.explanation
-                .extend(shrunk(player, &run, until)?.lines().map(str::to_owned));
+        Reproducer::Scenario(_) if finding.known.is_none() => {
+            finding
+                .explanation
+                .extend(shrunk(runner, &run, until)?.lines().map(str::to_owned));
         }
         _ => {}
     }
-    let needs_two = matches!(shown_by, ShownBy::Requests(one) if one.setup.other_store().is_some());
-    // The record says which releases have a known bug.
-    if find.known.is_none() && !needs_two {
-        for other in others(player).take_while(|_| Instant::now() < by) {
-            let mut tried = Tried {
+    let needs_two =
+        matches!(repro, Reproducer::Requests(sequence) if sequence.setup.other_store().is_some());
+    // For a known bug, the known-bug list already has the affected releases.
+    if finding.known.is_none() && !needs_two {
+        for other in others(runner).take_while(|_| Instant::now() < by) {
+            let mut tried = ReproductionRate {
                 store: other.subject.pin.spec.clone(),
                 shown: 0,
                 runs: 0,
             };
             for _ in 0..FEW_TRIES {
                 // Another release may lack a function or a flag.
-                let Ok(shown) = show(&other, shown_by, find.seed) else {
+                let Ok(shown) = run_session(&other, repro, finding.seed) else {
                     break;
                 };
                 tried.runs += u64::from(shown.judged);
-                tried.shown += u64::from(shown.seen.iter().any(|one| one.sign.is_like(&find.sign)));
+                tried.shown += u64::from(shown.seen.iter().any(|s| s.sign.is_like(&finding.sign)));
                 shown.remove()?;
             }
-            find.tried.extend((tried.runs > 0).then_some(tried));
+            finding.tried.extend((tried.runs > 0).then_some(tried));
         }
     }
     Ok(Some(run))
 }
 
-/// The fewest requests that show it; all of them where it does not come back.
+/// The smallest sequence that reproduces the symptom, or the original sequence if it does not reproduce.
 fn smallest(
-    player: &Player,
+    runner: &HuntRunner,
     sequence: &Sequence,
     sign: &Symptom,
     until: Instant,
 ) -> anyhow::Result<Sequence> {
-    // Most finds do not need the restart at the end of a session, which doubles its cost.
+    // Most findings do not need the restart at the end of a session, which doubles its cost.
     for quickly in [true, false, false] {
-        let shows = |sequence: &Sequence| player.shows(sequence, sign, quickly);
+        let shows = |sequence: &Sequence| runner.shows(sequence, sign, quickly);
         if Instant::now() < until && shows(sequence)? {
             return shrink(sequence.clone(), until, shows);
         }
@@ -114,65 +118,69 @@ fn smallest(
     Ok(sequence.clone())
 }
 
-/// Runs it some times, counts, and keeps a run that shows it.
-fn try_out(player: &Player, entry: &mut Entry, by: Instant) -> anyhow::Result<Option<PathBuf>> {
+/// Measures the reproduction rate. Returns the directory of a run that reproduced the finding.
+fn measure_rate(
+    runner: &HuntRunner,
+    entry: &mut StoredFinding,
+    by: Instant,
+) -> anyhow::Result<Option<PathBuf>> {
     let by = by.min(Instant::now() + TRY_LIMIT);
-    let Entry { find, shown_by } = entry;
-    let mut tried = Tried {
-        store: find.store.clone(),
+    let StoredFinding { finding, repro } = entry;
+    let mut tried = ReproductionRate {
+        store: finding.store.clone(),
         shown: 0,
         runs: 0,
     };
-    let mut last: Option<Shown> = None;
+    let mut last: Option<SessionResult> = None;
     while tried.runs
-        < if find.known.is_some() {
+        < if finding.known.is_some() {
             FEW_TRIES
         } else {
             TRIES
         }
         && Instant::now() < by
     {
-        let shown = show(player, shown_by, find.seed)?;
+        let shown = run_session(runner, repro, finding.seed)?;
         tried.runs += 1;
-        let Some(seen) = shown.seen.iter().find(|one| one.sign.is_same(&find.sign)) else {
+        let Some(seen) = shown.seen.iter().find(|s| s.sign.is_same(&finding.sign)) else {
             shown.remove()?;
             continue;
         };
         tried.shown += 1;
-        find.saw(seen, shown.ends_again);
-        // What many requests show beside it may have another cause.
-        if matches!(shown_by, ShownBy::Requests(one) if one.lines.len() <= FEW) {
-            let alike = shown.seen.iter().filter(|one| one.known == find.known);
-            find.also.extend(alike.map(|one| one.sign.clone()));
+        finding.update_from(seen, shown.ends_again);
+        // Other symptoms of a long sequence may have a different cause.
+        if matches!(repro, Reproducer::Requests(sequence) if sequence.lines.len() <= FEW) {
+            let alike = shown.seen.iter().filter(|seen| seen.known == finding.known);
+            finding.also.extend(alike.map(|seen| seen.sign.clone()));
         }
-        last.replace(shown).map_or(Ok(()), Shown::remove)?;
+        last.replace(shown).map_or(Ok(()), SessionResult::remove)?;
     }
-    find.tried = vec![tried];
+    finding.tried = vec![tried];
     Ok(last.and_then(|shown| shown.dir))
 }
 
-/// The newest releases of the other branches that are installed.
-fn others(player: &Player) -> impl Iterator<Item = Player> {
+/// A runner for the newest release of each other branch, if that release is installed.
+fn others(runner: &HuntRunner) -> impl Iterator<Item = HuntRunner> {
     NEWEST.iter().filter_map(move |version| {
         let spec = format!("etcd@{version}");
         install::path(version, &install::Options::from_env().ok()?).ok()?;
         let subject =
-            (spec != player.subject.pin.spec).then(|| subject::resolve(&spec, &[], &mut |_| {}));
-        Some(player.on(subject?.ok()?))
+            (spec != runner.subject.pin.spec).then(|| subject::resolve(&spec, &[], &mut |_| {}));
+        Some(runner.on(subject?.ok()?))
     })
 }
 
-/// What `gauntlet shrink` prints of a run within its time. SIGTERM ends it in order.
-fn shrunk(player: &Player, run: &Path, until: Instant) -> anyhow::Result<String> {
+/// Runs `gauntlet shrink` on a run and returns its output. At the deadline, SIGTERM stops it gracefully.
+fn shrunk(runner: &HuntRunner, run: &Path, until: Instant) -> anyhow::Result<String> {
     let output = tempfile::tempfile()?;
     let time = until.saturating_duration_since(Instant::now());
     let mut shrinking = Command::new(launcher())
         .arg("shrink")
         .arg(run)
-        .args(["--store", &player.subject.pin.spec])
+        .args(["--store", &runner.subject.pin.spec])
         .args(["--for", &format!("{}s", time.as_secs())])
         .args(["--jobs", "2", "--out"])
-        .arg(player.out.with_file_name("shrunk"))
+        .arg(runner.out.with_file_name("shrunk"))
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(Stdio::null())

@@ -22,16 +22,16 @@ use clap::Args as ClapArgs;
 use self::print::Log;
 use self::schedule::{Done, Hunt, Work};
 use self::shards::ShardRecord;
-use super::campaign::{Jobs, made, run};
+use super::campaign::{Jobs, create_output_dir, run};
 use super::shard::Shard;
 use super::upload::{self, Uploader};
 use super::{planting, resolve, usage};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{causes, errln, outln};
-use crate::hunt::find::Find;
-use crate::hunt::finds::{Finds, by_cause};
+use crate::hunt::find::HuntFinding;
+use crate::hunt::finds::{FindingStore, by_cause};
 use crate::hunt::sequence::{Sequence, Setup};
-use crate::hunt::session::Player;
+use crate::hunt::session::HuntRunner;
 use crate::output::{self, OutputKind};
 use crate::run::Interrupted;
 use crate::{run_dir, signals};
@@ -42,58 +42,56 @@ Examples:
   gauntlet hunt --store bin/etcd --store etcd@3.7.4 --for 30m
   gauntlet hunt --replay hunt/finds/NAME/requests.jsonl --store etcd@3.6.17
 
-Each cause that is found has a directory of its own under hunt/finds, with a page for an issue. The same command goes
-on with a hunt that was stopped.
+Each distinct finding gets a directory under hunt/finds, with a README.md that can be filed as an issue. Run the same
+command again to resume a stopped hunt.
 
 Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested, 5 only known bugs
 (0 with --allow-known).";
 
-/// The files in which a hunt keeps its state.
 pub(super) const STATE_FILES: [(&str, OutputKind); 2] = [
     (crate::hunt::progress::FILE, OutputKind::HuntProgress),
     (schedule::PLACES, OutputKind::HuntPlaces),
 ];
 
-/// How long another hunt may take to leave the directory.
+/// How long to wait for another hunt to release the directory's lock.
 const CLAIM_LIMIT: Duration = Duration::from_secs(3);
 const CLAIM_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// The store, as for `gauntlet run`. With two, their answers are compared, and clusters of both are tried.
+    /// The store, as for `gauntlet run`. Pass two to also compare their responses and test mixed clusters.
     #[arg(long, required_unless_present = "list")]
     store: Vec<String>,
     /// How long to hunt, for example 30m or 8h.
     #[arg(long = "for", value_name = "TIME", value_parser = super::run::duration, default_value = "10m")]
     time: Duration,
-    /// Directory that finds go to.
+    /// Directory for findings and the hunt's state.
     #[arg(long, default_value = "hunt")]
     out: PathBuf,
-    /// The first session's seed. Drawn and printed when not given.
+    /// Seed of the first session [default: random, and printed].
     #[arg(long)]
     seed: Option<u64>,
-    /// Sessions at the same time; auto: as many as the processors have time for.
+    /// Number of parallel sessions, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
-    /// What to hunt by: requests, places (functions that are held), plans (faults composed at random).
+    /// Search strategies: requests (random requests), places (pause etcd at each function), plans (random faults).
     #[arg(long, value_delimiter = ',', default_value = "requests,places,plans")]
     by: Vec<By>,
-    /// Leave a bug out of the record, by its id, to see whether it is found again.
+    /// Treat this known bug as unknown, to test whether the hunt finds it again.
     #[arg(long, value_name = "ID")]
     forget: Vec<String>,
-    /// Run the store with a known bug, by its id, as `gauntlet run` does.
+    /// Plant this known bug in the store, as for `gauntlet run`.
     #[arg(long, value_name = "ID")]
     bug: Option<String>,
-    /// Run this part of the hunt, for example 2/4 on the second of four machines. auto/4 takes the index from the CI
-    /// system.
+    /// Run one part of the hunt, for example 2/4 on the second of four machines. auto/4 reads the CI job's index.
     #[arg(long, value_name = "I/N")]
     shard: Option<Shard>,
     #[command(flatten)]
     upload: upload::Args,
-    /// Play these requests once, instead, and say what they show.
+    /// Instead of hunting, replay a requests.jsonl once and report the result.
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
-    /// List the finds that are in the directory, instead, one for each cause: they may be of several machines.
+    /// Instead of hunting, list the findings in --out, one per cause. They may come from several machines.
     #[arg(long, conflicts_with_all = ["store", "replay"])]
     list: bool,
     /// Exit with 0 instead of 5 if all findings are known bugs.
@@ -106,7 +104,6 @@ pub(super) struct Args {
     known: super::KnownBugs,
 }
 
-/// A way to find bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(super) enum By {
     Requests,
@@ -115,7 +112,7 @@ pub(super) enum By {
 }
 
 impl Args {
-    /// The hunt that is a part of a suite.
+    /// The arguments for the hunt of a nightly suite.
     pub(super) fn of_suite(
         store: Vec<String>,
         jobs: Jobs,
@@ -142,7 +139,6 @@ impl Args {
         }
     }
 
-    /// Applies `--allow-known`.
     fn allowing_known(&self, exit: Exit) -> Exit {
         if self.allow_known && exit == Exit::Known {
             Exit::Holds
@@ -152,12 +148,11 @@ impl Args {
     }
 }
 
-/// The result of a hunt.
 pub(super) struct Summary {
     pub(super) conclusion: Conclusion,
     /// The findings that no known bug explains.
-    pub(super) new: Vec<Find>,
-    /// Its time, requests and runs.
+    pub(super) new: Vec<HuntFinding>,
+    /// A summary of the time spent and the requests and runs made.
     pub(super) covered: String,
 }
 
@@ -184,21 +179,21 @@ fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
 
 /// Runs a hunt. The caller finishes the uploads.
 pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summary> {
-    let out = made(&args.out)?;
+    let out = create_output_dir(&args.out)?;
     let _claim = claim(&args.out)?;
     output::check_in(&args.out, &STATE_FILES)?;
     let sessions = out.join("hunt-sessions");
-    // A hunt that was killed has left its last ones.
+    // Remove sessions left by a hunt that was killed.
     run_dir::remove_scratch(&sessions);
-    let players = players(args, &sessions)?;
+    let runners = runners(args, &sessions)?;
     let _held = signals::held();
-    let hunt = RefCell::new(Hunt::open(args, &players, &out, uploader)?);
+    let hunt = RefCell::new(Hunt::open(args, &runners, &out, uploader)?);
     errln!("gauntlet: {}", hunt.borrow().progress.begins());
     let cells = std::iter::from_fn(|| hunt.borrow_mut().next());
     let make = |work: &mut Work| {
         let began = Instant::now();
-        // One session that goes wrong ends no hunt of hours.
-        let done = match catch_unwind(AssertUnwindSafe(|| work.run(&players))) {
+        // One failed session must not end a hunt that runs for hours.
+        let done = match catch_unwind(AssertUnwindSafe(|| work.run(&runners))) {
             Err(_) => Done::Failed("gauntlet panicked".into()),
             Ok(Err(error)) if !error.is::<Interrupted>() => Done::Failed(causes(&error)),
             Ok(done) => done?,
@@ -218,14 +213,14 @@ pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summa
     let mut hunt = hunt.into_inner();
     hunt.upload_remaining();
 
-    // However it ended, what was found is reported.
+    // Report the findings regardless of how the hunt ended.
     let finds = by_cause(hunt.own());
-    outln!("{}", hunt.progress.sum_up());
+    outln!("{}", hunt.progress.summary());
     print::finds(&finds, &args.out, print::LISTED_MAX);
     print::refused(&hunt.progress);
     let earlier = hunt.earlier().count();
     if earlier > 0 {
-        outln!("Finds of earlier hunts that this one did not see: {earlier}");
+        outln!("Findings of earlier hunts that this one did not see: {earlier}");
     }
     let exit = args.allowing_known(exit_of(&finds));
     // A sweep can complete before the time is up.
@@ -257,14 +252,14 @@ pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summa
         outln!("Nothing{kind} was found.");
     }
     run_dir::remove_scratch(&sessions);
-    let covered = hunt.progress.sum_up();
+    let covered = hunt.progress.summary();
     if let Some(shard) = args.shard {
         let complete = is_complete && hunt.progress.tested > 0;
-        let record = ShardRecord::new(shard, &players, complete, covered.clone());
+        let record = ShardRecord::new(shard, &runners, complete, covered.clone());
         let dir = record.write(&out.join("finds"))?;
         uploader.send(&dir, &format!("shard-{}-of-{}", shard.part, shard.parts));
     }
-    let new = finds.into_iter().filter(|find| find.known.is_none());
+    let new = finds.into_iter().filter(|finding| finding.known.is_none());
     Ok(Summary {
         conclusion,
         new: new.collect(),
@@ -272,7 +267,7 @@ pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summa
     })
 }
 
-/// Locks a hunt's directory. One that was just killed holds the lock until its process is gone.
+/// Locks a hunt's directory. Waits briefly, since a hunt that was just killed holds the lock until its process exits.
 fn claim(out: &Path) -> anyhow::Result<File> {
     let began = Instant::now();
     loop {
@@ -286,32 +281,34 @@ fn claim(out: &Path) -> anyhow::Result<File> {
             }
         };
         let out = out.display();
-        return Err(usage(format!("--out {out}: {why}; name another directory")));
+        return Err(usage(format!("--out {out}: {why}; pass another directory")));
     }
 }
 
-fn exit_of(finds: &[Find]) -> Exit {
-    let exits = finds.iter().map(|find| match find.known {
+fn exit_of(finds: &[HuntFinding]) -> Exit {
+    let exits = finds.iter().map(|finding| match finding.known {
         Some(_) => Exit::Known,
         None => Exit::Violated,
     });
     exits.fold(Exit::Holds, Exit::merge)
 }
 
-/// One for each store, with run directories in `out`.
-fn players(args: &Args, out: &Path) -> anyhow::Result<Vec<Player>> {
-    let subjects = args.store.iter().map(|spec| resolve(spec, &[]));
-    let subjects = subjects.collect::<anyhow::Result<Vec<_>>>()?;
+fn runners(args: &Args, out: &Path) -> anyhow::Result<Vec<HuntRunner>> {
+    let subjects = args
+        .store
+        .iter()
+        .map(|spec| resolve(spec, &[]))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let others = BTreeMap::from_iter(
         subjects
             .iter()
-            .map(|one| (one.pin.spec.clone(), one.clone())),
+            .map(|subject| (subject.pin.spec.clone(), subject.clone())),
     );
-    let player = |subject| {
-        let mut player = Player::new(subject, made(out)?);
-        player.others = others.clone();
+    let runner = |subject| {
+        let mut runner = HuntRunner::new(subject, create_output_dir(out)?);
+        runner.others = others.clone();
         if let Some(bug) = &args.bug {
-            let mut plan = player.plan(
+            let mut plan = runner.plan(
                 &Sequence {
                     setup: Setup::of(1, 1),
                     lines: Vec::new(),
@@ -319,19 +316,19 @@ fn players(args: &Args, out: &Path) -> anyhow::Result<Vec<Player>> {
                 1,
             )?;
             planting::plant(&mut plan, bug)?;
-            player.planted = plan.planted;
+            runner.planted = plan.planted;
         }
-        Ok(player)
+        Ok(runner)
     };
-    subjects.into_iter().map(player).collect()
+    subjects.into_iter().map(runner).collect()
 }
 
 fn list(args: &Args) -> anyhow::Result<Conclusion> {
     let out = &args.out;
-    let finds = Finds::open(out.join("finds"))
+    let finds = FindingStore::open(out.join("finds"))
         .map_err(|error| usage(format!("--out: {}", causes(&error))))?;
     let finds = by_cause(finds.all());
-    outln!("Finds in {}, by cause: {}", out.display(), finds.len());
+    outln!("Findings in {}, by cause: {}", out.display(), finds.len());
     print::finds(&finds, out, usize::MAX);
     let exit = args.allowing_known(exit_of(&finds));
     let records = shards::read_all(&out.join("finds"))?;

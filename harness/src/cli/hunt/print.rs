@@ -1,4 +1,4 @@
-//! Prints the progress of a hunt, and its finds.
+//! Prints a hunt's progress and findings.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::console::{errln, outln};
-use crate::hunt::find::Find;
-use crate::hunt::finds::Entry;
+use crate::hunt::find::HuntFinding;
+use crate::hunt::finds::StoredFinding;
 use crate::hunt::progress::Progress;
 use crate::progress::spinner;
 
-/// Between two lines into a pipe.
-const EVERY: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Finds that are listed at the end, in two lines each.
+/// The maximum number of findings in the final summary. Each takes two lines.
 pub(super) const LISTED_MAX: usize = 18;
 
-/// One line: it stays where it is on a terminal, and comes again now and then elsewhere.
+/// The progress line. It is redrawn in place on a terminal, and printed periodically otherwise.
 pub(super) struct Log {
     bar: Option<ProgressBar>,
     last: Instant,
@@ -37,17 +36,19 @@ impl Log {
     pub(super) fn now<'a>(
         &mut self,
         progress: &Progress,
-        finds: impl Iterator<Item = &'a Entry> + Clone,
+        finds: impl Iterator<Item = &'a StoredFinding> + Clone,
     ) {
         let new = finds
             .clone()
-            .filter(|entry| entry.find.known.is_none())
+            .filter(|entry| entry.finding.known.is_none())
             .count();
-        let known = BTreeSet::from_iter(finds.filter_map(|entry| entry.find.known.as_ref())).len();
-        let line = format!("  {}; finds: {new} new, {known} known", progress.sum_up());
+        let known =
+            BTreeSet::from_iter(finds.filter_map(|entry| entry.finding.known.as_ref())).len();
+        let summary = progress.summary();
+        let line = format!("  {summary}; findings: {new} new, {known} known");
         match &self.bar {
             Some(bar) => bar.set_message(line),
-            None if self.last.elapsed() > EVERY => {
+            None if self.last.elapsed() > LOG_INTERVAL => {
                 errln!("{line}");
                 self.last = Instant::now();
             }
@@ -62,32 +63,31 @@ impl Log {
     }
 }
 
-/// Prints the first of these finds.
-pub(super) fn finds(finds: &[Find], out: &Path, most: usize) {
-    for find in finds.iter().take(most) {
-        let rate = match find.tried.first() {
+pub(super) fn finds(finds: &[HuntFinding], out: &Path, most: usize) {
+    for finding in finds.iter().take(most) {
+        let rate = match finding.tried.first() {
             Some(tried) if tried.shown > 0 => format!("in {} of {} tries", tried.shown, tried.runs),
-            _ if find.pending && find.known.is_some() => "not shrunk".into(),
-            _ if find.pending => "not tried again yet".into(),
+            _ if finding.pending && finding.known.is_some() => "not shrunk".into(),
+            _ if finding.pending => "not tried again yet".into(),
             _ => "not reproduced".into(),
         };
-        let dir = out.join("finds").join(&find.name);
+        let dir = out.join("finds").join(&finding.name);
         outln!(
             "  {}: {}",
-            find.known.as_deref().unwrap_or("new"),
-            find.title
+            finding.known.as_deref().unwrap_or("new"),
+            finding.title
         );
-        outln!("    {}, {rate}: {}", find.cost(), dir.display());
+        outln!("    {}, {rate}: {}", finding.cost(), dir.display());
     }
     if finds.len() > most {
         outln!("  and {} more: gauntlet hunt --list", finds.len() - most);
     }
 }
 
-/// Names the calls that were sent and not tested.
+/// Lists the calls that were sent but never accepted, and so were not tested.
 pub(super) fn refused(progress: &Progress) {
-    let refused = progress.calls.iter().filter(|(_, counts)| counts[0] == 0);
-    let refused: Vec<_> = refused.map(|(call, _)| call.as_str()).collect();
+    let untested = progress.calls.iter().filter(|(_, counts)| counts[0] == 0);
+    let refused = Vec::from_iter(untested.map(|(call, _)| call.as_str()));
     if !refused.is_empty() {
         outln!("Never accepted: {}", refused.join(", "));
     }

@@ -1,21 +1,21 @@
-//! Plays the requests of a find once, for `gauntlet hunt --replay` and `gauntlet bisect`.
+//! Replays a finding's requests once, for `gauntlet hunt --replay` and `gauntlet bisect`.
 
 use std::path::Path;
 use std::time::Instant;
 
 use checker::verdict::{Exit, Verdict};
 
-use super::{Args, players};
+use super::{Args, runners};
 use crate::cli::campaign::Outcome;
 use crate::cli::{exit_of, usage};
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::{causes, out_painted, outln};
 use crate::hunt::sequence::Sequence;
-use crate::hunt::session::{Played, Player};
+use crate::hunt::session::{HuntRunner, PlayResult};
 use crate::judging;
 use crate::subject::Subject;
 
-/// Whether an argument names a file of requests, where a scenario could stand.
+/// Whether an argument names a request sequence file rather than a scenario.
 pub(in crate::cli) fn is_sequence(name: &str) -> bool {
     name.ends_with(".jsonl")
 }
@@ -27,8 +27,8 @@ pub(in crate::cli) fn read(file: &Path) -> anyhow::Result<Sequence> {
     Sequence::parse(&name, &text).map_err(|error| usage(format!("{error:#}")))
 }
 
-/// What is by design violates nothing.
-fn verdict(played: &Played) -> (Verdict, Exit) {
+/// The verdict of a replay. Intended behaviour of etcd is not a violation.
+fn verdict(played: &PlayResult) -> (Verdict, Exit) {
     let seen = played.seen.iter();
     let bugs = Vec::from_iter(seen.filter(|seen| seen.by_design.is_none()));
     if bugs.iter().any(|bug| bug.known.is_none()) {
@@ -44,23 +44,23 @@ fn verdict(played: &Played) -> (Verdict, Exit) {
 
 pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     let sequence = read(file)?;
-    let player = &players(args, &args.out.join("replays"))?[0];
+    let runner = &runners(args, &args.out.join("replays"))?[0];
     let other = sequence.setup.other_store();
-    if let Some(other) = other.filter(|other| !player.others.contains_key(*other)) {
+    if let Some(other) = other.filter(|other| !runner.others.contains_key(*other)) {
         return Err(usage(format!(
             "{}:1: it needs a second store; add --store {}",
             file.display(),
             reports::quoted(other)
         )));
     }
-    let played = player.play(&sequence, 1)?;
+    let played = runner.play(&sequence, 1)?;
     let (_, story) = judging::judge_and_write(&played.dir, false)?;
     let report = played.dir.join("report.html").display().to_string();
     let (verdict, exit) = verdict(&played);
     let reason = played.seen.first().and_then(|seen| seen.by_design);
     match (verdict, reason) {
         (Verdict::Violated, _) => out_painted(&reports::terminal_text(&story, &report, "")),
-        (Verdict::Holds, Some(reason)) => outln!("Nothing but what is by design: {reason}."),
+        (Verdict::Holds, Some(reason)) => outln!("Only intended behaviour was seen: {reason}."),
         (Verdict::Holds, None) => outln!("These requests show no bug.\n\n  Report     {report}"),
         _ => outln!(
             "The members' data could not be compared: the cluster stopped, or took too long to respond.\n\n  Report     {report}"
@@ -70,7 +70,7 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::new(args.allowing_known(exit), lines))
 }
 
-/// As [`Cell::run`](crate::cli::campaign::Cell::run), for requests.
+/// Like [`Cell::run`](crate::cli::campaign::Cell::run), but for a request sequence.
 pub(in crate::cli) fn outcome(
     sequence: &Sequence,
     subject: &Subject,
@@ -78,9 +78,9 @@ pub(in crate::cli) fn outcome(
     out: &Path,
 ) -> anyhow::Result<Outcome> {
     let began = Instant::now();
-    let player = Player::new(subject.clone(), out.to_owned());
-    let plan = player.plan(sequence, seed)?;
-    let played = match player.play(sequence, seed) {
+    let runner = HuntRunner::new(subject.clone(), out.to_owned());
+    let plan = runner.plan(sequence, seed)?;
+    let played = match runner.play(sequence, seed) {
         Ok(played) => played,
         Err(error) if exit_of(&error) == Exit::Inconclusive => return Err(error),
         // An old release may lack a flag.

@@ -1,4 +1,4 @@
-//! Decides what a hunt does next, and files what its sessions show.
+//! Schedules a hunt's sessions, and stores their findings.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,37 +9,36 @@ use checker::known::Symptom;
 
 use super::finish::finish;
 use super::shares::Shares;
-use super::worker::{self, Avoided, Shown, show};
+use super::worker::{self, Avoided, SessionResult, run_session};
 use super::{Args, By};
-use crate::cli::campaign::drawn_seed;
+use crate::cli::campaign::random_seed;
 use crate::cli::upload::Uploader;
 use crate::cli::usage;
 use crate::console::{causes, errln};
-use crate::hunt::avoid::{Shape, ends_with_trigger, trigger};
-use crate::hunt::find::{Find, ShownBy};
-use crate::hunt::finds::{Entry, Finds};
-use crate::hunt::places::{self, Place};
+use crate::hunt::avoid::{RequestShape, ends_with_trigger, trigger};
+use crate::hunt::find::{HuntFinding, Reproducer};
+use crate::hunt::finds::{FindingStore, StoredFinding};
+use crate::hunt::places::{self, HoldSite};
 use crate::hunt::progress::Progress;
-use crate::hunt::session::Player;
-use crate::hunt::sign::Seen;
+use crate::hunt::session::HuntRunner;
+use crate::hunt::sign::Sighting;
 use crate::output::{self, OutputKind};
 
-/// How long new finds may be shrunk once the time is over.
-const AFTERWARDS: Duration = Duration::from_secs(15);
-/// How long a hunt looks for others before it shrinks a known bug that ends no session.
+/// Extra time for shrinking new findings after the hunt's time is up.
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
+/// How long the hunt searches before it shrinks a known bug that is neither a crash nor a hang.
 const OTHERS_FIRST: Duration = Duration::from_secs(90);
-/// Finds that are shrunk at the same time.
+/// The maximum number of findings that are shrunk in parallel.
 const FINISHING_MAX: usize = 2;
-/// Sessions on one member without flags or faults that a hunt begins with: they are over soonest.
+/// The number of initial plain sessions (one member, no flags, no faults). They are the fastest.
 const PLAIN: u64 = 16;
-/// Sessions in a row that fail or test nothing, after which plain ones follow; and after which the hunt ends.
-const VAIN_PLAIN: u64 = 5;
-const VAIN_MAX: u64 = 30;
-/// How often one sign is taken up anew.
+/// After this many consecutive sessions that fail or test nothing, the hunt falls back to plain sessions, or gives up.
+const EMPTY_BEFORE_PLAIN: u64 = 5;
+const EMPTY_MAX: u64 = 30;
+/// The maximum number of times that one symptom is stored and shrunk as a fresh finding.
 const SIGHTINGS_MAX: u64 = 3;
-/// Failed searches for places, after which the hunt goes on without a sweep.
+/// After this many failed attempts to discover the reachable functions, the hunt continues without a sweep.
 const SEARCHES_MAX: u32 = 3;
-/// The file with the places of the sweep.
 pub(super) const PLACES: &str = "places.json";
 
 pub(super) enum Work {
@@ -49,57 +48,57 @@ pub(super) enum Work {
         avoid: Vec<Avoided>,
     },
     Reach,
-    /// A part of the sweep, by its number.
-    Places(usize, Vec<Place>),
+    /// One batch of the sweep, with its index.
+    Places(usize, Vec<HoldSite>),
     Plan(u32),
-    /// A find of an earlier hunt, on the store of this number.
-    Replay(usize, Box<Entry>),
-    Finish(Box<Entry>, Instant),
+    /// A finding of an earlier hunt, to replay on the store with this index.
+    Replay(usize, Box<StoredFinding>),
+    Finish(Box<StoredFinding>, Instant),
 }
 
 pub(super) enum Done {
-    /// On the store of this number.
-    Shown(usize, Box<Shown>),
-    Reached(Vec<Place>),
-    /// With a run that shows what is left.
+    /// A session's result, with the index of its store.
+    Session(usize, Box<SessionResult>),
+    Reached(Vec<HoldSite>),
+    /// A finding was shrunk. Holds the directory of a run that reproduced it.
     Finished(Option<PathBuf>),
-    /// The harness failed, and why.
     Failed(String),
 }
 
 impl Work {
-    pub(super) fn run(&mut self, players: &[Player]) -> anyhow::Result<Done> {
-        let on = |at: usize, by: &ShownBy, seed| anyhow::Ok((at, show(&players[at], by, seed)?));
+    pub(super) fn run(&mut self, runners: &[HuntRunner]) -> anyhow::Result<Done> {
+        let on = |at: usize, by: &Reproducer, seed| {
+            anyhow::Ok((at, run_session(&runners[at], by, seed)?))
+        };
         let (at, shown) = match self {
             Self::Requests { seed, plain, avoid } => {
-                worker::requests(players, *seed, *plain, avoid)?
+                worker::requests(runners, *seed, *plain, avoid)?
             }
-            Self::Reach => return Ok(Done::Reached(places::reached(&players[0])?)),
+            Self::Reach => return Ok(Done::Reached(places::reached(&runners[0])?)),
             Self::Places(number, part) => on(
                 0,
-                &ShownBy::Scenario(places::scenario(part, *number)),
+                &Reproducer::Scenario(places::scenario(part, *number)),
                 *number as u32,
             )?,
             Self::Plan(seed) => {
-                let scenario = ShownBy::Scenario(scenarios::compose((*seed).into()));
-                on(*seed as usize % players.len(), &scenario, *seed)?
+                let scenario = Reproducer::Scenario(scenarios::compose((*seed).into()));
+                on(*seed as usize % runners.len(), &scenario, *seed)?
             }
-            Self::Replay(at, entry) => on(*at, &entry.shown_by, entry.find.seed)?,
+            Self::Replay(at, entry) => on(*at, &entry.repro, entry.finding.seed)?,
             Self::Finish(entry, by) => {
-                let player = players
+                let runner = runners
                     .iter()
-                    .find(|one| one.subject.pin.spec == entry.find.store);
+                    .find(|runner| runner.subject.pin.spec == entry.finding.store);
                 return Ok(Done::Finished(finish(
-                    player.unwrap_or(&players[0]),
+                    runner.unwrap_or(&runners[0]),
                     entry,
                     *by,
                 )?));
             }
         };
-        Ok(Done::Shown(at, Box::new(shown)))
+        Ok(Done::Session(at, Box::new(shown)))
     }
 
-    /// The way to find bugs that it belongs to.
     fn by(&self) -> Option<By> {
         match self {
             Self::Requests { .. } => Some(By::Requests),
@@ -113,18 +112,18 @@ impl Work {
 enum Sweep {
     Unknown,
     Reaching,
-    /// The parts that are left, the next one last.
-    Left(Vec<(usize, Vec<Place>)>),
+    /// The remaining batches, in reverse order.
+    Left(Vec<(usize, Vec<HoldSite>)>),
 }
 
 pub(super) struct Hunt<'a> {
     args: &'a Args,
-    players: &'a [Player],
+    runners: &'a [HuntRunner],
     out: &'a Path,
     uploader: &'a mut Uploader,
     began: Instant,
     end: Instant,
-    finds: Finds,
+    finds: FindingStore,
     pub(super) progress: Progress,
     shares: Shares,
     sweep: Sweep,
@@ -133,34 +132,34 @@ pub(super) struct Hunt<'a> {
     parts_failed: BTreeSet<usize>,
     replays: Vec<Work>,
     avoid: Vec<Avoided>,
-    /// The finds that are being shrunk, and those that time or the harness gave out on.
+    /// The names of findings that are being shrunk, and of those whose shrinking timed out or failed.
     finishing: BTreeSet<String>,
     given_up: BTreeSet<String>,
     sightings: BTreeMap<Symptom, u64>,
-    /// Sessions in a row that tested nothing, and plain ones still to come.
-    vain: u64,
+    /// The number of consecutive sessions that tested nothing, and of plain sessions still to run.
+    empty_sessions: u64,
     plain: u64,
 }
 
 impl<'a> Hunt<'a> {
     pub(super) fn open(
         args: &'a Args,
-        players: &'a [Player],
+        runners: &'a [HuntRunner],
         out: &'a Path,
         uploader: &'a mut Uploader,
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(out.join("finds"))?;
-        let finds = Finds::open(out.join("finds")).map_err(|error| usage(causes(&error)))?;
-        let binaries = Vec::from_iter(players.iter().map(|one| &one.subject.pin.sha256));
+        let finds = FindingStore::open(out.join("finds")).map_err(|error| usage(causes(&error)))?;
+        let binaries = Vec::from_iter(runners.iter().map(|runner| &runner.subject.pin.sha256));
         let builds = format!(
             "{binaries:?} {:?} {:?} {:?}",
             args.bug, args.forget, args.shard
         );
-        let progress =
-            Progress::open(out, &args.store, builds, args.time, args.seed, drawn_seed())?;
+        let seed = random_seed();
+        let progress = Progress::open(out, &args.store, builds, args.time, args.seed, seed)?;
         let mut hunt = Self {
             args,
-            players,
+            runners,
             out,
             uploader,
             began: Instant::now(),
@@ -177,11 +176,11 @@ impl<'a> Hunt<'a> {
             finishing: BTreeSet::new(),
             given_up: BTreeSet::new(),
             sightings: BTreeMap::new(),
-            vain: 0,
+            empty_sessions: 0,
         };
         let earlier = hunt.earlier().filter(|entry| hunt.can_replay(entry));
-        let on_each = |entry: &Entry| {
-            Vec::from_iter((0..players.len()).map(|at| Work::Replay(at, Box::new(entry.clone()))))
+        let on_each = |entry: &StoredFinding| {
+            Vec::from_iter((0..runners.len()).map(|at| Work::Replay(at, Box::new(entry.clone()))))
         };
         hunt.replays = earlier.flat_map(on_each).collect();
         if hunt.progress.places_all > 0
@@ -194,28 +193,30 @@ impl<'a> Hunt<'a> {
         Ok(hunt)
     }
 
-    /// The finds that this hunt has seen.
-    pub(super) fn own(&self) -> impl Iterator<Item = &Entry> + Clone {
+    /// The findings that this hunt has seen.
+    pub(super) fn own(&self) -> impl Iterator<Item = &StoredFinding> + Clone {
         self.finds
             .all()
-            .filter(|entry| self.progress.finds.contains(&entry.find.name))
+            .filter(|entry| self.progress.finds.contains(&entry.finding.name))
     }
 
-    /// Those of earlier hunts that it has not: they say nothing about its stores.
-    pub(super) fn earlier(&self) -> impl Iterator<Item = &Entry> {
+    /// Findings of earlier hunts that this hunt has not seen. They are not evidence about its stores.
+    pub(super) fn earlier(&self) -> impl Iterator<Item = &StoredFinding> {
         self.finds
             .all()
-            .filter(|entry| !self.progress.finds.contains(&entry.find.name))
+            .filter(|entry| !self.progress.finds.contains(&entry.finding.name))
     }
 
-    /// Finds may come from other machines: nothing is run for them but the stores that the user named.
-    fn can_replay(&self, entry: &Entry) -> bool {
-        let plan = match &entry.shown_by {
-            ShownBy::Requests(sequence) if sequence.setup.other_store().is_some() => return false,
-            ShownBy::Requests(sequence) => self.players[0].plan(sequence, 1).ok(),
-            ShownBy::Scenario(text) => scenarios::Scenario::parse("", text)
+    /// Findings may come from other machines, so a replay must not execute anything except the stores that the user named.
+    fn can_replay(&self, entry: &StoredFinding) -> bool {
+        let plan = match &entry.repro {
+            Reproducer::Requests(sequence) if sequence.setup.other_store().is_some() => {
+                return false;
+            }
+            Reproducer::Requests(sequence) => self.runners[0].plan(sequence, 1).ok(),
+            Reproducer::Scenario(text) => scenarios::Scenario::parse("", text)
                 .and_then(|scenario| {
-                    scenarios::plan(&scenario, entry.find.seed.into(), &Default::default())
+                    scenarios::plan(&scenario, entry.finding.seed.into(), &Default::default())
                 })
                 .ok(),
         };
@@ -228,7 +229,7 @@ impl<'a> Hunt<'a> {
 
     /// Whether the hunt ends early because too many sessions in a row tested nothing.
     pub(super) fn has_given_up(&self) -> bool {
-        self.vain >= VAIN_MAX
+        self.empty_sessions >= EMPTY_MAX
     }
 
     pub(super) fn next(&mut self) -> Option<Work> {
@@ -239,28 +240,28 @@ impl<'a> Hunt<'a> {
         }
     }
 
-    /// The next find to be shrunk: few at a time, so that the hunt goes on beside them. What is new comes first.
+    /// The next finding to shrink, new ones first. Only a few are shrunk at a time, so that the search continues.
     fn next_finish(&mut self, is_over: bool) -> Option<Work> {
-        let by = self.end + AFTERWARDS;
+        let by = self.end + GRACE_PERIOD;
         let busy = self.finishing.len();
-        let is_due = |find: &Find| match find.known {
-            None => busy < FINISHING_MAX || find.sign.is_crash() && busy == FINISHING_MAX,
+        let is_due = |finding: &HuntFinding| match finding.known {
+            None => busy < FINISHING_MAX || finding.sign.is_crash() && busy == FINISHING_MAX,
             Some(_) if is_over || !self.args.shrink_known => false,
-            Some(_) if ends_sessions(find) => busy < FINISHING_MAX,
+            Some(_) if ends_sessions(finding) => busy < FINISHING_MAX,
             Some(_) => busy == 0 && self.began.elapsed() > OTHERS_FIRST,
         };
-        let due = self.own().filter(|Entry { find, .. }| {
-            find.pending
-                && is_due(find)
-                && !self.finishing.contains(&find.name)
-                && !self.given_up.contains(&find.name)
+        let due = self.own().filter(|StoredFinding { finding, .. }| {
+            finding.pending
+                && is_due(finding)
+                && !self.finishing.contains(&finding.name)
+                && !self.given_up.contains(&finding.name)
         });
         let entry = due
-            .min_by_key(|entry| (entry.find.place(), Reverse(entry.find.times)))
+            .min_by_key(|entry| (entry.finding.sort_key(), Reverse(entry.finding.times)))
             .filter(|_| Instant::now() < by)?
             .clone();
-        self.finishing.insert(entry.find.name.clone());
-        let by = if entry.find.known.is_some() {
+        self.finishing.insert(entry.finding.name.clone());
+        let by = if entry.finding.known.is_some() {
             self.end
         } else {
             by
@@ -276,7 +277,7 @@ impl<'a> Hunt<'a> {
         };
         let is_open = |by| sweeps || by != By::Places;
         let by = self.shares.next(is_open, &self.progress.finds_by)?;
-        // Shards that are given one seed draw different sessions.
+        // Shards that share a seed must generate different sessions.
         let part = self.args.shard.map_or(0, |shard| shard.part as u64 - 1);
         let seed = self.progress.next().wrapping_add(part << 22);
         Some(match (by, &mut self.sweep) {
@@ -300,9 +301,9 @@ impl<'a> Hunt<'a> {
         })
     }
 
-    fn sweep_of(&mut self, mut places: Vec<Place>) {
-        // By name: machines do not reach just the same functions.
-        let number = |place: &Place| place.function.bytes().map(usize::from).sum();
+    fn sweep_of(&mut self, mut places: Vec<HoldSite>) {
+        // Assign by function name, not by index: machines reach slightly different sets of functions.
+        let number = |place: &HoldSite| place.function.bytes().map(usize::from).sum();
         places.retain(|place| self.args.shard.is_none_or(|shard| shard.has(number(place))));
         self.progress.places_all = places.len();
         let parts = places::parts(&places).map(<[_]>::to_vec).enumerate();
@@ -313,23 +314,22 @@ impl<'a> Hunt<'a> {
         self.sweep = Sweep::Left(left);
     }
 
-    /// Has later sessions go without what triggers the finds: nearly all where that request itself ends a session, and
-    /// otherwise half, since the same request may have other bugs.
+    /// Makes later sessions avoid the requests that trigger findings: 99 % of sessions if the request itself causes a crash
+    /// or hang, otherwise 50 %, since the same request may have other bugs.
     fn avoid_finds(&mut self) {
-        let avoided =
-            self.own()
-                .filter(|entry| entry.is_shrunk())
-                .filter_map(|Entry { find, shown_by }| {
-                    let ShownBy::Requests(sequence) = shown_by else {
-                        return None;
-                    };
-                    let line = trigger(sequence)?;
-                    let shape = Shape::of(line);
-                    let is_needed = shape.is_everyday()
-                        && (line.call.starts_with("KV/") || !ends_sessions(find));
-                    let at_once = ends_sessions(find) && ends_with_trigger(sequence);
-                    (!is_needed).then_some((shape, if at_once { 99 } else { 50 }))
-                });
+        let avoided = self.own().filter(|entry| entry.is_shrunk()).filter_map(
+            |StoredFinding { finding, repro }| {
+                let Reproducer::Requests(sequence) = repro else {
+                    return None;
+                };
+                let line = trigger(sequence)?;
+                let shape = RequestShape::of(line);
+                let is_needed =
+                    shape.is_common() && (line.call.starts_with("KV/") || !ends_sessions(finding));
+                let at_once = ends_sessions(finding) && ends_with_trigger(sequence);
+                (!is_needed).then_some((shape, if at_once { 99 } else { 50 }))
+            },
+        );
         self.avoid = avoided.collect();
     }
 
@@ -341,15 +341,15 @@ impl<'a> Hunt<'a> {
             self.shares.took(by, took, &self.progress.finds_by);
         }
         if let Work::Finish(entry, _) = &work {
-            self.finishing.remove(&entry.find.name);
-            if entry.find.pending || matches!(done, Done::Failed(_)) {
-                self.given_up.insert(entry.find.name.clone());
+            self.finishing.remove(&entry.finding.name);
+            if entry.finding.pending || matches!(done, Done::Failed(_)) {
+                self.given_up.insert(entry.finding.name.clone());
             }
         }
         match (done, work) {
-            (Done::Shown(at, shown), work) => {
+            (Done::Session(at, shown), work) => {
                 self.count(&work, &shown)?;
-                self.file(by, at, &shown)?;
+                self.store(by, at, &shown)?;
                 shown.remove()?;
             }
             (Done::Reached(places), _) => {
@@ -364,14 +364,14 @@ impl<'a> Hunt<'a> {
                 self.finished(*entry, run.as_deref())?;
                 run.map_or(Ok(()), std::fs::remove_dir_all)?;
             }
-            (Done::Finished(_), _) => unreachable!("only a find is finished"),
+            (Done::Finished(_), _) => unreachable!("only a finding is finished"),
             (Done::Failed(why), work) => {
                 errln!("gauntlet: a session failed: {why}");
                 self.retry(work);
-                self.was_vain();
+                self.count_empty_session();
                 anyhow::ensure!(
-                    self.vain < VAIN_MAX,
-                    "{VAIN_MAX} sessions in a row have failed"
+                    self.empty_sessions < EMPTY_MAX,
+                    "{EMPTY_MAX} sessions in a row have failed"
                 );
             }
         }
@@ -379,7 +379,7 @@ impl<'a> Hunt<'a> {
         self.progress.save()
     }
 
-    /// Has the sweep try again what has failed: unlike a drawn session, no other stands in for it.
+    /// Reschedules failed work of the sweep. Unlike a random session, no other session covers it.
     fn retry(&mut self, work: Work) {
         match (work, &mut self.sweep) {
             (Work::Reach, sweep) => {
@@ -398,7 +398,7 @@ impl<'a> Hunt<'a> {
         }
     }
 
-    fn count(&mut self, work: &Work, shown: &Shown) -> anyhow::Result<()> {
+    fn count(&mut self, work: &Work, shown: &SessionResult) -> anyhow::Result<()> {
         self.progress.played(&shown.tally);
         if let (Work::Places(number, part), Some(dir)) = (work, &shown.dir) {
             self.progress.swept.insert(*number);
@@ -410,43 +410,44 @@ impl<'a> Hunt<'a> {
             };
         }
         if shown.judged {
-            self.vain = 0;
+            self.empty_sessions = 0;
             self.progress.tested += 1;
-            self.progress.runs += u64::from(matches!(shown.by, ShownBy::Scenario(_)));
+            self.progress.runs += u64::from(matches!(shown.by, Reproducer::Scenario(_)));
         } else if shown.dir.is_some() {
-            self.was_vain();
+            self.count_empty_session();
         }
         Ok(())
     }
 
-    fn was_vain(&mut self) {
-        self.vain += 1;
-        if self.vain == VAIN_PLAIN {
+    fn count_empty_session(&mut self) {
+        self.empty_sessions += 1;
+        if self.empty_sessions == EMPTY_BEFORE_PLAIN {
             errln!(
-                "gauntlet: {VAIN_PLAIN} sessions in a row tested nothing; going on with one member, without flags or faults"
+                "gauntlet: {EMPTY_BEFORE_PLAIN} sessions in a row tested nothing; continuing with one member, without flags or faults"
             );
-            self.plain = VAIN_MAX;
+            self.plain = EMPTY_MAX;
         }
     }
 
-    /// Counts what this hunt has found before, and stores the first of the rest at once: one bug often breaks several
-    /// guarantees, and its run has them all.
-    fn file(&mut self, by: Option<By>, at: usize, shown: &Shown) -> anyhow::Result<()> {
+    /// Counts repeated findings, and immediately stores the first fresh one for each attribution: one bug often violates
+    /// several guarantees, and the stored run has them all.
+    fn store(&mut self, by: Option<By>, at: usize, shown: &SessionResult) -> anyhow::Result<()> {
         let mut causes = BTreeSet::new();
         for seen in &shown.seen {
-            let mut find = Find::of(seen, &self.players[at].subject.pin, shown.seed);
+            let mut finding = HuntFinding::of(seen, &self.runners[at].subject.pin, shown.seed);
             let sightings = self.sightings.get(&seen.sign).copied().unwrap_or(0);
             let before = self.find_of(seen, sightings);
-            let gives_way = before.is_some_and(|before| before.gives_way_to(&shown.by));
-            let before = before.map(|entry| entry.find.clone());
-            let is_own = |before: &&Find| self.progress.finds.contains(&before.name);
+            let gives_way = before.is_some_and(|before| before.is_superseded_by(&shown.by));
+            let before = before.map(|entry| entry.finding.clone());
+            let is_own = |before: &&HuntFinding| self.progress.finds.contains(&before.name);
             if let Some(before) = before.as_ref().filter(is_own)
                 && (!gives_way || sightings >= SIGHTINGS_MAX)
             {
                 if before.pending {
                     causes.insert(&seen.known);
                 }
-                self.finds.update(&before.name, |find| find.times += 1)?;
+                self.finds
+                    .update(&before.name, |finding| finding.times += 1)?;
                 continue;
             }
             if !causes.insert(&seen.known) {
@@ -454,22 +455,22 @@ impl<'a> Hunt<'a> {
             }
             *self.sightings.entry(seen.sign.clone()).or_default() += 1;
             match before {
-                Some(before) => (find.name, find.times) = (before.name, before.times + 1),
+                Some(before) => (finding.name, finding.times) = (before.name, before.times + 1),
                 None => {
                     let shard = self.args.shard.map(|shard| shard.part);
-                    find.name = self.finds.name_for(&seen.sign, shard);
+                    finding.name = self.finds.name_for(&seen.sign, shard);
                 }
             }
-            if self.progress.finds.insert(find.name.clone())
+            if self.progress.finds.insert(finding.name.clone())
                 && let Some(by) = by
             {
                 *self.progress.finds_by.entry(by.name().into()).or_default() += 1;
             }
             self.progress.save()?;
             self.finds.put(
-                Entry {
-                    find,
-                    shown_by: shown.by.clone(),
+                StoredFinding {
+                    finding,
+                    repro: shown.by.clone(),
                 },
                 shown.dir.as_deref(),
             )?;
@@ -477,45 +478,47 @@ impl<'a> Hunt<'a> {
         Ok(())
     }
 
-    /// The find that this is. What looks like a known bug and lacks its mark is shrunk some times, to make sure.
-    fn find_of(&self, seen: &Seen, sightings: u64) -> Option<&Entry> {
+    /// The stored finding that a sighting belongs to. A sighting that resembles a known bug but does not match its
+    /// signature is treated as distinct up to `SIGHTINGS_MAX` times, to make sure.
+    fn find_of(&self, seen: &Sighting, sightings: u64) -> Option<&StoredFinding> {
         let all = || self.own().chain(self.earlier());
-        let same =
-            all().find(|Entry { find, .. }| find.known == seen.known && find.shows(&seen.sign));
+        let same = all().find(|StoredFinding { finding, .. }| {
+            finding.known == seen.known && finding.shows(&seen.sign)
+        });
         let alike = || {
             self.own()
-                .find(|entry| sightings >= SIGHTINGS_MAX && entry.find.shows(&seen.sign))
+                .find(|entry| sightings >= SIGHTINGS_MAX && entry.finding.shows(&seen.sign))
         };
         same.or_else(alike)
     }
 
-    /// Stores a shrunk find, or adds it to the one that turns out to have its cause.
-    fn finished(&mut self, mut entry: Entry, run: Option<&Path>) -> anyhow::Result<()> {
-        let name = entry.find.name.clone();
-        // It may have been seen meanwhile.
+    /// Stores a shrunk finding, or merges it into another finding with the same cause.
+    fn finished(&mut self, mut entry: StoredFinding, run: Option<&Path>) -> anyhow::Result<()> {
+        let name = entry.finding.name.clone();
+        // The finding may have been seen again during shrinking.
         self.finds
-            .update(&name, |find| entry.find.times = find.times)?;
+            .update(&name, |finding| entry.finding.times = finding.times)?;
         let same = self.own().find(|other| {
-            other.find.name != name
-                && !other.find.pending
+            other.finding.name != name
+                && !other.finding.pending
                 && other.is_shrunk()
                 && other.has_cause_of(&entry)
         });
-        if let Some(same) = same.map(|other| other.find.name.clone()) {
-            return self.merge(entry.find, &same);
+        if let Some(same) = same.map(|other| other.finding.name.clone()) {
+            return self.merge(entry.finding, &same);
         }
-        // Earlier ones of its cause could not be shrunk.
+        // Absorb earlier findings with the same cause that could not be shrunk.
         let lesser = self.own().filter(|other| {
-            other.find.name != name
-                && !other.find.pending
+            other.finding.name != name
+                && !other.finding.pending
                 && entry.is_shrunk()
                 && other.has_cause_of(&entry)
         });
-        let lesser = Vec::from_iter(lesser.map(|other| other.find.clone()));
-        let is_final = !entry.find.pending;
+        let lesser = Vec::from_iter(lesser.map(|other| other.finding.clone()));
+        let is_final = !entry.finding.pending;
         self.finds.put(entry, run)?;
-        for find in lesser {
-            self.merge(find, &name)?;
+        for finding in lesser {
+            self.merge(finding, &name)?;
         }
         self.avoid_finds();
         if is_final {
@@ -524,22 +527,25 @@ impl<'a> Hunt<'a> {
         Ok(())
     }
 
-    /// Removes a find, and adds its sightings to another.
-    fn merge(&mut self, find: Find, into: &str) -> anyhow::Result<()> {
+    /// Removes a finding, and adds its sightings to the finding named `into`.
+    fn merge(&mut self, finding: HuntFinding, into: &str) -> anyhow::Result<()> {
         self.finds.update(into, |other| {
-            other.times += find.times;
-            other.also.extend(find.also.into_iter().chain([find.sign]));
+            other.times += finding.times;
+            other
+                .also
+                .extend(finding.also.into_iter().chain([finding.sign]));
         })?;
-        self.progress.finds.remove(&find.name);
-        Ok(self.finds.remove(&find.name)?)
+        self.progress.finds.remove(&finding.name);
+        Ok(self.finds.remove(&finding.name)?)
     }
 
     /// Uploads the findings that are unfinished, or that were finished before the hunt was resumed.
     pub(super) fn upload_remaining(&mut self) {
-        let findings = self.own().map(|entry| &entry.find);
-        let is_sent = |find: &Find| self.uploader.has(&self.finds.dir().join(&find.name));
-        let remaining = findings.filter(|find| find.pending || !is_sent(find));
-        for name in Vec::from_iter(remaining.map(|find| find.name.clone())) {
+        let findings = self.own().map(|entry| &entry.finding);
+        let is_sent =
+            |finding: &HuntFinding| self.uploader.has(&self.finds.dir().join(&finding.name));
+        let remaining = findings.filter(|finding| finding.pending || !is_sent(finding));
+        for name in Vec::from_iter(remaining.map(|finding| finding.name.clone())) {
             self.upload(&name);
         }
     }
@@ -549,6 +555,6 @@ impl<'a> Hunt<'a> {
     }
 }
 
-fn ends_sessions(find: &Find) -> bool {
-    find.sign.is_crash() || find.sign.is_hang()
+fn ends_sessions(finding: &HuntFinding) -> bool {
+    finding.sign.is_crash() || finding.sign.is_hang()
 }

@@ -6,10 +6,10 @@ use anyhow::Context as _;
 use checker::history::read_text;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::campaign::drawn_seed;
+use crate::cli::campaign::random_seed;
 use crate::cli::shard::{Shard, ShardResult, gaps};
 use crate::cli::usage;
-use crate::hunt::session::Player;
+use crate::hunt::session::HuntRunner;
 use crate::run_dir::write_whole;
 
 /// The record's file. Its directory is beside the findings, so that it is collected with them.
@@ -20,15 +20,20 @@ pub(super) struct ShardRecord {
     pub(super) shard: Shard,
     /// The name of each release, and the SHA-256 of each other store.
     stores: Vec<String>,
-    /// Whether it tested something and used its time.
+    /// Whether the shard tested something and ran for its full time.
     complete: bool,
-    /// Its time, requests and runs.
+    /// A summary of the time spent and the requests and runs made.
     covered: String,
 }
 
 impl ShardRecord {
-    pub(super) fn new(shard: Shard, players: &[Player], complete: bool, covered: String) -> Self {
-        let pins = players.iter().map(|player| &player.subject.pin);
+    pub(super) fn new(
+        shard: Shard,
+        runners: &[HuntRunner],
+        complete: bool,
+        covered: String,
+    ) -> Self {
+        let pins = runners.iter().map(|runner| &runner.subject.pin);
         let stores = pins.map(|pin| {
             if pin.spec.starts_with("etcd@") {
                 pin.spec.clone()
@@ -56,7 +61,7 @@ impl ShardRecord {
         // The suffix keeps both records if two machines run the same shard.
         let dir = finds.join(format!(
             "shard-{part}-of-{parts}-{:04x}",
-            drawn_seed() as u16
+            random_seed() as u16
         ));
         std::fs::create_dir_all(&dir)
             .with_context(|| format!("cannot create {}", dir.display()))?;

@@ -1,4 +1,4 @@
-//! Runs one session of a hunt: drawn requests, or a scenario.
+//! Runs one session of a hunt: a generated request sequence, or a scenario.
 
 use std::path::PathBuf;
 
@@ -8,18 +8,17 @@ use scenarios::stream::Stream;
 use scenarios::{Scenario, bugs};
 
 use crate::cli::campaign::Cell;
-use crate::hunt::avoid::{Shape, is_among, is_unattributable};
-use crate::hunt::find::ShownBy;
+use crate::hunt::avoid::{RequestShape, is_among, is_unattributable};
+use crate::hunt::find::Reproducer;
 use crate::hunt::sequence::{Fault, Line, Setup};
-use crate::hunt::session::{Player, Tally};
-use crate::hunt::sign::Seen;
+use crate::hunt::session::{HuntRunner, Tally};
+use crate::hunt::sign::Sighting;
 use crate::hunt::{draw, twin};
 use crate::judging;
 
-/// Requests of a session.
 const REQUESTS: usize = 400;
 
-/// Calls that are not drawn for a store which lacks a feature, by their beginning.
+/// Call name prefixes with the feature that they need. They are not generated for a store that lacks the feature.
 const NEEDS: &[(&str, Feature)] = &[
     ("Auth/", Feature::Auth),
     ("Cluster/", Feature::Membership),
@@ -33,30 +32,32 @@ const NEEDS: &[(&str, Feature)] = &[
     ("Watch/", Feature::Watch),
 ];
 
-/// What a session showed.
-pub(super) struct Shown {
-    pub(super) by: ShownBy,
+pub(super) struct SessionResult {
+    pub(super) by: Reproducer,
     pub(super) seed: u32,
-    /// All but what is by design.
-    pub(super) seen: Vec<Seen>,
+    /// The findings, except for intended behaviour.
+    pub(super) seen: Vec<Sighting>,
     pub(super) tally: Tally,
     pub(super) ends_again: bool,
-    /// Whether it tested anything.
+    /// Whether the session tested anything.
     pub(super) judged: bool,
     pub(super) dir: Option<PathBuf>,
 }
 
-impl Shown {
+impl SessionResult {
     pub(super) fn remove(self) -> std::io::Result<()> {
         self.dir.map_or(Ok(()), std::fs::remove_dir_all)
     }
 }
 
-/// Plays requests or runs a scenario, once.
-pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<Shown> {
+pub(super) fn run_session(
+    runner: &HuntRunner,
+    by: &Reproducer,
+    seed: u32,
+) -> anyhow::Result<SessionResult> {
     let mut shown = match by {
-        ShownBy::Requests(sequence) => {
-            let played = player.play(sequence, seed.into())?;
+        Reproducer::Requests(sequence) => {
+            let played = runner.play(sequence, seed.into())?;
             let count = |which: usize| {
                 played
                     .tally
@@ -64,9 +65,9 @@ pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<S
                     .map(|counts| counts[which])
                     .sum::<u64>()
             };
-            Shown {
+            SessionResult {
                 judged: 10 * count(0) > count(1) || !played.seen.is_empty(),
-                by: ShownBy::Requests(played.sent),
+                by: Reproducer::Requests(played.sent),
                 seed,
                 seen: played.seen,
                 tally: played.tally,
@@ -74,10 +75,10 @@ pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<S
                 dir: Some(played.dir),
             }
         }
-        ShownBy::Scenario(text) => {
+        Reproducer::Scenario(text) => {
             let scenario = Scenario::parse("scenario.toml", text)?;
-            let mut cell = Cell::new(&scenario, &player.subject, seed.into(), &player.out);
-            cell.bug = player
+            let mut cell = Cell::new(&scenario, &runner.subject, seed.into(), &runner.out);
+            cell.bug = runner
                 .planted
                 .as_ref()
                 .map(|planted| planted.issue.as_str());
@@ -94,10 +95,10 @@ pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<S
                 .as_ref()
                 .filter(|_| outcome.verdict == Some(Verdict::Violated))
             {
-                Some(dir) => Seen::of_run(dir, &judging::read_verdict(dir)?)?,
+                Some(dir) => Sighting::of_run(dir, &judging::read_verdict(dir)?)?,
                 None => Vec::new(),
             };
-            Shown {
+            SessionResult {
                 by: by.clone(),
                 seed,
                 seen,
@@ -112,28 +113,28 @@ pub(super) fn show(player: &Player, by: &ShownBy, seed: u32) -> anyhow::Result<S
     Ok(shown)
 }
 
-/// A request that triggers a find, and of a hundred sessions how many go without it.
-pub(super) type Avoided = (Shape, u64);
+/// A request that triggers a finding, and the percentage of sessions that avoid it.
+pub(super) type Avoided = (RequestShape, u64);
 
-/// Draws requests and plays them; `plain`: on one member without flags or faults. Gives the number of the store, too.
+/// Generates and runs a sequence; if `plain`, on one member without flags or faults. Also returns the store's index.
 pub(super) fn requests(
-    players: &[Player],
+    runners: &[HuntRunner],
     seed: u64,
     plain: bool,
     avoid: &[Avoided],
-) -> anyhow::Result<(usize, Shown)> {
+) -> anyhow::Result<(usize, SessionResult)> {
     let mut stream = Stream::new(seed, "hunt/session");
-    let at = stream.below(players.len() as u64) as usize;
-    let player = &players[at];
-    let other = &players[(at + 1) % players.len()];
+    let at = stream.below(runners.len() as u64) as usize;
+    let runner = &runners[at];
+    let other = &runners[(at + 1) % runners.len()];
     let spec = other.subject.pin.spec.as_str();
-    let second = Some(spec).filter(|_| players.len() > 1 && stream.below(2) == 0);
+    let second = Some(spec).filter(|_| runners.len() > 1 && stream.below(2) == 0);
     let lacks = |feature| {
-        player.subject.without.lacks(feature)
+        runner.subject.without.lacks(feature)
             || second.is_some() && other.subject.without.lacks(feature)
     };
     // A rolling upgrade passes through clusters of a release and the next.
-    let ahead = minors_ahead(player, other);
+    let ahead = minors_ahead(runner, other);
     let mixed = second.filter(|_| matches!(ahead, Some(0 | 1)));
     let mut setup = match stream.below(4) {
         _ if plain => Setup::of(1, 1),
@@ -141,7 +142,7 @@ pub(super) fn requests(
         1 if mixed.is_some() => draw::twins(seed, second),
         _ => draw::setup(seed, mixed),
     };
-    setup.flags.retain(|flag| player.accepts(flag));
+    setup.flags.retain(|flag| runner.accepts(flag));
     if lacks(Feature::Clusters) {
         setup.members = 1;
     }
@@ -151,9 +152,9 @@ pub(super) fn requests(
         .collect();
     // Nearly every session would trigger these bugs, and other findings would be attributed to them.
     let avoids_masking_bugs = stream.below(20) != 0;
-    let masking: Vec<_> = std::iter::once(player)
+    let masking: Vec<_> = std::iter::once(runner)
         .chain(setup.other_store().map(|_| other))
-        .flat_map(|player| bugs::of_store(&player.subject.pin))
+        .flat_map(|runner| bugs::of_store(&runner.subject.pin))
         .filter_map(|(bug, _)| bug.hunt_avoids)
         .collect();
     let is_masking = if avoids_masking_bugs {
@@ -169,7 +170,7 @@ pub(super) fn requests(
         Some(Fault::Cut) => lacks(Feature::PeerProxies),
         Some(_) => false,
         None => {
-            let shape = Shape::of(line);
+            let shape = RequestShape::of(line);
             avoid.iter().any(|(trigger, _)| trigger.is_in(&shape))
                 || masking.iter().any(|avoided| is_masking(line, *avoided))
                 || NEEDS
@@ -178,9 +179,9 @@ pub(super) fn requests(
         }
     };
     let sequence = draw::sequence(seed, setup, REQUESTS, unwanted);
-    let shown = show(player, &ShownBy::Requests(sequence), 1)?;
-    // Minor releases may differ by design. What matters is whether that splits a cluster of both.
-    if let ShownBy::Requests(sent) = &shown.by
+    let shown = run_session(runner, &Reproducer::Requests(sequence), 1)?;
+    // Minor releases may respond differently by design. It is a bug only if members of a mixed cluster diverge.
+    if let Reproducer::Requests(sent) = &shown.by
         && ahead == Some(1)
         && shown
             .seen
@@ -198,13 +199,13 @@ pub(super) fn requests(
             .iter_mut()
             .for_each(|line| line.member = member);
         shown.remove()?;
-        return Ok((at, show(player, &ShownBy::Requests(sequence), 1)?));
+        return Ok((at, run_session(runner, &Reproducer::Requests(sequence), 1)?));
     }
     Ok((at, shown))
 }
 
-/// How many minor releases the other is newer, if both are etcd.
-fn minors_ahead(player: &Player, other: &Player) -> Option<i64> {
-    let minor = |player: &Player| Some(player.subject.pin.release()?.minor.cast_signed());
-    Some(minor(other)? - minor(player)?)
+/// How many minor releases `other` is ahead, if both stores are etcd.
+fn minors_ahead(runner: &HuntRunner, other: &HuntRunner) -> Option<i64> {
+    let minor = |runner: &HuntRunner| Some(runner.subject.pin.release()?.minor.cast_signed());
+    Some(minor(other)? - minor(runner)?)
 }

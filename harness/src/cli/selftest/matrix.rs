@@ -1,4 +1,4 @@
-//! Lists which scenario has to catch which bug, and in how many runs, from the record of bugs.
+//! Derives the self-test matrix from the known-bug list: which scenario must detect which bug, and in how many runs.
 
 use checker::verdict::Guarantee;
 use scenarios::stores::Without;
@@ -7,12 +7,12 @@ use store::bugs::Bug;
 
 use crate::cli::planting;
 
-/// A scenario on the embedded store, with a bug or sound.
+/// A scenario on the embedded store, with or without a planted bug.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Test {
     pub(super) bug: Option<Bug>,
     pub(super) scenario: &'static Scenario,
-    /// Guarantees of which one is then broken.
+    /// With a bug, at least one of these guarantees must be violated.
     pub(super) breaks: &'static [Guarantee],
 }
 
@@ -23,17 +23,14 @@ impl Test {
     }
 }
 
-/// The tests that are asked for.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Selection<'a> {
-    /// Only these bugs; all where there are none.
+    /// Only these bugs, or all if empty.
     pub(super) bugs: &'a [Bug],
-    /// Only these scenarios.
     pub(super) scenarios: &'a [String],
     pub(super) sound_only: bool,
     /// One scenario for each bug.
     pub(super) quick: bool,
-    /// What the embedded store lacks.
     pub(super) without: Without,
 }
 
@@ -43,36 +40,39 @@ impl Selection<'_> {
     }
 
     fn has_scenario(&self, name: &str) -> bool {
-        self.scenarios.is_empty() || self.scenarios.iter().any(|one| one == name)
+        self.scenarios.is_empty() || self.scenarios.iter().any(|selected| selected == name)
     }
 
-    /// Whether the embedded store has what a scenario needs: parts of etcd, and other releases.
+    /// Whether the embedded store can run a scenario, which must need no missing feature and no other release.
     fn suits(&self, scenario: &Scenario) -> bool {
         let plan = plan(scenario, 1, &Overrides::default());
         scenario.releases.is_empty()
             && plan.is_ok_and(|mut plan| self.without.fit(&mut plan).is_empty())
     }
 
-    /// Scenarios that nobody asked for by name, and that the embedded store is not for.
+    /// The scenarios that the embedded store cannot run. Empty if the user selected scenarios or bugs.
     pub(super) fn left_out(&self) -> Vec<&'static str> {
         if !self.scenarios.is_empty() || !self.bugs.is_empty() {
             return Vec::new();
         }
         let library = scenarios::library().iter();
-        let left_out = library.filter(|one| !self.suits(one));
-        left_out.map(|one| one.name.as_str()).collect()
+        let left_out = library.filter(|scenario| !self.suits(scenario));
+        left_out.map(|scenario| scenario.name.as_str()).collect()
     }
 }
 
 pub(super) fn tests(selection: &Selection<'_>) -> Vec<Test> {
     let library = scenarios::library().iter();
-    let chosen = library.filter(|one| selection.has_scenario(&one.name));
-    let chosen: Vec<_> = chosen.collect();
+    let chosen: Vec<_> = library
+        .filter(|scenario| selection.has_scenario(&scenario.name))
+        .collect();
     let mut tests = Vec::new();
     for &bug in Bug::ALL.iter().filter(|bug| selection.has_bug(**bug)) {
         let row = planting::row(bug);
-        let shows = row.switched_on().iter();
-        let shows = shows.filter_map(|name| chosen.iter().find(|one| one.name == *name));
+        let shows = row
+            .switched_on()
+            .iter()
+            .filter_map(|name| chosen.iter().find(|scenario| scenario.name == *name));
         let most = if selection.quick { 1 } else { usize::MAX };
         tests.extend(shows.take(most).map(|scenario| Test {
             bug: Some(bug),
@@ -82,8 +82,9 @@ pub(super) fn tests(selection: &Selection<'_>) -> Vec<Test> {
     }
     if selection.bugs.is_empty() {
         let left_out = selection.left_out();
-        let sound = chosen.into_iter();
-        let sound = sound.filter(|one| !left_out.contains(&one.name.as_str()));
+        let sound = chosen
+            .into_iter()
+            .filter(|scenario| !left_out.contains(&scenario.name.as_str()));
         tests.extend(sound.map(|scenario| Test {
             bug: None,
             scenario,
@@ -93,22 +94,21 @@ pub(super) fn tests(selection: &Selection<'_>) -> Vec<Test> {
     tests
 }
 
-/// After so many runs, so many must have come out as expected; meeting any mark is enough.
+/// Pairs of a run count and the number of those runs that must end as expected. Meeting any one pair is enough.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Marks(Vec<(u64, u64)>);
+pub(super) struct Thresholds(Vec<(u64, u64)>);
 
-/// The state after its runs so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum ThresholdStatus {
     Open,
     Met,
-    /// None can be met any more.
+    /// No threshold can be met any more.
     Missed,
 }
 
-impl Marks {
-    /// 19 of 20 runs; where that is missed, 54 of 60, since one that truly catches 95 % comes to 19
-    /// of 20 only three times of four. Other counts in proportion.
+impl Thresholds {
+    /// Requires 19 of 20 runs or, failing that, 54 of 60: a true detection rate of 95 % reaches 19 of 20 only three times
+    /// in four. Other run counts scale in proportion.
     pub(super) fn of(runs: u64) -> Self {
         let later = 3 * runs;
         Self(vec![
@@ -125,23 +125,24 @@ impl Marks {
         Self(vec![(runs, runs)])
     }
 
-    /// A mark counts when its runs are made.
-    pub(super) fn standing(&self, made: u64, caught: u64) -> Standing {
-        let mut marks = self.0.iter();
-        if marks.any(|&(runs, enough)| runs == made && caught >= enough) {
-            return Standing::Met;
+    /// A threshold is only met once all of its runs have finished.
+    pub(super) fn standing(&self, finished: u64, caught: u64) -> ThresholdStatus {
+        let mut goal = self.0.iter();
+        if goal.any(|&(runs, enough)| runs == finished && caught >= enough) {
+            return ThresholdStatus::Met;
         }
-        let mut marks = self.0.iter();
-        match marks.any(|&(runs, enough)| runs > made && made - caught <= runs - enough) {
-            true => Standing::Open,
-            false => Standing::Missed,
+        let mut goal = self.0.iter();
+        if goal.any(|&(runs, enough)| runs > finished && finished - caught <= runs - enough) {
+            ThresholdStatus::Open
+        } else {
+            ThresholdStatus::Missed
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Standing::{Met, Missed, Open};
+    use super::ThresholdStatus::{Met, Missed, Open};
     use super::*;
 
     fn named(selection: &Selection<'_>) -> Vec<(&'static str, String)> {
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_store_lacks_is_asked_only_by_name() {
+    fn unsupported_scenarios_run_only_if_named() {
         let without = Without::of_names(&["jwt".to_owned()]).unwrap();
         let mut selection = Selection {
             without,
@@ -205,29 +206,29 @@ mod tests {
 
     #[test]
     fn nineteen_of_twenty_or_else_fifty_four_of_sixty() {
-        let marks = Marks::of(20);
-        assert_eq!(marks.standing(0, 0), Open);
-        assert_eq!(marks.standing(19, 19), Open, "the twentieth is made too");
-        assert_eq!(marks.standing(20, 20), Met);
-        assert_eq!(marks.standing(20, 19), Met);
-        assert_eq!(marks.standing(20, 18), Open, "to sixty");
-        assert_eq!(marks.standing(59, 53), Open);
-        assert_eq!(marks.standing(60, 54), Met);
-        assert_eq!(marks.standing(60, 53), Missed);
+        let goal = Thresholds::of(20);
+        assert_eq!(goal.standing(0, 0), Open);
+        assert_eq!(goal.standing(19, 19), Open, "the twentieth is made too");
+        assert_eq!(goal.standing(20, 20), Met);
+        assert_eq!(goal.standing(20, 19), Met);
+        assert_eq!(goal.standing(20, 18), Open, "to sixty");
+        assert_eq!(goal.standing(59, 53), Open);
+        assert_eq!(goal.standing(60, 54), Met);
+        assert_eq!(goal.standing(60, 53), Missed);
         assert_eq!(
-            marks.standing(7, 0),
+            goal.standing(7, 0),
             Missed,
             "seven misses are too many even for sixty"
         );
-        assert_eq!(marks.standing(20, 14), Open);
-        assert_eq!(marks.standing(20, 13), Missed);
+        assert_eq!(goal.standing(20, 14), Open);
+        assert_eq!(goal.standing(20, 13), Missed);
     }
 
     #[test]
     fn one_seed_must_catch_it_and_quick_has_two_attempts() {
-        assert_eq!(Marks::of(1).standing(1, 1), Met);
-        assert_eq!(Marks::of(1).standing(1, 0), Missed);
-        let quick = Marks::quick();
+        assert_eq!(Thresholds::of(1).standing(1, 1), Met);
+        assert_eq!(Thresholds::of(1).standing(1, 0), Missed);
+        let quick = Thresholds::quick();
         assert_eq!(quick.standing(1, 1), Met);
         assert_eq!(quick.standing(1, 0), Open);
         assert_eq!(quick.standing(2, 1), Met);
@@ -236,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_sound_form_may_not_fail_once() {
-        let all = Marks::all(50);
+        let all = Thresholds::all(50);
         assert_eq!(all.standing(49, 49), Open);
         assert_eq!(all.standing(50, 50), Met);
         assert_eq!(all.standing(3, 2), Missed);

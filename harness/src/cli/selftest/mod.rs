@@ -1,4 +1,4 @@
-//! `gauntlet selftest`: does gauntlet catch what is known to be there, and nothing else?
+//! `gauntlet selftest`: verifies that gauntlet detects planted bugs, and reports no violation without them.
 
 mod matrix;
 
@@ -9,7 +9,7 @@ use indicatif::ProgressStyle;
 use serde::Serialize;
 use store::bugs::Bug;
 
-use super::campaign::{Cell, Jobs, Outcome, made, median, run};
+use super::campaign::{Cell, Jobs, Outcome, create_output_dir, median, run};
 use super::usage;
 use crate::conclusion::{Conclusion, Coverage};
 use crate::console::outln;
@@ -17,7 +17,7 @@ use crate::output::{self, OutputKind};
 use crate::progress::spinner;
 use crate::run::Interrupted;
 use crate::subject::{self, EMBEDDED};
-use matrix::{Marks, Selection, Standing, Test, tests};
+use matrix::{Selection, Test, ThresholdStatus, Thresholds, tests};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -26,44 +26,43 @@ Examples:
   gauntlet selftest --healthy-only --seeds 100
   gauntlet selftest --scenario steady --jobs 2
 
-Each bug of the embedded store is switched on in each scenario that the record of bugs names: 19
-of 20 runs must break one of the guarantees that it names, or, where that is missed, 54 of 60.
-Then every scenario must hold on the store without any bug, in each of 50 runs.
+Each bug of the embedded store is switched on in each scenario that the known-bug list names for it.
+19 of 20 runs (failing that, 54 of 60) must violate one of the bug's guarantees. Then every scenario
+must hold in all of 50 runs without any bug.
 
-Exit code 0: all of that is so. 1: a bug was not caught, or a sound run violated a guarantee. Else what
-kept it from being decided.";
+Exit codes: 0 all tests passed, 1 a bug was missed or a run without a bug violated a guarantee. Any
+other code is that of a run that reached no verdict.";
 
-/// Runs of each bug in each scenario, and of each scenario on the sound store.
+/// The default number of runs per scenario: with each bug, and without bugs.
 const SEEDS: (u64, u64) = (20, 50);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// One scenario for each bug, one or two runs of it, and one run of each scenario without bugs.
+    /// Run one scenario per bug, once or twice, and each scenario once without bugs.
     #[arg(long, conflicts_with = "seeds")]
     quick: bool,
-    /// Number of runs of each bug in each scenario, and of each scenario without bugs
-    /// [default: 20 and 50].
+    /// Number of runs of each bug in each scenario, and of each scenario without bugs [default: 20 and 50].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: Option<u64>,
-    /// The first run's seed.
+    /// Seed of the first run.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Only these bugs, and no runs without one.
+    /// Test only these bugs, and skip the runs without a bug.
     #[arg(long, value_name = "ID", num_args = 1.., conflicts_with = "healthy_only")]
     bug: Vec<Bug>,
-    /// Only these scenarios.
+    /// Test only these scenarios.
     #[arg(long, value_name = "NAME", num_args = 1..)]
     scenario: Vec<String>,
-    /// Only runs without a bug.
+    /// Skip the runs with a bug.
     #[arg(long)]
     healthy_only: bool,
-    /// Number of runs at the same time; auto: as many as the processors have time for.
+    /// Number of parallel runs, or auto for as many as the CPUs can sustain.
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
-    /// Directory for selftest.json, and for the runs that did not come out as expected.
+    /// Directory for selftest.json, and for runs with an unexpected result.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
-    /// Print one JSON object per row on standard output, and nothing else there.
+    /// Print only JSON on standard output, one object per row.
     #[arg(long)]
     json: bool,
 }
@@ -75,24 +74,22 @@ struct Row {
     bug: &'static str,
     scenario: &'static str,
     runs: u64,
-    /// Those that ended as expected.
     as_expected: u64,
     /// `ok`, `missed`, `skipped` or `open`.
     result: &'static str,
-    /// In how many runs.
+    /// Each violated guarantee, with the number of runs that violated it.
     broken: Vec<(Guarantee, u64)>,
-    /// Runs that were neither as expected nor the opposite, by their exit codes.
+    /// The number of unexpected runs that were neither a pass nor a violation, by exit code.
     undecided: Vec<(u8, u64)>,
     median_ms: u64,
-    /// Directories of runs that did not come out as expected.
     dirs: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
-    /// Its part of the exit code.
+    /// This row's contribution to the exit code.
     exit: u8,
     #[serde(skip)]
     times: Vec<u64>,
-    /// The strongest exit code of a run that was not as expected.
+    /// The most severe exit code among the unexpected runs.
     #[serde(skip)]
     worst: Option<Exit>,
 }
@@ -100,8 +97,8 @@ struct Row {
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let library = scenarios::library();
     for name in &args.scenario {
-        if !library.iter().any(|one| one.name == *name) {
-            let known: Vec<_> = library.iter().map(|one| one.name.as_str()).collect();
+        if !library.iter().any(|scenario| scenario.name == *name) {
+            let known: Vec<_> = library.iter().map(|s| s.name.as_str()).collect();
             let known = known.join(", ");
             return Err(usage(format!("--scenario {name}: allowed: {known}")));
         }
@@ -115,10 +112,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         without: subject.without.clone(),
     };
     let tests = tests(&selection);
-    made(&args.out)?;
+    create_output_dir(&args.out)?;
     let path = args.out.join("selftest.json");
     output::check(&path, OutputKind::Results)?;
-    let out = made(&args.out.join("selftest"))?;
+    let out = create_output_dir(&args.out.join("selftest"))?;
     if !args.json {
         outln!("bug            scenario                  as expected       median  broken");
     }
@@ -127,21 +124,22 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let all = rows.len();
     let template = format!("{{spinner}} {{elapsed}} {{pos}} runs · {{msg}} of {all} rows");
     let bar = spinner(ProgressStyle::with_template(&template)).with_message("0");
-    let make = |(place, seed): &mut (usize, u64)| {
-        let test = &tests[*place];
-        let out = made(&out.join(format!("{}-{}", test.subject(), test.scenario.name)))?;
+    let make = |(index, seed): &mut (usize, u64)| {
+        let test = &tests[*index];
+        let out =
+            create_output_dir(&out.join(format!("{}-{}", test.subject(), test.scenario.name)))?;
         let cell = Cell::new(test.scenario, &subject, *seed, &out);
         let bug = test.bug.map(Bug::id);
         Cell { bug, ..cell }.run()
     };
-    let first = (0..tests.len()).map(|place| (place, args.seed));
+    let first = (0..tests.len()).map(|index| (index, args.seed));
     let mut over = 0;
-    let end = run(args.jobs, &out, first, make, |(place, seed), outcome| {
-        let row = &mut rows[place];
-        row.add(&tests[place], &args.marks(&tests[place]), outcome)?;
+    let end = run(args.jobs, &out, first, make, |(index, seed), outcome| {
+        let row = &mut rows[index];
+        row.add(&tests[index], &args.goal(&tests[index]), outcome)?;
         bar.inc(u64::from(row.result != "skipped"));
         if row.result == "open" {
-            return Ok(Some((place, seed.wrapping_add(1))));
+            return Ok(Some((index, seed.wrapping_add(1))));
         }
         over += 1;
         bar.set_message(over.to_string());
@@ -192,12 +190,12 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 }
 
 impl Args {
-    fn marks(&self, test: &Test) -> Marks {
+    fn goal(&self, test: &Test) -> Thresholds {
         match (test.bug, self.quick) {
-            (Some(_), true) => Marks::quick(),
-            (Some(_), false) => Marks::of(self.seeds.unwrap_or(SEEDS.0)),
-            (None, true) => Marks::all(1),
-            (None, false) => Marks::all(self.seeds.unwrap_or(SEEDS.1)),
+            (Some(_), true) => Thresholds::quick(),
+            (Some(_), false) => Thresholds::of(self.seeds.unwrap_or(SEEDS.0)),
+            (None, true) => Thresholds::all(1),
+            (None, false) => Thresholds::all(self.seeds.unwrap_or(SEEDS.1)),
         }
     }
 }
@@ -213,8 +211,8 @@ impl Row {
         }
     }
 
-    /// Counts a run, and removes what it left if it ended as expected.
-    fn add(&mut self, test: &Test, marks: &Marks, mut outcome: Outcome) -> std::io::Result<()> {
+    /// Counts a run, and deletes its directory if it ended as expected.
+    fn add(&mut self, test: &Test, goal: &Thresholds, mut outcome: Outcome) -> std::io::Result<()> {
         if outcome.is_skipped() {
             (self.result, self.exit, self.why) = ("skipped", outcome.exit, outcome.why);
             return Ok(());
@@ -228,7 +226,7 @@ impl Row {
             self.median_ms = median(self.times.clone());
         }
         let as_expected = match test.bug {
-            Some(_) => test.breaks.iter().any(|one| outcome.broken.contains(one)),
+            Some(_) => test.breaks.iter().any(|g| outcome.broken.contains(g)),
             None => outcome.verdict == Some(Verdict::Holds),
         };
         if as_expected {
@@ -246,12 +244,12 @@ impl Row {
                 self.why = Some(format!("seed {}: {why}", outcome.seed));
             }
         }
-        let (result, exit) = match (marks.standing(self.runs, self.as_expected), test.bug) {
-            (Standing::Open, _) => return Ok(()),
-            (Standing::Met, _) => ("ok", Exit::Holds),
-            (Standing::Missed, Some(_)) => ("missed", Exit::Violated),
-            // A sound store that was not shown to hold was not shown to break anything either.
-            (Standing::Missed, None) => ("missed", self.worst.unwrap_or(Exit::Violated)),
+        let (result, exit) = match (goal.standing(self.runs, self.as_expected), test.bug) {
+            (ThresholdStatus::Open, _) => return Ok(()),
+            (ThresholdStatus::Met, _) => ("ok", Exit::Holds),
+            (ThresholdStatus::Missed, Some(_)) => ("missed", Exit::Violated),
+            // An inconclusive run without a bug is not a violation, so report the run's own exit code.
+            (ThresholdStatus::Missed, None) => ("missed", self.worst.unwrap_or(Exit::Violated)),
         };
         (self.result, self.exit) = (result, exit.code());
         Ok(())
@@ -262,12 +260,11 @@ impl Row {
             outln!("{}", serde_json::to_string(self)?);
             return Ok(());
         }
-        let broken = self.broken.iter();
-        let broken: Vec<_> = broken.map(|(name, n)| format!("{name} {n}")).collect();
+        let counts = self.broken.iter().map(|(name, n)| format!("{name} {n}"));
+        let broken = Vec::from_iter(counts).join(", ");
         let (bug, scenario, result) = (self.bug, self.scenario, self.result);
         let count = format!("{}/{}", self.as_expected, self.runs);
         let seconds = self.median_ms as f64 / 1000.0;
-        let broken = broken.join(", ");
         outln!("{bug:<14} {scenario:<24} {count:>8}  {result:<7} {seconds:>5.1} s  {broken}");
         for (code, count) in &self.undecided {
             outln!("    {count} with exit code {code}");

@@ -19,10 +19,10 @@ use crate::tap::{Conduct, Tap};
 use crate::traffic::Gate;
 use crate::{setup, signals, wind_down};
 
-/// After a command has ended, what its connections still deliver is recorded.
-const LAST_WORDS: Duration = Duration::from_millis(50);
+/// How long recording continues after the command exits, to capture data still in flight.
+const DRAIN_TIME: Duration = Duration::from_millis(50);
 
-/// Who asks the cluster.
+/// The source of client traffic.
 pub(super) enum Driver {
     Command {
         words: Vec<String>,
@@ -30,7 +30,7 @@ pub(super) enum Driver {
         /// Time before the first fault.
         calm: Duration,
     },
-    /// Any client that dials this address, until a signal comes.
+    /// Any client that connects to this address, until a signal arrives.
     Address(SocketAddr),
 }
 
@@ -47,7 +47,7 @@ pub(super) struct ClientOutcome {
     pub(super) status: ExitStatus,
     pub(super) took: Duration,
     pub(super) conduct: Conduct,
-    /// Why the history has only a beginning.
+    /// Why recording stopped early, if it did.
     pub(super) unrecorded: Option<&'static str>,
 }
 
@@ -70,9 +70,10 @@ async fn phases(
 ) -> anyhow::Result<ClientOutcome> {
     let values = matches!(driver, Driver::Command { values: true, .. });
     let tap = Tap::new(admin.recorder().clone(), values);
-    let note = match values {
-        true => "Values are recorded as they are.",
-        false => "Values are recorded as hashes; members' data directories have them as they are.",
+    let note = if values {
+        "Values are recorded as they are."
+    } else {
+        "Values are recorded as hashes; members' data directories have them as they are."
     };
     admin.recorder().note(note).await?;
     wind_down::enter(admin, Phase::Setup).await?;
@@ -88,22 +89,22 @@ async fn phases(
     let end = began + Duration::from_millis(plan.traffic.time_ms);
     let client_exited = Notify::new();
     let client = async {
-        let status = ask(driver, options, admin).await?;
+        let status = run_client(driver, options, admin).await?;
         nemesis.end_rounds();
         client_exited.notify_one();
         anyhow::Ok((status, began.elapsed()))
     };
-    // The round under way is completed, so that the store is judged on whole rounds.
+    // The current round of faults is completed, so that the store is checked on whole rounds.
     let faults = async {
         let calm = driver.calm().filter(|_| !plan.steps.is_empty());
         let _ = tokio::time::timeout(calm.unwrap_or_default(), client_exited.notified()).await;
         nemesis.walk(plan, StepPhase::Traffic, end, |_| ()).await
     };
     let ((status, took), _) = tokio::try_join!(client, faults)?;
-    tokio::time::sleep(LAST_WORDS).await;
+    tokio::time::sleep(DRAIN_TIME).await;
     nemesis.disarm_all().await?;
     match tap.ended() {
-        // What members hold could not be explained.
+        // With an incomplete history, the members' final state cannot be checked.
         Some(_) => admin.recorder().abandon(),
         None => come_to_rest(plan, admin, progress, &tap.leases()).await?,
     }
@@ -123,7 +124,11 @@ async fn endpoints(admin: &Admin) -> anyhow::Result<Vec<String>> {
     Ok(endpoints)
 }
 
-async fn ask(driver: &Driver, options: &RunOptions, admin: &Admin) -> anyhow::Result<ExitStatus> {
+async fn run_client(
+    driver: &Driver,
+    options: &RunOptions,
+    admin: &Admin,
+) -> anyhow::Result<ExitStatus> {
     let endpoints = endpoints(admin).await?;
     let words = match driver {
         Driver::Command { words, .. } => words,
@@ -131,12 +136,12 @@ async fn ask(driver: &Driver, options: &RunOptions, admin: &Admin) -> anyhow::Re
     };
     let urls: Vec<_> = endpoints
         .iter()
-        .map(|one| format!("http://{one}"))
+        .map(|endpoint| format!("http://{endpoint}"))
         .collect();
     let urls = urls.join(",");
     let mut words = words.iter().map(|word| word.replace("{endpoints}", &urls));
     let binary = PathBuf::from(words.next().unwrap_or_default());
-    // Its output is the user's.
+    // The empty log path makes the command inherit gauntlet's output.
     let mut spec = SpawnSpec::new(&options.launcher, binary, PathBuf::new());
     spec.args = words.map(Into::into).collect();
     spec.envs = std::env::vars_os().collect();
@@ -148,7 +153,7 @@ async fn ask(driver: &Driver, options: &RunOptions, admin: &Admin) -> anyhow::Re
     Ok(process.exit().await)
 }
 
-/// Carries connections to members in turn.
+/// Proxies connections to the members, round-robin.
 async fn serve(address: SocketAddr, members: Vec<String>) -> anyhow::Result<ExitStatus> {
     let listener = TcpListener::bind(address).await?;
     let members: Arc<[String]> = members.into();

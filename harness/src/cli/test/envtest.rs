@@ -1,4 +1,4 @@
-//! The cluster as the one `etcd` that controller-runtime's envtest starts.
+//! Presents a cluster as the single `etcd` process that controller-runtime's envtest starts.
 
 use std::fs;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -9,14 +9,13 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use super::drive::Driver;
-use super::{Args, Tested};
-use crate::cli::campaign::drawn_seed;
+use super::{Args, ClientRun};
+use crate::cli::campaign::random_seed;
 use crate::cli::{resolve, usage};
 use crate::conclusion::Conclusion;
 use crate::console::outln;
 use crate::{install, signals};
 
-/// Writes the program, and prints where it is.
 pub(super) fn write(args: &Args) -> anyhow::Result<Conclusion> {
     resolve(&args.store, &[])?;
     let dir = install::Options::from_env()?.cache.join("envtest");
@@ -34,9 +33,9 @@ pub(super) fn write(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::DONE)
 }
 
-/// Acts as an etcd for its parent process, until it is asked to end.
+/// Acts as etcd for the parent process, until a signal arrives.
 pub(super) fn serve(args: &Args) -> anyhow::Result<Conclusion> {
-    // Envtest looks for a flag in the help first.
+    // Envtest first searches etcd's help output for a flag.
     if let [only] = args.command.as_slice()
         && ["--help", "-h", "--version"].contains(&only.as_str())
     {
@@ -49,19 +48,22 @@ pub(super) fn serve(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let driver = Driver::Address(address(&args.command)?);
     signals::intercept();
-    let seed = args.seed.unwrap_or_else(drawn_seed);
+    let seed = args.seed.unwrap_or_else(random_seed);
     let ready = args.ready(seed)?;
-    let tested = Tested::of(&ready.plan, &ready.options, &driver)?;
+    let tested = ClientRun::of(&ready.plan, &ready.options, &driver)?;
     tested.log();
     Ok(tested.conclude(tested.exit(args.strict)))
 }
 
-/// Where etcd's flags want clients served.
+/// The loopback address in `--listen-client-urls`.
 fn address(flags: &[String]) -> anyhow::Result<SocketAddr> {
     const FLAG: &str = "--listen-client-urls";
     let mut words = flags.iter().flat_map(|flag| flag.splitn(2, '='));
-    let url = words.by_ref().find(|word| *word == FLAG).and(words.next());
-    let url = url.ok_or_else(|| usage(format!("{FLAG} is missing")))?;
+    let url = words
+        .by_ref()
+        .find(|word| *word == FLAG)
+        .and(words.next())
+        .ok_or_else(|| usage(format!("{FLAG} is missing")))?;
     let host = url
         .split(',')
         .next()

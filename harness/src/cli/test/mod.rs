@@ -13,7 +13,7 @@ use reports::{FaultExposure, Story};
 use scenarios::plan::Plan;
 
 use self::drive::{ClientOutcome, Driver, drive};
-use super::campaign::{Cell, Ready, drawn_seed, made};
+use super::campaign::{Cell, PreparedRun, create_output_dir, random_seed};
 use super::run::duration;
 use super::{resolve, usage};
 use crate::conclusion::{Conclusion, Coverage};
@@ -29,46 +29,46 @@ Examples:
   gauntlet test partitions -- ./integration-tests --etcd {endpoints}
   TEST_ASSET_ETCD=\"$(gauntlet test --envtest)\" go test -count=1 ./...
 
-First your command runs on an undisturbed cluster, then on one with the scenario's faults, for as long as it takes.
-It finds the cluster by ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS or {endpoints}. Its requests are recorded and judged; they
-are not changed. Values are recorded as hashes.
+Your command runs twice, to completion: first against an undisturbed cluster, then with the scenario's faults.
+It finds the cluster through ETCD_ENDPOINTS, ETCDCTL_ENDPOINTS or {endpoints}. Its requests are recorded and checked,
+but not modified. Values are recorded as hashes.
 
-Exit codes: 0 it passed and every guarantee holds, 6 it failed though they hold, 1 and 5 the store violated
-one, 2 inconclusive (for example, no request met a fault), 4 it sent no requests.";
+Exit codes: 0 your command passed and every guarantee holds, 6 it failed although every guarantee holds, 1 or 5 the
+store violated a guarantee, 2 inconclusive (for example, no request overlapped a fault), 4 it sent no requests.";
 
-/// Requests and observations that are shown.
+/// The maximum number of requests or observations printed per list.
 const SHOWN: usize = 5;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
-    /// The scenario that cluster and faults are of; its own traffic is left out.
+    /// The scenario that defines the cluster and the faults. Its own traffic is not sent.
     #[arg(default_value = "random-kills")]
     scenario: String,
-    /// The store, as `gauntlet run` takes it.
+    /// The store, as for `gauntlet run`.
     #[arg(long, default_value = EMBEDDED)]
     store: String,
-    /// The seed of the faults. Drawn and printed when not given.
+    /// Seed for the faults [default: random, and printed].
     #[arg(long)]
     seed: Option<u64>,
     /// Time after which no further faults are injected.
     #[arg(long, default_value = "30m", value_parser = duration)]
     time: Duration,
-    /// Time before the first fault, for commands that take long to begin.
+    /// Delay before the first fault, for commands that are slow to start.
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration)]
     after: Duration,
-    /// Record values as they are.
+    /// Record actual values instead of hashes.
     #[arg(long)]
     values: bool,
-    /// Fail for what your clients do wrong, too: a write that is sent twice, a watch that misses events.
+    /// Also fail on client mistakes, such as a write that is sent twice or a watch that misses events.
     #[arg(long)]
     strict: bool,
-    /// Directory that run directories go to.
+    /// Parent directory for run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
-    /// Print the path of a program that controller-runtime's tests can start as etcd, by TEST_ASSET_ETCD.
+    /// Print the path of a program that controller-runtime's envtest can start in place of etcd, through TEST_ASSET_ETCD.
     #[arg(long, conflicts_with = "command")]
     envtest: bool,
-    /// Be that program: the rest are etcd's flags.
+    /// Act as that program. The remaining arguments are etcd's flags.
     #[arg(long, hide = true)]
     as_etcd: bool,
     /// Your command.
@@ -88,7 +88,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         return envtest::serve(args);
     }
     signals::install_handlers();
-    let seed = args.seed.unwrap_or_else(drawn_seed);
+    let seed = args.seed.unwrap_or_else(random_seed);
     let ready = args.ready(seed)?;
     let (plan, options) = (&ready.plan, &ready.options);
     let members = plan.cluster.members;
@@ -107,14 +107,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         rounds: Vec::new(),
         ..plan.clone()
     };
-    let calm = Tested::of(&calm, options, &driver)?;
+    let calm = ClientRun::of(&calm, options, &driver)?;
     outln!("  undisturbed  {}", calm.words());
     if calm.client.status != ExitStatus::Code(0) {
-        outln!("  It fails on a cluster that nothing happens to: no fault was injected.");
+        outln!("  It fails on an undisturbed cluster: no fault was injected.");
         calm.report(args, seed);
         return Ok(Conclusion::failure(calm.exit(args.strict)));
     }
-    let tested = Tested::of(plan, options, &driver)?;
+    let tested = ClientRun::of(plan, options, &driver)?;
     let met_fault = tested.exposure.requests;
     outln!("  disturbed    {}; {met_fault} met a fault", tested.words());
     // The store may have violated a guarantee in the first run only.
@@ -127,13 +127,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 
 impl Args {
     /// The scenario's plan without its own clients.
-    fn ready(&self, seed: u64) -> anyhow::Result<Ready> {
+    fn ready(&self, seed: u64) -> anyhow::Result<PreparedRun> {
         let scenario = super::scenario(&self.scenario)?;
         let subject = resolve(&self.store, &[])?;
-        let out = made(&self.out)?;
+        let out = create_output_dir(&self.out)?;
         let mut cell = Cell::new(&scenario, &subject, seed, &out);
         cell.overrides.time_ms = Some(u64::try_from(self.time.as_millis())?);
-        let mut ready = cell.draw()?;
+        let mut ready = cell.prepare()?;
         if !ready.missing.is_empty() {
             let missing = ready.missing.join("; ");
             return Err(usage(format!("{} cannot run: {missing}", self.scenario)));
@@ -142,16 +142,17 @@ impl Args {
         let plan = &mut ready.plan;
         if plan.cluster.tls || plan.auth.is_some() {
             return Err(usage(format!(
-                "{} has TLS or users, which your command knows nothing of: choose another scenario",
+                "{} has TLS or users, for which your command has no credentials: choose another scenario",
                 self.scenario
             )));
         }
         "test".clone_into(&mut plan.scenario);
-        plan.title = match self.as_etcd {
-            true => "A test's etcd".into(),
-            false => self.command.join(" "),
+        plan.title = if self.as_etcd {
+            "A test's etcd".into()
+        } else {
+            self.command.join(" ")
         };
-        // One stands for yours: a run in which nobody was answered says nothing.
+        // Keep one client in the plan to represent the command, so that a run without any response is inconclusive.
         plan.traffic.clients.truncate(1);
         plan.traffic.watchers.clear();
         plan.traffic.preload_keys = 0;
@@ -170,8 +171,8 @@ impl Args {
     }
 }
 
-/// A run whose clients were somebody else's.
-struct Tested {
+/// A finished run whose traffic came from external clients.
+struct ClientRun {
     client: ClientOutcome,
     dir: PathBuf,
     judged: Exit,
@@ -181,10 +182,10 @@ struct Tested {
     exposure: FaultExposure,
 }
 
-impl Tested {
+impl ClientRun {
     fn of(plan: &Plan, options: &RunOptions, driver: &Driver) -> anyhow::Result<Self> {
         let progress = Progress::new("", true);
-        // What only carries and records others' requests is done sooner by one worker than by two that wake each other.
+        // Proxying and recording are faster on one worker thread than on two that keep waking each other.
         let driven = runtime(1)?.block_on(drive(plan, options, driver, &progress))?;
         let (judgement, story) = judging::judge_and_write(&driven.dir, true)?;
         put_away(&driven.dir, options, judgement.verdict)?;
@@ -212,7 +213,7 @@ impl Tested {
         }
     }
 
-    /// Two facts: how the command ended, and whether the store met its guarantees.
+    /// Combines the command's exit status with the verdict on the store.
     fn exit(&self, strict: bool) -> Exit {
         let failed = self.client.status != ExitStatus::Code(0)
             || strict && !self.client.conduct.observations().is_empty();
@@ -236,17 +237,17 @@ impl Tested {
     fn report(&self, args: &Args, seed: u64) {
         let conduct = &self.client.conduct;
         if self.asked() == 0 {
-            outln!("  Your command asked this cluster nothing. Does it use ETCD_ENDPOINTS?");
+            outln!("  Your command sent no requests to this cluster. Does it use ETCD_ENDPOINTS?");
         }
         let list = |what: &str, (count, first): &(u64, Vec<String>)| {
             if *count > 0 {
                 outln!("  {count} {what}:");
-                first.iter().take(SHOWN).for_each(|one| outln!("    {one}"));
+                first.iter().take(SHOWN).for_each(|l| outln!("    {l}"));
             }
         };
         if self.client.status != ExitStatus::Code(0) {
-            list("requests without an answer", &conduct.unanswered);
-            list("requests refused", &conduct.refused);
+            list("requests without a response", &conduct.unanswered);
+            list("requests rejected", &conduct.refused);
         }
         let observations = conduct.observations();
         list(
@@ -254,7 +255,7 @@ impl Tested {
             &(observations.len() as u64, observations),
         );
         if let Some(why) = self.client.unrecorded {
-            outln!("  Not all was recorded: {why}.");
+            outln!("  The recording is incomplete: {why}.");
         }
         let report = self.dir.join("report.html").display().to_string();
         if self.has_steps && self.exposure.requests == 0 && self.judged == Exit::Holds {
@@ -270,7 +271,7 @@ impl Tested {
         ));
     }
 
-    /// For those who read logs alone.
+    /// Prints the result to standard error, since envtest users see only the log.
     fn log(&self) {
         let report = self.dir.join("report.html");
         errln!("gauntlet: {} ({})", self.story.sentence, report.display());

@@ -23,8 +23,8 @@ pub(super) struct Url {
 
 impl Url {
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
-        let scheme = scheme.unwrap_or_default().to_ascii_lowercase();
+        let (scheme, _) = text.split_once("://").unwrap_or_default();
+        let scheme = scheme.to_ascii_lowercase();
         if scheme != "http" && scheme != "https" {
             return Err(
                 "the URL must begin with https:// or http://; for other storage use --upload-command",
@@ -59,7 +59,6 @@ impl Url {
         }
     }
 
-    /// Resolves the `Location` of a redirect.
     fn redirect(&self, location: &str) -> anyhow::Result<Self> {
         let Self {
             scheme,
@@ -80,8 +79,8 @@ impl Url {
             let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
             format!("{scheme}://{authority}{parent}/{location}")
         };
-        let target = Self::parse(&target);
-        let target = target.map_err(|_| anyhow!("the server redirected to an invalid URL"))?;
+        let target =
+            Self::parse(&target).map_err(|_| anyhow!("the server redirected to an invalid URL"))?;
         if scheme == "https" && target.scheme == "http" {
             bail!("the server redirected from https to http");
         }

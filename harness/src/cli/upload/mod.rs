@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::campaign::drawn_seed;
+use super::campaign::random_seed;
 use super::shard::Shard;
 use super::usage;
 use crate::console::{causes, errln};
@@ -52,7 +52,6 @@ enum Destination {
     Command(String),
 }
 
-/// An archive that has not been stored yet.
 struct Pending {
     dir: PathBuf,
     /// The archive's file name. Retries keep it.
@@ -127,7 +126,6 @@ impl Uploader {
         self.retry_if_due();
     }
 
-    /// Whether this directory was passed to [`Self::send`].
     pub(super) fn has(&self, dir: &Path) -> bool {
         self.dirs.contains(dir)
     }
@@ -143,8 +141,10 @@ impl Uploader {
         }
         while !self.pending.is_empty() {
             if !self.attempt_next() {
-                let pause = self.backoff.map_or(self.first_pause, |(last, _)| last * 2);
-                let pause = pause.min(MAX_PAUSE);
+                let pause = self
+                    .backoff
+                    .map_or(self.first_pause, |(last, _)| last * 2)
+                    .min(MAX_PAUSE);
                 self.backoff = Some((pause, Instant::now() + pause));
                 return;
             }
@@ -235,7 +235,8 @@ fn unique_name(label: &str) -> String {
     let words = label.split(|char: char| !char.is_ascii_alphanumeric());
     let label = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
     let label = if label.is_empty() { "run" } else { &label };
-    let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
-    let time = time.replace(['-', ':'], "");
-    format!("{label:.100}-{time}-{:08x}.tar.gz", drawn_seed() as u32)
+    let time = humantime::format_rfc3339_millis(SystemTime::now())
+        .to_string()
+        .replace(['-', ':'], "");
+    format!("{label:.100}-{time}-{:08x}.tar.gz", random_seed() as u32)
 }

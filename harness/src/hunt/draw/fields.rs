@@ -1,15 +1,14 @@
-//! Draws the fields of a request from the API's description. A field's name says from which values.
+//! Generates request fields from the protobuf descriptors. A field's name determines the values to choose from.
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value};
 
-use super::{Drawer, LEASES, ROLES, TAKEN_URL, USERS, base64};
+use super::{Generator, LEASES, ROLES, TAKEN_URL, USERS, base64};
 use crate::rpc::Credentials;
 
-/// How deep messages of the same kind are within each other.
+/// The maximum nesting depth of recursive messages.
 const DEPTH_MAX: usize = 2;
 
-/// Messages that are about a range of keys.
 const RANGED: [&str; 4] = [
     "RangeRequest",
     "DeleteRangeRequest",
@@ -17,15 +16,15 @@ const RANGED: [&str; 4] = [
     "Permission",
 ];
 
-impl Drawer {
+impl Generator {
     pub(super) fn message(&mut self, message: &MessageDescriptor, depth: usize) -> Value {
         let mut fields = Map::new();
         for oneof in message.oneofs() {
             let choices: Vec<_> = oneof
                 .fields()
-                .filter(|field| depth < DEPTH_MAX || !holds(field, message))
+                .filter(|field| depth < DEPTH_MAX || !is_recursive(field, message))
                 .collect();
-            if !self.odd || self.per_cent(90) {
+            if !self.unusual || self.per_cent(90) {
                 let field = &choices[self.stream.below(choices.len() as u64) as usize];
                 let value = self.field(field, message, depth);
                 fields.insert(field.json_name().to_owned(), value);
@@ -34,19 +33,20 @@ impl Drawer {
         for field in message.fields().filter(|f| f.containing_oneof().is_none()) {
             let chance = self.chance(&field);
             if self.per_cent(chance) {
-                let value = match field.is_list() {
-                    true => self.list(&field, message, depth),
-                    false => self.field(&field, message, depth),
+                let value = if field.is_list() {
+                    self.list(&field, message, depth)
+                } else {
+                    self.field(&field, message, depth)
                 };
                 fields.insert(field.json_name().to_owned(), value);
             }
         }
-        self.make_sense(message.name(), &mut fields);
+        self.make_consistent(message.name(), &mut fields);
         Value::Object(fields)
     }
 
-    /// What goes together, and what a client never sends at once.
-    fn make_sense(&mut self, message: &str, fields: &mut Map<String, Value>) {
+    /// Makes related fields consistent, and removes combinations that real clients never send.
+    fn make_consistent(&mut self, message: &str, fields: &mut Map<String, Value>) {
         if message == "Compare" {
             let target = fields.keys().find_map(|field| match field.as_str() {
                 "version" => Some("VERSION"),
@@ -56,7 +56,7 @@ impl Drawer {
                 "lease" => Some("LEASE"),
                 _ => None,
             });
-            if !self.odd {
+            if !self.unusual {
                 fields.insert("target".into(), target.unwrap_or("VERSION").into());
             }
         }
@@ -68,10 +68,10 @@ impl Drawer {
         {
             fields.remove("limit");
         }
-        if self.odd && self.per_cent(50) {
+        if self.unusual && self.per_cent(50) {
             return;
         }
-        if RANGED.contains(&message) && (self.near || self.per_cent(30)) {
+        if RANGED.contains(&message) && (self.on_hot_key || self.per_cent(30)) {
             let (key, end) = self.span();
             fields.insert("key".into(), key);
             fields.insert("rangeEnd".into(), end);
@@ -82,13 +82,13 @@ impl Drawer {
                 fields.remove(name);
             }
         }
-        if !self.odd {
+        if !self.unusual {
             fields.remove("hashedPassword");
         }
     }
 
-    /// How often a field is given, in per cent. A sequence has some optional fields often and others never: bugs that
-    /// need several at once are found sooner so than by an even mix.
+    /// The probability that a field is set, in percent. Each sequence sets some optional fields often and others never,
+    /// which finds bugs that need several fields at once sooner than a uniform mix does.
     fn chance(&mut self, field: &FieldDescriptor) -> u64 {
         let usual = self.usual_chance(field);
         if usual > 50 {
@@ -103,13 +103,13 @@ impl Drawer {
             "key" | "value" | "name" | "user" | "role" | "id" | "perm" | "peer_urls" | "ttl" => 97,
             "success" => 95,
             "compare" | "failure" => 50,
-            // Whoever may only write may not see it.
-            "prev_kv" if self.near => 60,
+            // A user with only write permission must not see the previous value.
+            "prev_kv" if self.on_hot_key => 60,
             "range_end" => 40,
-            // A lock without one has a lease that later requests cannot name.
+            // Without a lease, a lock gets one that later requests cannot refer to.
             "lease" if field.parent_message().package_name().starts_with("v3") => 90,
             "lease" | "revision" | "start_revision" => 25,
-            // Few puts fit them.
+            // Few puts are valid with these set.
             "ignore_value" | "ignore_lease" => 5,
             name if name.contains("_revision") => 6,
             "is_learner" => 80,
@@ -120,15 +120,16 @@ impl Drawer {
     }
 
     fn list(&mut self, field: &FieldDescriptor, of: &MessageDescriptor, depth: usize) -> Value {
-        // Who may do little is refused for any one of many.
+        // Keep lists short: a user with few permissions is rejected if any one element is denied.
         let longest = match field.name() {
             _ if self.focus == "Auth/" => 1,
             "success" => 3,
             _ => 2,
         };
-        let length = match self.odd {
-            true => self.stream.below(longest + 1),
-            false => 1 + self.stream.below(longest),
+        let length = if self.unusual {
+            self.stream.below(longest + 1)
+        } else {
+            1 + self.stream.below(longest)
         };
         (0..length).map(|_| self.field(field, of, depth)).collect()
     }
@@ -139,31 +140,34 @@ impl Drawer {
         of: &MessageDescriptor,
         depth: usize,
     ) -> Value {
-        let odd = self.odd && self.per_cent(30);
+        let unusual = self.unusual && self.per_cent(30);
         match field.kind() {
             Kind::Message(message) => self.message(&message, depth + 1),
-            Kind::Bool => (!self.odd || self.per_cent(80)).into(),
-            Kind::Enum(_) if odd => self.pick(&[&99, &-1]).to_owned().into(),
+            Kind::Bool => (!self.unusual || self.per_cent(80)).into(),
+            Kind::Enum(_) if unusual => self.pick(&[&99, &-1]).to_owned().into(),
             Kind::Enum(kind) => {
                 let values: Vec<_> = kind.values().collect();
                 let value = &values[self.stream.below(values.len() as u64) as usize];
                 value.name().into()
             }
-            // The keys that locks and campaigns put.
-            Kind::Bytes if !odd && field.name() == "key" && of.package_name().starts_with("v3") => {
+            // The keys that locks and campaigns create.
+            Kind::Bytes
+                if !unusual && field.name() == "key" && of.package_name().starts_with("v3") =>
+            {
                 let lease = LEASES[self.stream.below(2) as usize];
                 base64(format!("{}/{lease:x}", self.pick(&["lock", "seat"])))
             }
-            Kind::Bytes => self.bytes(field.name(), odd),
-            Kind::String => self.text(field.name(), of.name(), odd).into(),
-            _ => self.number(field.name(), of.name(), odd).into(),
+            Kind::Bytes => self.bytes(field.name(), unusual),
+            Kind::String => self.text(field.name(), of.name(), unusual).into(),
+            _ => self.number(field.name(), of.name(), unusual).into(),
         }
     }
 
     pub(super) fn ttl(&mut self) -> &'static str {
-        match self.waits {
-            true => self.pick(&["1", "2", "3"]),
-            false => "600",
+        if self.waits {
+            self.pick(&["1", "2", "3"])
+        } else {
+            "600"
         }
     }
 
@@ -173,14 +177,15 @@ impl Drawer {
     }
 
     fn key(&mut self) -> String {
-        let at = match self.near || self.per_cent(self.first_share) {
-            true => self.first,
-            false => self.stream.below(self.keys.len() as u64) as usize,
+        let at = if self.on_hot_key || self.per_cent(self.first_share) {
+            self.first
+        } else {
+            self.stream.below(self.keys.len() as u64) as usize
         };
         self.keys[at].clone()
     }
 
-    /// The first key of this sequence, alone or with keys after it; and the end of the range.
+    /// A key range that starts at the sequence's hot key, as `(key, range_end)`.
     pub(super) fn span(&mut self) -> (Value, Value) {
         let end = match self.stream.below(3) {
             0 => Value::Null,
@@ -190,12 +195,12 @@ impl Drawer {
         (base64(&self.keys[self.first]), end)
     }
 
-    fn bytes(&mut self, name: &str, odd: bool) -> Value {
-        if odd {
+    fn bytes(&mut self, name: &str, unusual: bool) -> Value {
+        if unusual {
             let long = [b'x'; 2_000];
             return base64(self.pick::<[u8]>(&[b"", b"\0", b"\xff", b"k", &long]));
         }
-        // A small database gets full.
+        // With a small quota, use large values often to fill the database.
         let has_quota = self.setup.flags.iter().any(|flag| flag.contains("quota"));
         let large = if has_quota { 3 } else { 100 };
         match name {
@@ -211,8 +216,8 @@ impl Drawer {
         }
     }
 
-    fn text(&mut self, name: &str, of: &str, odd: bool) -> String {
-        if odd {
+    fn text(&mut self, name: &str, of: &str, unusual: bool) -> String {
+        if unusual {
             let long = "x".repeat(2_000);
             return self.pick(&["", " ", "\u{0}", "é", &long]).to_owned();
         }
@@ -241,8 +246,8 @@ impl Drawer {
         }
     }
 
-    fn number(&mut self, name: &str, of: &str, odd: bool) -> String {
-        if odd {
+    fn number(&mut self, name: &str, of: &str, unusual: bool) -> String {
+        if unusual {
             let most = i64::MAX.to_string();
             let numbers = ["0", "-1", "1", &most, "9000000000", "-9223372036854775808"];
             let number = self.pick(&numbers);
@@ -255,7 +260,7 @@ impl Drawer {
             return format!("$member{}", self.member());
         }
         match name {
-            // The others end.
+            // Keep alive or revoke only the first lease, so that the others expire.
             "id" if self.waits && ["LeaseKeepAliveRequest", "LeaseRevokeRequest"].contains(&of) => {
                 LEASES[0].to_string()
             }
@@ -281,13 +286,12 @@ impl Drawer {
     }
 }
 
-/// Whether a number is a member's id.
 fn is_member(name: &str, of: &str) -> bool {
     ["member_id", "target_id"].contains(&name) || name == "id" && of.starts_with("Member")
 }
 
-/// Whether the field's messages can hold such a message again.
-fn holds(field: &FieldDescriptor, message: &MessageDescriptor) -> bool {
+/// Whether the field's type can contain `message` again, that is, whether it is recursive.
+fn is_recursive(field: &FieldDescriptor, message: &MessageDescriptor) -> bool {
     let Kind::Message(inner) = field.kind() else {
         return false;
     };

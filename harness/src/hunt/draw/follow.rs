@@ -1,30 +1,31 @@
-//! Draws what follows a request, and faults with what ends them.
+//! Generates follow-up requests, and faults with their recovery.
 
 use serde_json::{Value, json};
 
-use super::{COMMIT_LATE, COMPACT_SLOWLY, Drawer, FEW_KEYS, TAKEN_URL, base64};
+use super::{COMMIT_LATE, COMPACT_SLOWLY, FEW_KEYS, Generator, TAKEN_URL, base64};
 use crate::hunt::calls;
 use crate::hunt::sequence::{Fault, Line, all_keys};
 
-/// Writes while a member is away that bring it a snapshot.
+/// The number of requests to send while a member is unavailable, so that it needs a snapshot to catch up.
 const BEHIND: usize = 80;
 
-/// A watch of all keys from the last compaction's revision on, which is kept.
+/// A watch on all keys from the last compacted revision, which is still available.
 fn from_compacted() -> Value {
     let mut watch = all_keys();
     watch["startRevision"] = "$compacted".into();
     json!({"createRequest": watch})
 }
 
-/// Whether a request may delete keys: a compaction at just its revision has to keep that.
+/// Whether a request may delete keys. A compaction at exactly its revision must keep the tombstones.
 fn deletes(line: &Line) -> bool {
     let operations = |branch: &str| line.request[branch].as_array().into_iter().flatten();
     let mut all = operations("success").chain(operations("failure"));
-    line.call == "KV/DeleteRange" || all.any(|one| one.get("requestDeleteRange").is_some())
+    line.call == "KV/DeleteRange"
+        || all.any(|operation| operation.get("requestDeleteRange").is_some())
 }
 
-impl Drawer {
-    /// What shows soonest whether a request did what it should, each after so many others.
+impl Generator {
+    /// Follow-up requests that quickly reveal whether a request worked, each with the number of lines to wait before it.
     pub(super) fn follow(&mut self, line: &Line) -> Vec<(usize, Line)> {
         let to_same = |call: &str, request| Line {
             member: line.member,
@@ -33,7 +34,7 @@ impl Drawer {
         let mut follow = Vec::new();
         match line.call.as_str() {
             "Maintenance/Alarm" if line.request["action"] == "ACTIVATE" => {
-                // Until then writes are refused, and by the alarm of a corrupt member reads, too.
+                // Until the alarm is deactivated, writes are rejected; with a CORRUPT alarm, reads are too.
                 let longest = if line.request["alarm"] == "NOSPACE" {
                     30
                 } else {
@@ -44,7 +45,7 @@ impl Drawer {
                 let after = self.stream.below(longest) as usize;
                 return vec![(after, to_same("Maintenance/Alarm", back))];
             }
-            "Cluster/MemberAdd" if !line.unsettles() => return self.about_added(),
+            "Cluster/MemberAdd" if !line.is_disruptive() => return self.about_added(),
             "Watch/Watch" if line.request.get("createRequest").is_none() => {}
             "Watch/Watch" if self.per_cent(40) => {
                 follow.push(to_same("Watch/Watch", json!({"progressRequest": {}})));
@@ -52,7 +53,7 @@ impl Drawer {
             "Auth/AuthEnable" | "Auth/RoleGrantPermission" => {
                 follow.extend((0..4).map(|_| self.of_user()));
             }
-            // It may not have caught up yet.
+            // Compact while the watch may still be catching up.
             "Watch/Watch" if self.per_cent(10) => {
                 follow.push(to_same("KV/Compact", json!({"revision": "$revision"})));
             }
@@ -67,14 +68,14 @@ impl Drawer {
             }
             _ => {}
         }
-        // Deletions leave few keys, and what a store does in batches or pages needs many.
+        // Restore the keys after a deletion: batching and pagination need many keys.
         if self.keys.len() > FEW_KEYS && deletes(line) && self.per_cent(30) {
             follow.push(to_same("KV/Txn", self.put_of_all()));
             follow.extend(["KV/Range", "KV/RangeStream"].map(|call| self.of_all(call)));
         }
-        // They go on when they are answered: a crash has to meet them.
+        // These calls keep working after they respond, so a crash right after them may interrupt that work.
         let rewrites = ["Maintenance/Defragment", "KV/Compact"].contains(&line.call.as_str());
-        let has = |flag: &str| self.setup.flags.iter().any(|one| one == flag);
+        let has = |flag: &str| self.setup.flags.iter().any(|other| other == flag);
         let (is_slow, is_late) = (has(COMPACT_SLOWLY), has(COMMIT_LATE));
         if rewrites && self.per_cent(if is_slow || is_late { 30 } else { 8 }) {
             if is_slow && line.call == "KV/Compact" && self.per_cent(50) {
@@ -93,7 +94,7 @@ impl Drawer {
         json!({"success": puts})
     }
 
-    /// A read of all keys, with whatever options.
+    /// A read of all keys, with random options.
     fn of_all(&mut self, call: &str) -> Line {
         let mut line = self.line_of(call);
         for field in ["key", "rangeEnd"] {
@@ -102,7 +103,7 @@ impl Drawer {
         line
     }
 
-    /// Requests about a learner that nobody starts. The last mostly removes it: etcd has room for one.
+    /// Requests about a learner that was added but never started. The last usually removes it, since etcd allows only one.
     fn about_added(&mut self) -> Vec<(usize, Line)> {
         let calls = [
             "Cluster/MemberUpdate",
@@ -129,7 +130,7 @@ impl Drawer {
         calls.into_iter().map(about).collect()
     }
 
-    /// Requests that only an election with a leader accepts, after the campaign for it.
+    /// Requests to send after a campaign, which only succeed if the election has a leader.
     pub(super) fn about_elected(&mut self, campaign: &Line) -> Vec<Line> {
         let election = json!({"name": campaign.request["name"]});
         let calls = ["Election/Leader", "Election/Observe"];
@@ -144,7 +145,7 @@ impl Drawer {
         self.line(calls::find(call).unwrap_or_else(|| unreachable!("etcd has {call}")))
     }
 
-    /// A request of somebody who may do some of it, about the keys that rights are about.
+    /// A request for the hot key range by a non-root user, who may have permission for part of it.
     fn of_user(&mut self) -> Line {
         let calls = [
             "KV/Range",
@@ -154,16 +155,16 @@ impl Drawer {
             "Watch/Watch",
         ];
         let call = self.pick(&calls);
-        self.near = true;
+        self.on_hot_key = true;
         let line = self.line_of(call);
-        self.near = false;
+        self.on_hot_key = false;
         Line {
             user: Some(self.pick(&["alice", "bob"]).to_owned()),
             ..line
         }
     }
 
-    /// A member is killed while it serves, or after that, and started again.
+    /// Kills and restarts a member, either during requests or between them.
     fn crash(&mut self, member: u32) -> Line {
         if self.per_cent(40) {
             return Line::of_fault(Fault::Restart, member);
@@ -175,7 +176,7 @@ impl Drawer {
         }
     }
 
-    /// A fault, and what ends it, each after so many requests.
+    /// A fault and its recovery, each with the number of lines to wait before it.
     pub(super) fn faults(&mut self) -> Vec<(usize, Line)> {
         if self.members == self.setup.members && self.per_cent(20) {
             return self.newcomer();
@@ -192,11 +193,11 @@ impl Drawer {
         match self.setup.snapshot_count {
             Some(_) => {
                 end += BEHIND;
-                // A member that was started again has no entries from before its last snapshot.
+                // Restart the others: they then have no entries from before their last snapshot, and must send a snapshot.
                 let others = (1..=self.members).filter(|other| *other != member);
                 lines.extend(others.map(|other| (end, Line::of_fault(Fault::Restart, other))));
             }
-            // The others elect a leader.
+            // Let the other members elect a leader.
             None => lines.push((0, Line::of_fault(Fault::Wait, 1))),
         }
         lines.push((end + 5, Line::of_fault(Fault::Heal, member)));
@@ -205,7 +206,7 @@ impl Drawer {
         lines
     }
 
-    /// A learner joins, may vote soon after, and is killed in the end, or another is.
+    /// A learner joins and is promoted soon after; then a random member is killed.
     fn newcomer(&mut self) -> Vec<(usize, Line)> {
         let member = self.members + 1;
         let promote = json!({"ID": format!("$member{member}")});

@@ -1,4 +1,4 @@
-//! Draws sequences of requests from the API's description.
+//! Generates request sequences from etcd's protobuf descriptors.
 
 mod fields;
 mod follow;
@@ -11,7 +11,7 @@ use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
 use super::calls::{self, Call};
-use super::sequence::{Fault, Line, Names, Sequence, Setup, Twin};
+use super::sequence::{Fault, Line, Placeholders, Sequence, Setup, Twin};
 use super::{state, twin};
 use crate::rpc::{Credentials, recorded};
 
@@ -19,15 +19,15 @@ use crate::rpc::{Credentials, recorded};
 const USERS: [&str; 3] = ["root", "alice", "bob"];
 const ROLES: [&str; 3] = ["root", "reader", "writer"];
 
-/// The keys of two sequences in three; the others have thirty.
+/// The number of keys in two of three sequences. The others use 30.
 const FEW_KEYS: usize = 8;
 
-/// The first member's address: no other may have it.
+/// The first member's peer URL, which no other member may use.
 const TAKEN_URL: &str = "http://127.0.0.1:$peer1";
 
 const LEASES: [i64; 3] = [101, 102, 103];
 
-/// Flags that some clusters have, and how many of a hundred. Those of one row come together.
+/// Optional flags, with the percentage of clusters that get them. Flags in one row are set together.
 const FLAGS: &[(&str, u64)] = &[
     ("--feature-gates=InitialCorruptCheck=true", 6),
     (
@@ -48,7 +48,7 @@ const FLAGS: &[(&str, u64)] = &[
     ("--backend-bbolt-freelist-type=array", 4),
     ("--bootstrap-defrag-threshold-megabytes=1", 6),
     ("--watch-progress-notify-interval=100ms", 10),
-    // Each request then goes through the code that describes, logs or counts it.
+    // Sends every request through the code that formats, logs or counts it.
     (
         "--warning-apply-duration=1ns --warning-unary-request-duration=1ns",
         4,
@@ -67,19 +67,19 @@ const FLAGS: &[(&str, u64)] = &[
     (COMMIT_LATE, 30),
 ];
 
-/// Without it, no member joins others in their first five seconds. A lone member would let itself be removed.
+/// Lets a member join in a cluster's first five seconds. Not for a single member, which could then be removed.
 const JOIN_AT_ONCE: &str = "--strict-reconfig-check=false";
 
-/// A compaction takes its time then, and a crash comes in the middle of it.
+/// Slows compaction down, so that a crash can interrupt it.
 const COMPACT_SLOWLY: &str = "--compaction-batch-limit=1";
 
-/// A crash then finds the database as the last forced commit left it, and not as the timer did.
+/// Disables periodic commits in practice, so that after a crash the database is as the last forced commit left it.
 const COMMIT_LATE: &str = "--backend-batch-interval=10s";
 
-/// After a restart a member then has what it saved, and not what it makes of its log once more.
+/// Commits every write, so that a restarted member uses its saved state instead of replaying the WAL.
 const COMMIT_AT_ONCE: &str = "--backend-batch-limit=1";
 
-/// How often calls are drawn, beside each other. Those that are not listed have 2.
+/// Relative frequencies of calls. Unlisted calls have weight 2.
 const WEIGHTS: &[(&str, u64)] = &[
     ("KV/Txn", 60),
     ("KV/Put", 70),
@@ -100,49 +100,46 @@ const WEIGHTS: &[(&str, u64)] = &[
     ("Cluster/MemberAdd", 1),
 ];
 
-/// Entries between two snapshots of a member, where whoever was away is to get one.
+/// A low `--snapshot-count`, so that a member that was unavailable needs a snapshot to catch up.
 const SNAPSHOT_COUNT: u64 = 20;
 const CATCH_UP: &str = "--snapshot-catchup-entries=5";
 
-/// Services of which a sequence may have most: what goes wrong there needs many of their requests.
+/// Services that a sequence may focus on, since their bugs need many requests to the same service.
 const FOCUS: [&str; 6] = ["KV/", "Watch/", "Lease/", "Auth/", "Maintenance/", ""];
 
-/// Half seconds of a session that waits for leases to end: some more than a store may take.
+/// The number of half-second waits in a session that tests lease expiry: slightly longer than a store may take.
 const WAITS: usize = 16;
 
-/// Requests that are drawn for each that is wanted, at most.
+/// The maximum number of candidates generated per request in the sequence.
 const DRAWS_MAX: usize = 10;
 
-/// Draws one sequence.
-struct Drawer {
+struct Generator {
     stream: Stream,
     keys: Vec<String>,
-    /// The place of the key that most is about.
+    /// The index of the hot key, which most requests use.
     first: usize,
     setup: Setup,
-    /// Those that there are by now.
     members: u32,
-    /// Who was away, or has joined.
+    /// The member that most recently recovered or joined.
     back: Option<u32>,
-    /// The beginning of the calls that there are most of.
+    /// The name prefix of the calls that this sequence favours.
     focus: &'static str,
-    /// Leases are short, and time passes.
+    /// Whether the sequence uses short leases and waits for them to expire.
     waits: bool,
-    /// The request in hand is about the first key.
-    near: bool,
-    /// Values so far: each is another.
+    on_hot_key: bool,
+    /// The number of values generated so far, which makes each one unique.
     values: u64,
-    /// The request in hand may have values that no client of etcd's sends.
-    odd: bool,
-    /// How many of a hundred requests are odd, how many keys are the first, and how many transactions are all about it.
-    odd_share: u64,
+    /// Whether the current request may have unusual values that no real client sends.
+    unusual: bool,
+    /// Percentages: of unusual requests, of keys that are the hot key, and of transactions that only use the hot key.
+    unusual_share: u64,
     first_share: u64,
-    near_share: u64,
-    /// How often each optional field is given in this sequence, in per cent.
+    hot_txn_share: u64,
+    /// The probability of each optional field in this sequence, in percent.
     shares: BTreeMap<String, u64>,
 }
 
-/// Draws the cluster for a seed: mostly one member and one client, so that every answer can be judged.
+/// Generates the cluster for a seed: usually one member and one client, so that every response can be checked.
 pub(crate) fn setup(seed: u64, mixed: Option<&str>) -> Setup {
     let mut stream = Stream::new(seed, "hunt/setup");
     let mut per_cent = |chance| stream.below(100) < chance;
@@ -167,7 +164,7 @@ pub(crate) fn setup(seed: u64, mixed: Option<&str>) -> Setup {
     setup
 }
 
-/// Draws the cluster for a sequence that is played twice: on this store, too, where there is one.
+/// Generates the setup for a sequence that runs twice. The second run uses the `other` store, if there is one.
 pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
     let mut stream = Stream::new(seed, "hunt/twin");
     let own = [
@@ -186,7 +183,7 @@ pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
     }
 }
 
-/// Draws the requests of a seed, but none that is `unwanted`, and faults between them.
+/// Generates the requests and faults for a seed, omitting `unwanted` lines.
 pub(crate) fn sequence(
     seed: u64,
     setup: Setup,
@@ -201,10 +198,10 @@ pub(crate) fn sequence(
     };
     let focus = FOCUS[stream.below(FOCUS.len() as u64) as usize];
     let mut one_of = |values: [u64; 4]| values[stream.below(4) as usize];
-    let (odd_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
+    let (unusual_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
     let fault_every = one_of([50, 100, 100, 300]);
-    let near_share = one_of([0, 25, 50, 75]);
-    let mut drawer = Drawer {
+    let hot_txn_share = one_of([0, 25, 50, 75]);
+    let mut generator = Generator {
         waits: focus == "Lease/" && stream.below(3) != 0,
         focus,
         first: stream.below(keys - 1) as usize,
@@ -213,28 +210,28 @@ pub(crate) fn sequence(
         members: setup.members,
         back: None,
         setup,
-        near: false,
+        on_hot_key: false,
         values: 0,
-        odd: false,
-        odd_share,
+        unusual: false,
+        unusual_share,
         first_share,
-        near_share,
+        hot_txn_share,
         shares: BTreeMap::new(),
     };
-    let is_twin = drawer.setup.twin.is_some();
-    drawer.waits &= !is_twin;
+    let is_twin = generator.setup.twin.is_some();
+    generator.waits &= !is_twin;
     let unwanted = |line: &Line| unwanted(line) || is_twin && !twin::is_repeatable(line);
-    let mut lines = drawer.first_lines();
+    let mut lines = generator.first_lines();
     lines.retain(|line| !unwanted(line));
-    let calls = drawer.some_calls();
+    let calls = generator.some_calls();
     let sum: u64 = calls.iter().map(|(_, weight)| weight).sum();
-    // Lines that have their place, and those that come next.
+    // Lines scheduled for a later position, and lines that are due now.
     let mut later: BTreeMap<usize, Vec<Line>> = BTreeMap::new();
     let mut next = VecDeque::new();
-    // What comes after them cannot be judged by what they changed.
+    // Writes that cannot be recorded go last, because later responses could not be checked.
     let mut last = Vec::new();
-    let names = Names::any();
-    if drawer.waits {
+    let names = Placeholders::any();
+    if generator.waits {
         let places = (1..=WAITS).map(|number| number * requests / (WAITS + 1));
         later.extend(places.map(|at| (at, vec![Line::of_fault(Fault::Wait, 1)])));
     }
@@ -250,8 +247,8 @@ pub(crate) fn sequence(
         let is_drawn = next.is_empty();
         let line = match next.pop_front() {
             Some(line) => line,
-            None => match drawer.any_of(&calls, sum) {
-                Some(call) => drawer.line(call),
+            None => match generator.any_of(&calls, sum) {
+                Some(call) => generator.line(call),
                 None => break,
             },
         };
@@ -259,16 +256,17 @@ pub(crate) fn sequence(
             continue;
         }
         if !is_recorded(&line, &names) {
-            let elected = (line.call == "Election/Campaign").then(|| drawer.about_elected(&line));
+            let elected =
+                (line.call == "Election/Campaign").then(|| generator.about_elected(&line));
             last.push(line);
             last.extend(elected.into_iter().flatten().filter(|line| !unwanted(line)));
             continue;
         }
-        let mut follow = drawer.follow(&line);
-        if is_drawn && drawer.one_in(fault_every) {
-            follow.extend(drawer.faults());
+        let mut follow = generator.follow(&line);
+        if is_drawn && generator.one_in(fault_every) {
+            follow.extend(generator.faults());
         }
-        drawer.passed(&line);
+        generator.passed(&line);
         lines.push(line);
         let (soon, rest): (Vec<_>, Vec<_>) = follow.into_iter().partition(|(after, _)| *after == 0);
         for (_, line) in soon.into_iter().rev() {
@@ -280,17 +278,17 @@ pub(crate) fn sequence(
     }
     lines.extend(last);
     if is_twin {
-        let questions = state::questions().map(|(call, request)| Line::new(call, request));
-        lines.extend(questions.into_iter().filter(|line| !unwanted(line)));
+        let queries = state::queries().map(|(call, request)| Line::new(call, request));
+        lines.extend(queries.into_iter().filter(|line| !unwanted(line)));
     }
     Sequence {
-        setup: drawer.setup,
+        setup: generator.setup,
         lines,
     }
 }
 
-/// Whether records have a form for a request, or need none since it changes no keys.
-fn is_recorded(line: &Line, names: &Names) -> bool {
+/// Whether the history can represent a request, or does not need to because it modifies no keys.
+fn is_recorded(line: &Line, names: &Placeholders) -> bool {
     calls::find(&line.call).is_none_or(|call| {
         let is_recorded = |message: Vec<u8>| recorded::request(&call.name, &message).is_some();
         !call.writes()
@@ -304,7 +302,7 @@ fn base64(bytes: impl AsRef<[u8]>) -> Value {
     STANDARD.encode(bytes).into()
 }
 
-impl Drawer {
+impl Generator {
     fn one_in(&mut self, times: u64) -> bool {
         self.stream.below(times) == 0
     }
@@ -323,7 +321,7 @@ impl Drawer {
         self.back.filter(|_| is_back).unwrap_or(any)
     }
 
-    /// One of these calls, by their weights, which have this sum.
+    /// Picks a call at random by weight. `sum` is the total weight.
     fn any_of(&mut self, calls: &[(&'static Call, u64)], sum: u64) -> Option<&'static Call> {
         let mut at = self.stream.below(sum);
         let drawn = calls.iter().find(|(_, weight)| {
@@ -334,7 +332,7 @@ impl Drawer {
         drawn.map(|(call, _)| *call)
     }
 
-    /// Notes who there is after this line.
+    /// Tracks the members that join or recover in this line.
     fn passed(&mut self, line: &Line) {
         match line.fault() {
             Some(Fault::Join) => {
@@ -346,19 +344,19 @@ impl Drawer {
         }
     }
 
-    /// How often a call is drawn beside others.
     fn weight(&self, call: &str) -> u64 {
         let listed = WEIGHTS.iter().find(|(of, _)| *of == call);
         let weight = listed.map_or(2, |(_, weight)| *weight);
         // There are many other calls of the auth service.
         let times = if self.focus == "Auth/" { 2 } else { 5 };
-        match !self.focus.is_empty() && call.starts_with(self.focus) {
-            true => times * weight,
-            false => weight,
+        if !self.focus.is_empty() && call.starts_with(self.focus) {
+            times * weight
+        } else {
+            weight
         }
     }
 
-    /// What the rest needs to be more than refusals: keys, leases, and sometimes users with roles, a learner.
+    /// Setup requests, without which most others would be rejected: keys, leases, and sometimes users and roles.
     fn first_lines(&mut self) -> Vec<Line> {
         let mut lines = Vec::new();
         for id in &LEASES[..2] {
@@ -387,9 +385,10 @@ impl Drawer {
                     "reader" => "READ",
                     _ => self.pick(&["READWRITE", "WRITE"]),
                 };
-                let (from, to) = match self.one_in(2) {
-                    true => self.span(),
-                    false => (base64(&self.keys[1]), base64(&self.keys[6])),
+                let (from, to) = if self.one_in(2) {
+                    self.span()
+                } else {
+                    (base64(&self.keys[1]), base64(&self.keys[6]))
                 };
                 let permission = json!({"permType": access, "key": from, "rangeEnd": to});
                 let grant = json!({"name": role, "perm": permission});
@@ -406,8 +405,7 @@ impl Drawer {
         }
     }
 
-    /// The calls of this sequence with their weights. Some kinds are left out by chance: what the others do goes
-    /// further without them.
+    /// This sequence's calls with their weights. A random subset is omitted, so that the rest reach deeper states.
     fn some_calls(&mut self) -> Vec<(&'static Call, u64)> {
         let mut some = Vec::new();
         let locks = self.per_cent(20);
@@ -423,18 +421,20 @@ impl Drawer {
     }
 
     fn line(&mut self, call: &Call) -> Line {
-        self.odd = self.per_cent(self.odd_share);
+        self.unusual = self.per_cent(self.unusual_share);
         let request = match call.name.as_str() {
-            "Watch/Watch" if !self.odd => {
-                let create = call.input.get_field_by_name("create_request");
-                let create = create.map(|field| self.field(&field, &call.input, 0));
+            "Watch/Watch" if !self.unusual => {
+                let create = call
+                    .input
+                    .get_field_by_name("create_request")
+                    .map(|field| self.field(&field, &call.input, 0));
                 json!({"createRequest": create})
             }
-            // Its operations meet on one key: each then depends on what the one before it did.
-            "KV/Txn" if !self.near && self.per_cent(self.near_share) => {
-                self.near = true;
+            // All operations use one key, so each depends on the one before it.
+            "KV/Txn" if !self.on_hot_key && self.per_cent(self.hot_txn_share) => {
+                self.on_hot_key = true;
                 let txn = self.message(&call.input, 0);
-                self.near = false;
+                self.on_hot_key = false;
                 txn
             }
             _ => self.message(&call.input, 0),
@@ -463,7 +463,7 @@ mod tests {
 
     #[test]
     fn every_call_and_field_is_drawn_and_can_be_sent() {
-        let names = Names::any();
+        let names = Placeholders::any();
         let mut drawn = BTreeSet::new();
         for seed in 0..120 {
             for line in sequence(seed, Setup::of(1, 1), 300, |_| false).lines {
@@ -491,7 +491,6 @@ mod tests {
         assert!(lacking.is_empty(), "never drawn: {lacking:?}");
     }
 
-    /// Notes the fields that are given, at any depth.
     fn each_field(message: &MessageDescriptor, value: &Value, drawn: &mut BTreeSet<String>) {
         for item in value.as_array().into_iter().flatten() {
             each_field(message, item, drawn);
@@ -506,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn without_faults_nobody_joins_and_nobody_else_is_asked() {
+    fn without_faults_only_the_first_member_is_used() {
         for seed in 0..30 {
             let lines = sequence(seed, Setup::of(1, 1), 300, |line| line.fault().is_some()).lines;
             assert!(
@@ -517,7 +516,7 @@ mod tests {
         }
     }
 
-    /// What is read there before would say nothing of what the member missed.
+    /// A read before the heal would not show whether the member caught up.
     #[test]
     fn a_member_is_asked_after_it_is_healed() {
         let lines = (0..40).flat_map(|seed| sequence(seed, Setup::of(3, 1), 300, |_| false).lines);
