@@ -8,12 +8,13 @@ use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
 use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
+use runner::run::archive::Archive;
+use runner::run::judging;
+use runner::system::console::{out, out_painted, outln};
+use runner::system::usage::usage;
 
-use super::{KnownBugs, check_file as file, run_directory, usage};
-use crate::archive::Archive;
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{out, out_painted, outln};
-use crate::judging;
+use super::{KnownBugs, check_file as file, run_directory};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const CHECK_EXAMPLES: &str = "\
 Examples:

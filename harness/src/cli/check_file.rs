@@ -14,12 +14,13 @@ use foreign::import::judge::{Judged, MODELS, Options, judge_bare};
 use foreign::import::{
     Format, History, LogLines, OF_JEPSEN, judge, log_lines, of_jepsen, read_from, read_path,
 };
+use runner::campaign::runtime;
+use runner::run::archive::Archive;
+use runner::system::console::{out, outln};
+use runner::system::signals;
+use runner::system::usage::usage;
 
-use super::{runtime, usage};
-use crate::archive::Archive;
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{out, outln};
-use crate::signals;
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -194,7 +195,7 @@ fn in_archive(
 fn object(path: &Path, read: &Read, exit: Exit) -> serde_json::Value {
     let judged = &read.judged;
     serde_json::json!({
-        "build": crate::BUILD,
+        "build": runner::BUILD,
         "file": path.display().to_string(),
         "format": read.format.name(),
         "model": judged.model,

@@ -2,16 +2,15 @@
 
 use std::io::{self, Write};
 
+use runner::system::console::err;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::time::Uptime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::console::err;
-
 /// The crates whose events are logged. Libraries are left out: `h2` logs headers, which hold tokens.
-const CRATES: [&str; 1] = ["harness"];
+const CRATES: [&str; 5] = ["client", "harness", "hunter", "install", "runner"];
 
 /// Turns the log on. `verbosity` is the number of `-v` flags.
 pub(super) fn init(verbosity: u8) {

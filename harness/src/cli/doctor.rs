@@ -8,14 +8,14 @@ use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::{Args as ClapArgs, ValueEnum as _};
 use failpoints::process::{SpawnSpec, Spawner};
+use install::{self, Source};
 use nix::sys::resource::{Resource, getrlimit};
+use runner::campaign::runtime;
+use runner::cluster::launcher::launcher;
+use runner::run::capabilities::Capability;
+use runner::system::console::outln;
 
-use super::runtime;
-use crate::capabilities::Capability;
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::outln;
-use crate::install::{self, Source};
-use crate::launcher::launcher;
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use install::{self, Installable, Source, Wanted};
+use runner::system::console::{errln, outln};
 use semver::Version;
 
-use crate::conclusion::Conclusion;
-use crate::console::{errln, outln};
-use crate::install::{self, Installable, Source, Wanted};
+use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

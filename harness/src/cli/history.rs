@@ -7,13 +7,13 @@ use clap::Subcommand;
 use foreign::Error;
 use foreign::export::{jepsen_edn, own_jsonl};
 use foreign::import::Format;
+use runner::BUILD;
+use runner::system::console::errln;
+use runner::system::output::{Output, OutputKind};
+use runner::system::usage::usage;
 
 use super::check_file::{describe_lines, read_file};
-use super::usage;
-use crate::BUILD;
-use crate::conclusion::Conclusion;
-use crate::console::errln;
-use crate::output::{Output, OutputKind};
+use crate::cli::conclusion::Conclusion;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
+use inspect::{Access, entry, inspect, inspect_running};
 use reports::inspection::Verdict;
+use runner::campaign::runtime;
+use runner::system::console::outln;
+use runner::system::output::{Messages, Output, OutputKind};
+use runner::system::usage::usage;
 use semver::Version;
 
-use super::{runtime, usage};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::outln;
-use crate::inspect::{Access, entry, inspect, inspect_running};
-use crate::output::{Messages, Output, OutputKind};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -82,13 +83,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let create = |path| Output::create(path, OutputKind::InspectionPage, &args.files);
     let page = args.html.as_deref().map(create).transpose()?;
     let messages = page.as_ref().map_or(Messages::Stdout, Output::messages);
-    let found = match args.endpoints.as_slice() {
+    let mut found = match args.endpoints.as_slice() {
         [] => inspect(&args.files, args.release.as_ref(), args.json).map_err(wrong)?,
         endpoints => {
             let asked = runtime()?.block_on(inspect_running(endpoints, &args.access()));
             asked.map_err(|error| usage(format!("{error:#}")))?
         }
     };
+    found.build = runner::BUILD.into();
     if let Some(page) = page {
         page.write(found.html().as_bytes())?;
     }

@@ -5,20 +5,22 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use checker::verdict::Exit;
+use install;
 use reports::capital;
+use runner::BUILD;
+use runner::campaign::journal::Journal;
+use runner::campaign::odds::HitCount;
+use runner::campaign::{Cell, Jobs, Outcome, create_output_dir, median, resolve, run};
+use runner::subject::Subject;
+use runner::system::console::{errln, outln};
+use runner::system::output;
+use runner::system::output::OutputKind;
+use runner::system::usage::usage;
 use scenarios::bugs::{self, Bug, Releases};
 use semver::Version;
 
-use super::campaign::{Cell, Jobs, Outcome, create_output_dir, median, run};
-use super::journal::Journal;
-use super::odds::HitCount;
-use super::{KnownBugs, resolve, usage};
-use crate::BUILD;
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{errln, outln};
-use crate::install;
-use crate::output::{self, OutputKind};
-use crate::subject::Subject;
+use super::KnownBugs;
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -351,7 +353,8 @@ mod tests {
     #[test]
     fn each_branch_gives_the_last_with_the_bug_the_first_without_and_its_newest() {
         let version = |text: &str| text.parse::<Version>().unwrap();
-        let subject = crate::subject::resolve(crate::subject::EMBEDDED, &[], &mut |_| {}).unwrap();
+        let subject =
+            runner::subject::resolve(runner::subject::EMBEDDED, &[], &mut |_| {}).unwrap();
         let known = ["3.4.23", "3.5.5", "3.5.7", "3.5.8", "3.5.36", "3.6.17"].map(version);
         // 3.5.7 is listed, and no source has it.
         let tried = known.iter().map(|release| {

@@ -2,10 +2,10 @@
 
 use clap::Args as ClapArgs;
 use reports::wrap;
+use runner::system::console::outln;
 use scenarios::bugs::{self, Bug, Severity};
 
-use crate::conclusion::Conclusion;
-use crate::console::outln;
+use crate::cli::conclusion::Conclusion;
 
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {

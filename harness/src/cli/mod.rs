@@ -2,11 +2,10 @@
 
 mod audit;
 mod bisect;
-mod campaign;
-mod capacity;
 mod check;
 mod check_file;
 mod ci;
+mod conclusion;
 mod coverage;
 mod debug_log;
 mod doctor;
@@ -15,19 +14,15 @@ mod help;
 mod history;
 mod hunt;
 mod inspect;
-mod journal;
 mod ledger;
 mod list;
 mod model;
-mod odds;
-mod planting;
 mod prune;
 mod reproduce;
 mod rerun;
 mod run;
 mod selftest;
 mod serve;
-mod shard;
 mod shell;
 mod shrink;
 mod symbols;
@@ -35,22 +30,17 @@ mod test;
 mod upload;
 
 use std::ffi::OsString;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use checker::history::ReadError;
 use checker::verdict::Exit;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use failpoints::ports::PortError;
+use runner::campaign::exit_code::exit_of;
+use runner::system::console::{causes, errln};
+use runner::system::usage::usage;
 use scenarios::Scenario;
 
-use crate::cluster::MemberEnded;
-use crate::conclusion::Conclusion;
-use crate::console::{causes, errln};
-use crate::install::InstallError;
-use crate::run::Interrupted;
-use crate::subject::{self, Subject};
+use crate::cli::conclusion::Conclusion;
 
 /// Printed when gauntlet is called without arguments.
 const INTRODUCTION: &str = "\
@@ -81,7 +71,7 @@ Exit codes:
 
 /// Tests etcd and compatible stores for lost data and wrong responses under faults.
 #[derive(Debug, Parser)]
-#[command(name = "gauntlet", version = crate::VERSION, after_help = EXIT_CODES)]
+#[command(name = "gauntlet", version = runner::VERSION, after_help = EXIT_CODES)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -192,7 +182,7 @@ impl KnownBugs {
 
     /// Also removes the bugs with these IDs from the list.
     fn read_without(&self, forgotten: &[String]) -> anyhow::Result<()> {
-        let methods = crate::hunt::calls::names();
+        let methods = client::calls::names();
         for warning in scenarios::bugs::load(self.known.as_deref(), forgotten, &methods)? {
             errln!("gauntlet: warning: {warning}");
         }
@@ -217,20 +207,6 @@ fn scenario(name: &str) -> anyhow::Result<Scenario> {
 fn scenarios(names: &[String]) -> anyhow::Result<Vec<Scenario>> {
     names.iter().map(|name| scenario(name)).collect()
 }
-
-/// Finds, installs and pins the store.
-fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
-    let resolved = subject::resolve(spec, without, &mut |line| errln!("{line}"));
-    resolved.map_err(|error| match error.is_usage() {
-        true => usage(format!("--store: {error}")),
-        false => error.into(),
-    })
-}
-
-/// Something the user can fix: exit 64.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Usage(String);
 
 /// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
@@ -291,39 +267,6 @@ fn exit_code(exit: Exit) -> ExitCode {
     ExitCode::from(exit.code())
 }
 
-/// The exit code of an error: what the user can fix is 64, an interruption 2, the rest 70.
-fn exit_of(error: &anyhow::Error) -> Exit {
-    let user = error.chain().any(|cause| {
-        cause.is::<Usage>()
-            || cause.is::<crate::output::BadDestination>()
-            || cause.is::<scenarios::Error>()
-            || cause.is::<failpoints::symbol::SymbolError>()
-            || matches!(cause.downcast_ref(), Some(MemberEnded::FlagRefused { .. }))
-            || cause
-                .downcast_ref::<InstallError>()
-                .is_some_and(InstallError::is_usage)
-            || matches!(
-                cause.downcast_ref(),
-                Some(PortError::InUse { .. } | PortError::Ephemeral { .. })
-            )
-            || match cause.downcast_ref::<checker::history::ReadError>() {
-                Some(ReadError::Io { kind, .. }) => *kind == ErrorKind::InvalidInput,
-                other => other.is_some(),
-            }
-    });
-    if user {
-        Exit::Usage
-    } else if error.chain().any(|cause| cause.is::<Interrupted>()) {
-        Exit::Inconclusive
-    } else {
-        Exit::HarnessFault
-    }
-}
-
-fn usage(message: impl Into<String>) -> anyhow::Error {
-    Usage(message.into()).into()
-}
-
 /// Returns the canonical path of `dir`, or a usage error if it is not a run directory.
 fn run_directory(dir: &std::path::Path) -> anyhow::Result<PathBuf> {
     if !dir.is_dir() {
@@ -339,10 +282,6 @@ fn run_directory(dir: &std::path::Path) -> anyhow::Result<PathBuf> {
         )));
     }
     Ok(std::fs::canonicalize(dir)?)
-}
-
-fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
-    Ok(crate::run::runtime(2)?)
 }
 
 #[cfg(test)]

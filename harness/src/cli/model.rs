@@ -29,9 +29,9 @@ pub(super) struct Args {
 }
 
 #[cfg(not(feature = "models"))]
-pub(super) fn main(args: &Args) -> anyhow::Result<crate::conclusion::Conclusion> {
+pub(super) fn main(args: &Args) -> anyhow::Result<crate::cli::conclusion::Conclusion> {
     let Args { name, .. } = args;
-    Err(super::usage(format!(
+    Err(runner::system::usage::usage(format!(
         "this gauntlet was built without its models, so it cannot check {name}; build it with them: cargo install --path harness --features models"
     )))
 }
@@ -45,12 +45,12 @@ mod with_models {
     use std::time::Instant;
 
     use checker::verdict::Exit;
+    use runner::system::console::outln;
+    use runner::system::usage::usage;
     use scenarios::models::{Bug, Checked, Protocol};
 
     use super::{Args, SocketAddr};
-    use crate::cli::usage;
-    use crate::conclusion::{Conclusion, Coverage};
-    use crate::console::outln;
+    use crate::cli::conclusion::{Conclusion, Coverage};
 
     pub(in crate::cli) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         let protocol = protocol(&args.name)?;

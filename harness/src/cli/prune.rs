@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use checker::verdict::Verdict;
 use clap::Args as ClapArgs;
+use runner::run::judging::read_verdict;
+use runner::run::run_dir;
+use runner::system::console::outln;
+use runner::system::usage::usage;
 
-use super::usage;
-use crate::conclusion::Conclusion;
-use crate::console::outln;
-use crate::judging::read_verdict;
-use crate::run_dir;
+use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -5,15 +5,15 @@ use std::path::Path;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use reports::quoted;
+use runner::campaign::odds::HitCount;
+use runner::campaign::{Jobs, Outcome, run};
+use runner::run::progress::Progress;
+use runner::system::console::outln;
 use scenarios::plan::Plan;
 
 use super::KnownBugs;
-use super::campaign::{Jobs, Outcome, run};
-use super::odds::HitCount;
 use super::rerun::{RerunArgs, allow_flags, is_reproduced};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::outln;
-use crate::progress::Progress;
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

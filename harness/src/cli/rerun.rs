@@ -8,15 +8,16 @@ use checker::known::Failure;
 use checker::verdict::{Judgement, Verdict};
 use clap::Args;
 use reports::quoted;
+use runner::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps, resolve};
+use runner::run::archive::Archive;
+use runner::run::judging;
+use runner::subject::{Subject, fit_flags};
+use runner::system::console::errln;
+use runner::system::usage::usage;
 use scenarios::plan::{Plan, StoreKind, StorePin};
 
-use super::campaign::{Outcome, PreparedRun, create_output_dir, pin_swaps};
 use super::hunt::replay::is_sequence;
-use super::{resolve, run_directory, usage};
-use crate::archive::Archive;
-use crate::console::errln;
-use crate::judging;
-use crate::subject::{Subject, fit_flags};
+use super::run_directory;
 
 /// The plan to rerun, and what it may execute.
 #[derive(Debug, Args)]

@@ -6,22 +6,23 @@ use std::time::{Duration, SystemTime};
 
 use checker::verdict::{Exit, Guarantee, Verdict};
 use clap::Args as ClapArgs;
+use runner::campaign::{
+    Cell, Jobs, Outcome, create_output_dir, median, random_seed, resolve, run, typed_time,
+};
+use runner::run::progress::Progress;
+use runner::run::run_dir::{SUMMARY, summarize};
+use runner::run::{Interrupted, judging};
+use runner::subject::EMBEDDED;
+use runner::system::console::{errln, out, out_painted, outln};
+use runner::system::output::OutputKind;
+use runner::system::{output, signals};
 use scenarios::Overrides;
 use scenarios::plan::ExpectedVerdict;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::campaign::{Cell, Jobs, Outcome, create_output_dir, median, random_seed, run};
-use super::{KnownBugs, resolve};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{errln, out, out_painted, outln};
-use crate::judging;
-use crate::output::{self, OutputKind};
-use crate::progress::Progress;
-use crate::run::Interrupted;
-use crate::run_dir::{SUMMARY, summarize};
-use crate::signals;
-use crate::subject::EMBEDDED;
+use super::KnownBugs;
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -119,10 +120,6 @@ impl Args {
         );
         words
     }
-}
-
-pub(super) fn typed_time(time: Duration) -> String {
-    format!("--time={}", humantime::format_duration(time)).replace(' ', "")
 }
 
 /// The verdict that `--expect` requires, and the guarantee that must be violated.

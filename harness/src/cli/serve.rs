@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use runner::campaign::runtime;
+use runner::system::console::outln;
+use runner::system::usage::usage;
 use tokio::net::TcpListener;
 
-use super::{runtime, usage};
-use crate::conclusion::Conclusion;
-use crate::console::outln;
+use crate::cli::conclusion::Conclusion;
 use crate::serve::{RunIndex, serve};
 
 pub(super) const EXAMPLES: &str = "\

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::Command;
 use clap_complete::Shell;
+use runner::system::console::out;
+use runner::system::output::{Output, OutputKind};
+use runner::system::usage::usage;
 
-use super::usage;
-use crate::conclusion::Conclusion;
-use crate::console::out;
-use crate::output::{Output, OutputKind};
+use crate::cli::conclusion::Conclusion;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Completions {

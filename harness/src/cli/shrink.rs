@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use checker::verdict::{Exit, Verdict};
 use clap::Args as ClapArgs;
+use runner::campaign::odds::{HitCount, Rate, SURE};
+use runner::campaign::{Jobs, Outcome, PreparedRun, run};
+use runner::run::progress::Progress;
+use runner::run::run_dir::point;
+use runner::run::{Interrupted, judging};
+use runner::system::console::outln;
+use runner::system::usage::usage;
 use scenarios::plan::Plan;
 
-use super::campaign::{Jobs, Outcome, PreparedRun, run};
-use super::odds::{HitCount, Rate, SURE};
 use super::rerun::{RerunArgs, is_reproduced};
 use super::run::duration;
-use super::{KnownBugs, reproduce, usage};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::outln;
-use crate::judging;
-use crate::progress::Progress;
-use crate::run::Interrupted;
-use crate::run_dir::point;
+use super::{KnownBugs, reproduce};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

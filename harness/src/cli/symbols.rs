@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use failpoints::symbol::{Function, ResultUse, Symbols};
+use install::Store;
+use runner::campaign::resolve;
+use runner::system::console::{out, outln};
+use runner::system::usage::usage;
 use serde::Serialize;
 
-use super::{resolve, usage};
-use crate::conclusion::Conclusion;
-use crate::console::{out, outln};
-use crate::install::Store;
+use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -27,7 +27,7 @@ use reports::browse::{self, Search};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-pub(crate) use shelf::RunIndex;
+pub(crate) use self::shelf::RunIndex;
 
 /// Maximum number of concurrent connections. Further connections wait.
 const CONNECTIONS_MAX: usize = 32;

@@ -13,15 +13,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use checker::history::{FaultRecord, ObservationRecord, StreamRecord};
 use checker::verdict::Judgement;
+use hunter::find::HuntFinding;
+use hunter::progress;
+use hunter::progress::Progress;
 use nix::fcntl::OFlag;
 use reports::Story;
 use reports::browse::{self, Entry, Going, Hunt, Search, Side};
 use reports::suite::{Outcome, Suite};
+use runner::run::run_dir;
 use scenarios::plan::Plan;
-
-use crate::hunt::find::HuntFinding;
-use crate::hunt::progress::{self, Progress};
-use crate::run_dir;
 
 /// Maximum number of runs listed. The newest are kept.
 const RUNS_MAX: usize = 20_000;

@@ -116,7 +116,7 @@ const MAY_NAME_BUGS: [&str; 5] = [
     // Switches that plant a bug: in the embedded store, in the design models, and for a suite's control run.
     "store/src/",
     "scenarios/src/models/",
-    "harness/src/cli/ci/",
+    "runner/src/campaign/suite/",
     // Notes in the tables of etcd's behaviour, which cite issues as sources.
     "api/src/",
     // Two kinds of finding have the same name as a bug.

@@ -40,7 +40,7 @@ macro_rules! flags {
     };
 }
 
-// Words in braces are places that the harness fills for each member (harness/src/cluster/flags.rs); a
+// Words in braces are places that the harness fills for each member (runner/src/cluster/flags.rs); a
 // flag whose value comes out empty is left out.
 flags! {
     Harness "--name={name}" "*" "the harness sets it"

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use install::parse_version;
+use runner::system::usage::usage;
 use semver::Version;
 use serde::Deserialize;
 use ureq::Agent;
 use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
-
-use crate::cli::usage;
-use crate::install::parse_version;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 

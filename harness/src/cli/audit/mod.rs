@@ -8,16 +8,18 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use checker::verdict::Exit;
+use install::Store;
 use reports::wrap;
+use runner::campaign::resolve;
+use runner::system::console::{out, outln};
+use runner::system::usage::usage;
 use scenarios::bugs::{self, Bug, FIRST, NEWEST, Range, Severity, Source};
 use semver::{Prerelease, Version};
 use serde::Serialize;
 
-use super::{KnownBugs, resolve, usage};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{out, outln};
-use crate::install::Store;
-use proof::{Proof, prove};
+use self::proof::{Proof, prove};
+use super::KnownBugs;
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

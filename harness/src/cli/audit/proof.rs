@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checker::verdict::Known;
+use runner::campaign::{Cell, Jobs, Outcome, create_output_dir, run};
+use runner::run::judging;
+use runner::subject::Subject;
+use runner::system::console::errln;
 use scenarios::Scenario;
 use scenarios::bugs::Bug;
 use serde::Serialize;
 
 use super::Row;
-use crate::cli::campaign::{Cell, Jobs, Outcome, create_output_dir, run};
-use crate::console::errln;
-use crate::judging;
-use crate::subject::Subject;
 
 /// The time limit for all proofs together.
 const LIMIT: Duration = Duration::from_secs(120);

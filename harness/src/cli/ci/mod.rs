@@ -1,28 +1,27 @@
 //! `gauntlet ci`: runs a suite of scenarios in a CI pipeline.
 
 mod publish;
-mod split;
-mod work;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use checker::verdict::Exit;
 use clap::ValueEnum;
+use hunter::schedule::{By, HuntOptions};
 use reports::suite::{self, Control, Problem, Scope, Suite};
+use runner::campaign::exit_code::exit_of;
+use runner::campaign::shard::Shard;
+use runner::campaign::suite::{ProgressDisplay, SuiteOptions, Work, store as store_summary};
+use runner::campaign::upload::Uploader;
+use runner::campaign::{Jobs, create_output_dir, random_seed, resolve};
+use runner::subject::EMBEDDED;
+use runner::system::console::causes;
+use runner::system::{output, signals};
 use scenarios::Scenario;
 
-use super::campaign::{Jobs, create_output_dir, random_seed};
 use super::run::duration;
-use super::shard::Shard;
-use super::upload::{self, Uploader};
-use super::{KnownBugs, exit_of, hunt, resolve};
-use crate::conclusion::Conclusion;
-use crate::console::causes;
-use crate::output;
-use crate::signals;
-use crate::subject::EMBEDDED;
-use work::{ProgressDisplay, Work};
+use super::{KnownBugs, hunt};
+use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -63,7 +62,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "I/N")]
     pub(super) shard: Option<Shard>,
     #[command(flatten)]
-    upload: upload::Args,
+    upload: super::upload::Args,
     /// Exit with 4 if a scenario could not run here.
     #[arg(long)]
     strict: bool,
@@ -83,7 +82,7 @@ pub(super) struct Args {
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let (began, start) = (SystemTime::now(), Instant::now());
     signals::install_handlers();
-    let mut uploader = Uploader::new(&args.upload, args.shard)?;
+    let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
     args.known.read()?;
     let out_dir = create_output_dir(&args.out)?;
     output::check_in(&args.out, &publish::REPORT_FILES)?;
@@ -105,7 +104,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let of_suite = |time: Duration| if hunts { time * 2 / 3 } else { time };
     let mut work = Work {
-        args,
+        options: SuiteOptions {
+            runs: args.runs.unwrap_or_else(|| args.suite.runs()),
+            jobs: args.jobs,
+            shard: args.shard,
+            bug: args.bug.as_deref(),
+            long_ms: args.suite.long_ms(),
+        },
         subjects: &subjects,
         scenarios: &scenarios,
         until: args.time.map(|time| start + of_suite(time)),
@@ -116,7 +121,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         suite: Suite {
             major: suite::MAJOR,
             minor: suite::MINOR,
-            build: crate::BUILD.into(),
+            build: runner::BUILD.into(),
             suite: match args.shard {
                 Some(Shard { part, parts }) => format!("{name} {part}/{parts}"),
                 None => name,
@@ -125,7 +130,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             took_ms: 0,
             exit: 0,
             control: Control::default(),
-            stores: subjects.iter().map(work::store).collect(),
+            stores: subjects.iter().map(store_summary).collect(),
             cells: Vec::new(),
             ended: None,
             finds: Vec::new(),
@@ -167,9 +172,19 @@ fn millis(time: Duration) -> u64 {
 /// Runs the nightly hunt and adds its result. A hunt that fails or stops early fails the suite, whose results are kept.
 fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite) {
     let time = args.time.map_or(HUNT, |time| time / 3);
-    let (stores, dir) = (args.store.clone(), out.join("hunt"));
-    let hunt_args = hunt::Args::of_suite(stores, args.jobs, args.shard, dir, time);
-    let summary = match hunt::hunt(&hunt_args, uploader) {
+    let options = HuntOptions {
+        stores: args.store.clone(),
+        time,
+        out: out.join("hunt"),
+        seed: None,
+        jobs: args.jobs,
+        by: By::ALL.to_vec(),
+        forget: Vec::new(),
+        bug: None,
+        shard: args.shard,
+        shrink_known: false,
+    };
+    let summary = match hunt::hunt(&options, true, uploader) {
         Ok(summary) => summary,
         Err(error) => {
             let message = format!("The hunt failed: {}", causes(&error));

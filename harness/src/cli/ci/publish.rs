@@ -6,10 +6,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use reports::suite::{self, Suite, github};
+use runner::system::console::{out, outln};
+use runner::system::output;
+use runner::system::output::OutputKind;
 
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{out, outln};
-use crate::output::{self, OutputKind};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 /// The files that [`write_files`] writes.
 pub(super) const REPORT_FILES: [(&str, OutputKind); 3] = [

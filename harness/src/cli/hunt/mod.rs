@@ -1,40 +1,33 @@
 //! `gauntlet hunt`.
 
-mod finish;
 mod print;
 pub(super) mod replay;
-mod schedule;
-mod shards;
-mod shares;
-mod worker;
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use hunter::find::HuntFinding;
+use hunter::finds::{FindingStore, by_cause};
+use hunter::schedule::{By, Hunt, HuntOptions, PLACES};
+use hunter::shards;
+use hunter::shards::ShardRecord;
+use hunter::worker::runners;
+use runner::campaign::shard::Shard;
+use runner::campaign::upload::Uploader;
+use runner::campaign::{Jobs, create_output_dir};
+use runner::run::{Interrupted, run_dir};
+use runner::system::console::{causes, errln, outln};
+use runner::system::output::OutputKind;
+use runner::system::usage::usage;
+use runner::system::{output, signals};
 
 use self::print::Log;
-use self::schedule::{Done, Hunt, Work};
-use self::shards::ShardRecord;
-use super::campaign::{Jobs, create_output_dir, run};
-use super::shard::Shard;
-use super::upload::{self, Uploader};
-use super::{planting, resolve, usage};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{causes, errln, outln};
-use crate::hunt::find::HuntFinding;
-use crate::hunt::finds::{FindingStore, by_cause};
-use crate::hunt::sequence::{Sequence, Setup};
-use crate::hunt::session::HuntRunner;
-use crate::output::{self, OutputKind};
-use crate::run::Interrupted;
-use crate::{run_dir, signals};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -49,8 +42,8 @@ Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 
 (0 with --allow-known).";
 
 pub(super) const STATE_FILES: [(&str, OutputKind); 2] = [
-    (crate::hunt::progress::FILE, OutputKind::HuntProgress),
-    (schedule::PLACES, OutputKind::HuntPlaces),
+    (hunter::progress::FILE, OutputKind::HuntProgress),
+    (PLACES, OutputKind::HuntPlaces),
 ];
 
 /// How long to wait for another hunt to release the directory's lock.
@@ -75,7 +68,7 @@ pub(super) struct Args {
     #[arg(long, default_value = "auto")]
     jobs: Jobs,
     /// Search strategies: requests (random requests), places (pause etcd at each function), plans (random faults).
-    #[arg(long, value_delimiter = ',', default_value = "requests,places,plans")]
+    #[arg(long, value_delimiter = ',', default_value = "requests,places,plans", value_parser = strategy())]
     by: Vec<By>,
     /// Treat this known bug as unknown, to test whether the hunt finds it again.
     #[arg(long, value_name = "ID")]
@@ -87,7 +80,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "I/N")]
     shard: Option<Shard>,
     #[command(flatten)]
-    upload: upload::Args,
+    upload: super::upload::Args,
     /// Instead of hunting, replay a requests.jsonl once and report the result.
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
@@ -104,47 +97,38 @@ pub(super) struct Args {
     known: super::KnownBugs,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(super) enum By {
-    Requests,
-    Places,
-    Plans,
-}
-
 impl Args {
-    /// The arguments for the hunt of a nightly suite.
-    pub(super) fn of_suite(
-        store: Vec<String>,
-        jobs: Jobs,
-        shard: Option<Shard>,
-        out: PathBuf,
-        time: Duration,
-    ) -> Self {
-        Self {
-            store,
-            time,
-            out,
-            seed: None,
-            jobs,
-            by: vec![By::Requests, By::Places, By::Plans],
-            forget: Vec::new(),
-            bug: None,
-            shard,
-            upload: upload::Args::default(),
-            replay: None,
-            list: false,
-            allow_known: true,
-            shrink_known: false,
-            known: super::KnownBugs { known: None },
+    fn options(&self) -> HuntOptions {
+        HuntOptions {
+            stores: self.store.clone(),
+            time: self.time,
+            out: self.out.clone(),
+            seed: self.seed,
+            jobs: self.jobs,
+            by: self.by.clone(),
+            forget: self.forget.clone(),
+            bug: self.bug.clone(),
+            shard: self.shard,
+            shrink_known: self.shrink_known,
         }
     }
+}
 
-    fn allowing_known(&self, exit: Exit) -> Exit {
-        if self.allow_known && exit == Exit::Known {
-            Exit::Holds
-        } else {
-            exit
-        }
+fn strategy() -> impl TypedValueParser<Value = By> {
+    PossibleValuesParser::new(By::ALL.map(By::name)).try_map(|name| {
+        By::ALL
+            .into_iter()
+            .find(|by| by.name() == name)
+            .ok_or("unknown strategy")
+    })
+}
+
+/// Applies `--allow-known`.
+fn allowing_known(exit: Exit, allow_known: bool) -> Exit {
+    if allow_known && exit == Exit::Known {
+        Exit::Holds
+    } else {
+        exit
     }
 }
 
@@ -167,8 +151,8 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 }
 
 fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
-    let mut uploader = Uploader::new(&args.upload, args.shard)?;
-    let summary = hunt(args, &mut uploader);
+    let mut uploader = Uploader::new(&args.upload.options(), args.shard)?;
+    let summary = hunt(&args.options(), args.allow_known, &mut uploader);
     let Err(error) = uploader.finish() else {
         return Ok(summary?.conclusion);
     };
@@ -178,51 +162,36 @@ fn hunt_and_upload(args: &Args) -> anyhow::Result<Conclusion> {
 }
 
 /// Runs a hunt. The caller finishes the uploads.
-pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summary> {
-    let out = create_output_dir(&args.out)?;
-    let _claim = claim(&args.out)?;
-    output::check_in(&args.out, &STATE_FILES)?;
+pub(super) fn hunt(
+    options: &HuntOptions,
+    allow_known: bool,
+    uploader: &mut Uploader,
+) -> anyhow::Result<Summary> {
+    let out = create_output_dir(&options.out)?;
+    let _claim = claim(&options.out)?;
+    output::check_in(&options.out, &STATE_FILES)?;
     let sessions = out.join("hunt-sessions");
     // Remove sessions left by a hunt that was killed.
     run_dir::remove_scratch(&sessions);
-    let runners = runners(args, &sessions)?;
+    let runners = runners(options, &sessions)?;
     let _held = signals::held();
-    let hunt = RefCell::new(Hunt::open(args, &runners, &out, uploader)?);
-    errln!("gauntlet: {}", hunt.borrow().progress.begins());
-    let cells = std::iter::from_fn(|| hunt.borrow_mut().next());
-    let make = |work: &mut Work| {
-        let began = Instant::now();
-        // One failed session must not end a hunt that runs for hours.
-        let done = match catch_unwind(AssertUnwindSafe(|| work.run(&runners))) {
-            Err(_) => Done::Failed("gauntlet panicked".into()),
-            Ok(Err(error)) if !error.is::<Interrupted>() => Done::Failed(causes(&error)),
-            Ok(done) => done?,
-        };
-        failpoints::memory::release();
-        Ok((began.elapsed(), done))
-    };
+    let mut hunt = Hunt::open(options, &runners, &out, uploader)?;
+    errln!("gauntlet: {}", hunt.progress.begins());
     let mut log = Log::new();
-    let note = |work, (took, done)| {
-        let mut hunt = hunt.borrow_mut();
-        hunt.note(work, took, done)?;
-        log.now(&hunt.progress, hunt.own());
-        Ok(None)
-    };
-    let result = run(args.jobs, &out, cells, make, note);
+    let result = hunt.run(|hunt| log.now(&hunt.progress, hunt.own()));
     log.end();
-    let mut hunt = hunt.into_inner();
     hunt.upload_remaining();
 
     // Report the findings regardless of how the hunt ended.
     let finds = by_cause(hunt.own());
     outln!("{}", hunt.progress.summary());
-    print::finds(&finds, &args.out, print::LISTED_MAX);
+    print::finds(&finds, &options.out, print::LISTED_MAX);
     print::refused(&hunt.progress);
     let earlier = hunt.earlier().count();
     if earlier > 0 {
         outln!("Findings of earlier hunts that this one did not see: {earlier}");
     }
-    let exit = args.allowing_known(exit_of(&finds));
+    let exit = allowing_known(exit_of(&finds), allow_known);
     // A sweep can complete before the time is up.
     let is_complete = result.is_ok() && !hunt.has_given_up();
     if is_complete {
@@ -253,7 +222,7 @@ pub(super) fn hunt(args: &Args, uploader: &mut Uploader) -> anyhow::Result<Summa
     }
     run_dir::remove_scratch(&sessions);
     let covered = hunt.progress.summary();
-    if let Some(shard) = args.shard {
+    if let Some(shard) = options.shard {
         let complete = is_complete && hunt.progress.tested > 0;
         let record = ShardRecord::new(shard, &runners, complete, covered.clone());
         let dir = record.write(&out.join("finds"))?;
@@ -293,36 +262,6 @@ fn exit_of(finds: &[HuntFinding]) -> Exit {
     exits.fold(Exit::Holds, Exit::merge)
 }
 
-fn runners(args: &Args, out: &Path) -> anyhow::Result<Vec<HuntRunner>> {
-    let subjects = args
-        .store
-        .iter()
-        .map(|spec| resolve(spec, &[]))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    let others = BTreeMap::from_iter(
-        subjects
-            .iter()
-            .map(|subject| (subject.pin.spec.clone(), subject.clone())),
-    );
-    let runner = |subject| {
-        let mut runner = HuntRunner::new(subject, create_output_dir(out)?);
-        runner.others = others.clone();
-        if let Some(bug) = &args.bug {
-            let mut plan = runner.plan(
-                &Sequence {
-                    setup: Setup::of(1, 1),
-                    lines: Vec::new(),
-                },
-                1,
-            )?;
-            planting::plant(&mut plan, bug)?;
-            runner.planted = plan.planted;
-        }
-        Ok(runner)
-    };
-    subjects.into_iter().map(runner).collect()
-}
-
 fn list(args: &Args) -> anyhow::Result<Conclusion> {
     let out = &args.out;
     let finds = FindingStore::open(out.join("finds"))
@@ -330,7 +269,7 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
     let finds = by_cause(finds.all());
     outln!("Findings in {}, by cause: {}", out.display(), finds.len());
     print::finds(&finds, out, usize::MAX);
-    let exit = args.allowing_known(exit_of(&finds));
+    let exit = allowing_known(exit_of(&finds), args.allow_known);
     let records = shards::read_all(&out.join("finds"))?;
     let Some((_, first)) = records.first() else {
         if finds.is_empty() {

@@ -5,13 +5,12 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use hunter::find::HuntFinding;
+use hunter::finds::StoredFinding;
+use hunter::progress::Progress;
 use indicatif::{ProgressBar, ProgressStyle};
-
-use crate::console::{errln, outln};
-use crate::hunt::find::HuntFinding;
-use crate::hunt::finds::StoredFinding;
-use crate::hunt::progress::Progress;
-use crate::progress::spinner;
+use runner::run::progress::spinner;
+use runner::system::console::{errln, outln};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 

@@ -4,16 +4,18 @@ use std::path::Path;
 use std::time::Instant;
 
 use checker::verdict::{Exit, Verdict};
+use hunter::sequence::Sequence;
+use hunter::session::{HuntRunner, PlayResult};
+use hunter::worker::runners;
+use runner::campaign::Outcome;
+use runner::campaign::exit_code::exit_of;
+use runner::run::judging;
+use runner::subject::Subject;
+use runner::system::console::{causes, out_painted, outln};
+use runner::system::usage::usage;
 
-use super::{Args, runners};
-use crate::cli::campaign::Outcome;
-use crate::cli::{exit_of, usage};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{causes, out_painted, outln};
-use crate::hunt::sequence::Sequence;
-use crate::hunt::session::{HuntRunner, PlayResult};
-use crate::judging;
-use crate::subject::Subject;
+use super::{Args, allowing_known};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 /// Whether an argument names a request sequence file rather than a scenario.
 pub(in crate::cli) fn is_sequence(name: &str) -> bool {
@@ -44,7 +46,7 @@ fn verdict(played: &PlayResult) -> (Verdict, Exit) {
 
 pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     let sequence = read(file)?;
-    let runner = &runners(args, &args.out.join("replays"))?[0];
+    let runner = &runners(&args.options(), &args.out.join("replays"))?[0];
     let other = sequence.setup.other_store();
     if let Some(other) = other.filter(|other| !runner.others.contains_key(*other)) {
         return Err(usage(format!(
@@ -67,10 +69,13 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
         ),
     }
     let lines = Coverage::some_of(played.sent.lines.len(), sequence.lines.len(), "line(s)");
-    Ok(Conclusion::new(args.allowing_known(exit), lines))
+    Ok(Conclusion::new(
+        allowing_known(exit, args.allow_known),
+        lines,
+    ))
 }
 
-/// Like [`Cell::run`](crate::cli::campaign::Cell::run), but for a request sequence.
+/// Like [`Cell::run`](runner::campaign::Cell::run), but for a request sequence.
 pub(in crate::cli) fn outcome(
     sequence: &Sequence,
     subject: &Subject,

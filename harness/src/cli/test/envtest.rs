@@ -7,14 +7,15 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::Context as _;
+use install;
+use runner::campaign::{random_seed, resolve};
+use runner::system::console::outln;
+use runner::system::signals;
+use runner::system::usage::usage;
+use runner::tap::drive::Driver;
 
-use super::drive::Driver;
 use super::{Args, ClientRun};
-use crate::cli::campaign::random_seed;
-use crate::cli::{resolve, usage};
-use crate::conclusion::Conclusion;
-use crate::console::outln;
-use crate::{install, signals};
+use crate::cli::conclusion::Conclusion;
 
 pub(super) fn write(args: &Args) -> anyhow::Result<Conclusion> {
     resolve(&args.store, &[])?;
@@ -41,7 +42,7 @@ pub(super) fn serve(args: &Args) -> anyhow::Result<Conclusion> {
     {
         let program = resolve(&args.store, &[])?.program;
         let mut store = Command::new(&program.binary);
-        if args.store == crate::subject::EMBEDDED {
+        if args.store == runner::subject::EMBEDDED {
             store.arg("store");
         }
         return Err(store.arg(only).exec().into());

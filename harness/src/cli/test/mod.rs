@@ -1,6 +1,5 @@
 //! `gauntlet test`.
 
-mod drive;
 mod envtest;
 
 use std::path::PathBuf;
@@ -10,18 +9,18 @@ use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use failpoints::process::ExitStatus;
 use reports::{FaultExposure, Story};
+use runner::campaign::{Cell, PreparedRun, create_output_dir, random_seed, resolve};
+use runner::run::progress::Progress;
+use runner::run::{RunOptions, judging, put_away, runtime};
+use runner::subject::EMBEDDED;
+use runner::system::console::{errln, out_painted, outln};
+use runner::system::signals;
+use runner::system::usage::usage;
+use runner::tap::drive::{ClientOutcome, Driver, drive};
 use scenarios::plan::Plan;
 
-use self::drive::{ClientOutcome, Driver, drive};
-use super::campaign::{Cell, PreparedRun, create_output_dir, random_seed};
 use super::run::duration;
-use super::{resolve, usage};
-use crate::conclusion::{Conclusion, Coverage};
-use crate::console::{errln, out_painted, outln};
-use crate::progress::Progress;
-use crate::run::{RunOptions, put_away, runtime};
-use crate::subject::EMBEDDED;
-use crate::{judging, signals};
+use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

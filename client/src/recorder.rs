@@ -1,0 +1,614 @@
+//! Records a run's history, faults and observations through one bounded FIFO queue and one writer thread.
+//!
+//! An invocation is queued before its request is sent, so every prefix of the file is a valid history. The same holds
+//! for the harness's own requests: the writer tracks those in flight, and lists them in the [marks](Mark)
+//! (checkpoints) that it periodically writes to the history and the observations. A killed run is therefore checked
+//! up to its last mark. The queue bounds memory use: a slow disk slows the clients, and a disk error aborts the run.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use checker::history::{
+    Asked, ErrorOrigin, FaultPhase, FaultRecord, Footer, Header, Invoke, Mark, ObservationRecord,
+    Outcome, Purpose, Record, Request, Return, SCHEMA_MAJOR, SCHEMA_MINOR, Stream, StreamRecord,
+    WatchDelivery, WatchResponse,
+};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use tokio::sync::{mpsc, watch};
+use tracing::{debug, trace};
+
+use crate::clock::RunClock;
+use crate::secrets::Secrets;
+
+/// Maximum number of records waiting to be written.
+const QUEUE_RECORDS_MAX: usize = 16_384;
+
+/// Interval between marks, which is the most that a killed run loses.
+const MARK_EVERY_NS: u64 = 100_000_000;
+
+/// Interval at which the writer polls the queue. The queue is large enough for the records of one interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+enum QueueEntry {
+    History(Record),
+    Fault(FaultRecord),
+    Observation(ObservationRecord),
+    /// A harness request that is about to be sent. Its record is written when the response arrives.
+    RequestStarted(Asked),
+}
+
+impl QueueEntry {
+    /// Writes the entry to the debug log. Records have no passwords or tokens, so the log has none either.
+    fn log(&self) {
+        fn json(record: &impl serde::Serialize) -> String {
+            serde_json::to_string(record).unwrap_or_default()
+        }
+        match self {
+            Self::History(record) => trace!("{}", json(record)),
+            Self::Observation(record @ ObservationRecord::Asked(_)) => trace!("{}", json(record)),
+            Self::Observation(record) => debug!("{}", json(record)),
+            Self::Fault(record) => debug!("{}", json(record)),
+            Self::RequestStarted(_) => {}
+        }
+    }
+}
+
+/// A handle on the recorder; clones share it.
+#[derive(Clone)]
+pub struct Recorder {
+    /// Each line carries a timestamp taken just before it was queued.
+    queue: mpsc::Sender<(u64, QueueEntry)>,
+    clock: RunClock,
+    operations: Arc<AtomicU64>,
+    observations: Arc<AtomicU64>,
+    failure: watch::Sender<Option<String>>,
+    abandoned: Arc<AtomicBool>,
+    secrets: Arc<OnceLock<Arc<Secrets>>>,
+}
+
+/// A handle on the writer thread. [`Writer::finish`] writes the footers.
+pub struct Writer {
+    thread: std::thread::JoinHandle<anyhow::Result<()>>,
+}
+
+/// The recorder has stopped, for example after a disk error. The run cannot continue.
+#[derive(Debug, thiserror::Error)]
+#[error("the run can no longer be recorded: {0}")]
+pub struct RecorderGone(String);
+
+impl Recorder {
+    /// Creates the three files in `dir` with their headers, and starts the writer.
+    /// Fails when a file cannot be created.
+    pub fn create(dir: &Path, clock: RunClock, build: &str) -> anyhow::Result<(Self, Writer)> {
+        Self::start(StreamFiles::create(dir, clock, build)?, clock)
+    }
+
+    fn start(files: StreamFiles, clock: RunClock) -> anyhow::Result<(Self, Writer)> {
+        let (queue, mut lines) = mpsc::channel(QUEUE_RECORDS_MAX);
+        let failure = watch::Sender::new(None);
+        let failed = failure.clone();
+        let abandoned = Arc::new(AtomicBool::new(false));
+        let no_footers = abandoned.clone();
+        let thread = std::thread::Builder::new()
+            .name("recorder".into())
+            .spawn(move || {
+                let result = files.drain(&mut lines, clock, &no_footers);
+                if let Err(error) = &result {
+                    failed.send_replace(Some(format!("{error:#}")));
+                }
+                result
+            })?;
+        let recorder = Self {
+            queue,
+            clock,
+            operations: Arc::default(),
+            observations: Arc::default(),
+            failure,
+            abandoned,
+            secrets: Arc::default(),
+        };
+        Ok((recorder, Writer { thread }))
+    }
+
+    pub fn clock(&self) -> RunClock {
+        self.clock
+    }
+
+    /// Omits the footers, to show that the run was aborted and its files must be checked as a prefix.
+    pub fn abandon(&self) {
+        self.abandoned.store(true, Ordering::SeqCst);
+    }
+
+    /// Redacts secrets from the harness's own requests and responses from now on.
+    pub fn hide(&self, secrets: Arc<Secrets>) {
+        let _ = self.secrets.set(secrets);
+    }
+
+    pub fn operations(&self) -> u64 {
+        self.operations.load(Ordering::Relaxed)
+    }
+
+    /// Aborts the run because the harness itself failed. Later records would say nothing about the store.
+    pub fn fail(&self, why: String) {
+        self.failure.send_replace(Some(why));
+    }
+
+    /// Waits until the writer or another part of the harness fails, and returns the reason.
+    pub async fn failed(&self) -> String {
+        let mut failure = self.failure.subscribe();
+        match failure.wait_for(Option::is_some).await {
+            Ok(reason) => reason.clone().unwrap_or_default(),
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Queues a line. Fails as soon as a failure is reported, since the writer closes the queue slightly later.
+    async fn queue(&self, line: QueueEntry) -> Result<(), RecorderGone> {
+        let failure = || self.failure.borrow().clone();
+        if let Some(reason) = failure() {
+            return Err(RecorderGone(reason));
+        }
+        line.log();
+        let sent = self.queue.send((self.clock.now(), line)).await;
+        sent.map_err(|_| {
+            RecorderGone(failure().unwrap_or_else(|| "the recorder has stopped".into()))
+        })
+    }
+
+    /// Records an invocation, runs `call`, and records its outcome. If the recorder has stopped, fails without
+    /// sending the request.
+    pub async fn operation<F>(
+        &self,
+        client: u32,
+        member: &str,
+        user: Option<&str>,
+        request: Request,
+        call: F,
+    ) -> Result<Outcome, RecorderGone>
+    where
+        F: AsyncFnOnce(&Request) -> Outcome,
+    {
+        let id = self.invoke(client, member, user, request.clone()).await?;
+        let outcome = call(&request).await;
+        self.returned(id, outcome.clone()).await?;
+        Ok(outcome)
+    }
+
+    /// Records an invocation and returns its operation ID.
+    pub async fn invoke(
+        &self,
+        client: u32,
+        member: &str,
+        user: Option<&str>,
+        request: Request,
+    ) -> Result<u64, RecorderGone> {
+        let id = self.operations.fetch_add(1, Ordering::Relaxed);
+        let record = Record::Invoke(Invoke {
+            id,
+            at: self.clock.now(),
+            client,
+            member: member.to_owned(),
+            user: user.map(str::to_owned),
+            request,
+        });
+        self.queue(QueueEntry::History(record)).await?;
+        Ok(id)
+    }
+
+    /// Records the end of an operation.
+    pub async fn returned(&self, id: u64, outcome: Outcome) -> Result<(), RecorderGone> {
+        let at = self.clock.now();
+        self.queue(QueueEntry::History(Record::Return(Return {
+            id,
+            at,
+            outcome,
+        })))
+        .await
+    }
+
+    pub async fn delivered(&self, id: u64, response: WatchResponse) -> Result<(), RecorderGone> {
+        let at = self.clock.now();
+        self.queue(QueueEntry::History(Record::Watch(WatchDelivery {
+            id,
+            at,
+            response,
+        })))
+        .await
+    }
+
+    /// Records a phase of a fault step of the plan.
+    pub async fn fault(
+        &self,
+        step: usize,
+        action: &str,
+        targets: &[String],
+        phase: FaultPhase,
+        detail: impl Into<String>,
+    ) -> Result<(), RecorderGone> {
+        let record = FaultRecord::Fault {
+            step,
+            at: self.clock.now(),
+            action: action.to_owned(),
+            targets: targets.to_vec(),
+            phase,
+            detail: detail.into(),
+        };
+        self.queue(QueueEntry::Fault(record)).await
+    }
+
+    /// Records an observation that is not a request.
+    pub async fn observe(&self, record: ObservationRecord) -> Result<(), RecorderGone> {
+        self.queue(QueueEntry::Observation(record)).await
+    }
+
+    pub async fn note(&self, text: impl Into<String>) -> Result<(), RecorderGone> {
+        self.observe(ObservationRecord::Note {
+            at: self.clock.now(),
+            text: text.into(),
+        })
+        .await
+    }
+
+    /// Sends one of the harness's own requests through `call`, and records it with its response.
+    pub async fn ask<F>(
+        &self,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+        user: Option<&str>,
+        request: Request,
+        call: F,
+    ) -> Result<Outcome, RecorderGone>
+    where
+        F: AsyncFnOnce(&Request) -> Outcome,
+    {
+        let id = self.observations.fetch_add(1, Ordering::Relaxed);
+        let at = self.clock.now();
+        let mut redacted = request.clone();
+        if let Some(secrets) = self.secrets.get() {
+            // No harness request depends on the order of values.
+            let _ = secrets.hide(&mut redacted);
+        }
+        let mut asked = Asked {
+            id,
+            at,
+            until: at,
+            purpose,
+            round,
+            member: member.to_owned(),
+            user: user.map(str::to_owned),
+            request: redacted,
+            outcome: Outcome::Error {
+                code: 4,
+                message: "not answered when this was written".to_owned(),
+                origin: ErrorOrigin::Deadline,
+            },
+        };
+        self.queue(QueueEntry::RequestStarted(asked.clone()))
+            .await?;
+        let outcome = call(&request).await;
+        asked.until = self.clock.now();
+        asked.outcome = outcome.clone();
+        if let (Some(secrets), Outcome::Ok { response }) = (self.secrets.get(), &mut asked.outcome)
+        {
+            secrets.hide_response(response);
+        }
+        self.observe(ObservationRecord::Asked(asked)).await?;
+        Ok(outcome)
+    }
+}
+
+impl Writer {
+    /// Waits until every handle is dropped and everything is on disk, footers included.
+    pub fn finish(self) -> anyhow::Result<()> {
+        self.thread
+            .join()
+            .map_err(|_| anyhow!("the recorder panicked"))?
+    }
+}
+
+struct StreamFiles {
+    /// The header that all streams share, except for the stream name.
+    header: Header,
+    history: LineWriter,
+    faults: LineWriter,
+    observations: LineWriter,
+    /// Harness requests that have no response yet.
+    in_flight: BTreeMap<u64, Asked>,
+    marked_at: u64,
+}
+
+impl StreamFiles {
+    fn create(dir: &Path, clock: RunClock, build: &str) -> anyhow::Result<Self> {
+        let mut files = Self {
+            header: Header {
+                stream: Stream::History,
+                major: SCHEMA_MAJOR,
+                minor: SCHEMA_MINOR,
+                build: build.to_owned(),
+                clock: clock.pair(),
+                mark: None,
+            },
+            history: LineWriter::compressed(dir.join("history.jsonl.gz"))?,
+            faults: LineWriter::create(dir.join("faults.jsonl"))?,
+            observations: LineWriter::create(dir.join("observations.jsonl"))?,
+            in_flight: BTreeMap::new(),
+            marked_at: 0,
+        };
+        let header = |stream| files.header(stream, None);
+        let of_faults = FaultRecord::Header(header(Stream::Faults));
+        let of_observations = ObservationRecord::Header(header(Stream::Observations));
+        files.history.write(&Record::Header(files.header.clone()))?;
+        files.faults.write(&of_faults)?;
+        files.observations.write(&of_observations)?;
+        files.history.flush()?;
+        files.flush()?;
+        Ok(files)
+    }
+
+    fn header(&self, stream: Stream, mark: Option<Mark>) -> Header {
+        Header {
+            stream,
+            mark,
+            ..self.header.clone()
+        }
+    }
+
+    fn drain(
+        mut self,
+        lines: &mut mpsc::Receiver<(u64, QueueEntry)>,
+        clock: RunClock,
+        abandoned: &AtomicBool,
+    ) -> anyhow::Result<()> {
+        while let Some(first) = lines.blocking_recv() {
+            self.write(first)?;
+            while let Ok(more) = lines.try_recv() {
+                self.write(more)?;
+            }
+            self.flush()?;
+            // Waking this thread for every record would cost the clients more than the writing does.
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        if abandoned.load(Ordering::SeqCst) {
+            return self.mark(clock.now());
+        }
+        let footer = |of: &LineWriter| Footer {
+            clock: clock.pair(),
+            records: of.records_after_header(),
+        };
+        let of_history = Record::Footer(footer(&self.history));
+        let of_faults = FaultRecord::Footer(footer(&self.faults));
+        let of_observations = ObservationRecord::Footer(footer(&self.observations));
+        self.history.write(&of_history)?;
+        self.faults.write(&of_faults)?;
+        self.observations.write(&of_observations)?;
+        self.history.flush()?;
+        self.flush()
+    }
+
+    fn write(&mut self, (at, line): (u64, QueueEntry)) -> anyhow::Result<()> {
+        match line {
+            QueueEntry::History(record) => self.history.write(&record)?,
+            QueueEntry::Fault(record) => self.faults.write(&record)?,
+            QueueEntry::Observation(record) => {
+                if let ObservationRecord::Asked(asked) = &record {
+                    self.in_flight.remove(&asked.id);
+                }
+                self.observations.write(&record)?;
+            }
+            QueueEntry::RequestStarted(asked) => {
+                self.in_flight.insert(asked.id, asked);
+            }
+        }
+        if at >= self.marked_at + MARK_EVERY_NS {
+            self.mark(at)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a mark: everything queued before `at` is either written or listed as in flight. Requests are queued
+    /// before they are sent, so no other request can have taken effect by then.
+    fn mark(&mut self, at: u64) -> anyhow::Result<()> {
+        self.marked_at = at;
+        let mark = |of: &LineWriter, in_flight| {
+            let records = of.records_after_header();
+            Some(Mark {
+                at,
+                records,
+                in_flight,
+            })
+        };
+        let of_history = mark(&self.history, Vec::new());
+        let of_history = self.header(Stream::History, of_history);
+        self.history.write(&Record::Header(of_history))?;
+        let in_flight = self.in_flight.values().cloned().collect();
+        let of_observations = mark(&self.observations, in_flight);
+        let of_observations = self.header(Stream::Observations, of_observations);
+        let of_observations = ObservationRecord::Header(of_observations);
+        self.observations.write(&of_observations)?;
+        self.history.flush()?;
+        self.flush()
+    }
+
+    /// Flushes the uncompressed streams. The history is flushed only at marks, because flushing hurts compression.
+    fn flush(&mut self) -> anyhow::Result<()> {
+        self.faults.flush()?;
+        self.observations.flush()
+    }
+}
+
+struct LineWriter {
+    path: PathBuf,
+    file: Box<dyn Write + Send>,
+    count: u64,
+}
+
+impl LineWriter {
+    fn create(path: PathBuf) -> anyhow::Result<Self> {
+        let file =
+            File::create_new(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        Ok(Self {
+            path,
+            file: Box::new(BufWriter::with_capacity(1 << 16, file)),
+            count: 0,
+        })
+    }
+
+    /// Creates a gzip file. Flushed data stays readable even if the rest is lost.
+    fn compressed(path: PathBuf) -> anyhow::Result<Self> {
+        let plain = Self::create(path)?;
+        Ok(Self {
+            file: Box::new(GzEncoder::new(plain.file, Compression::fast())),
+            ..plain
+        })
+    }
+
+    fn records_after_header(&self) -> u64 {
+        self.count - 1
+    }
+
+    fn write(&mut self, record: &impl StreamRecord) -> anyhow::Result<()> {
+        let line = record.write()?;
+        self.file
+            .write_all(&line)
+            .and_then(|()| self.file.write_all(b"\n"))
+            .with_context(|| format!("cannot write {}", self.path.display()))?;
+        self.count += 1;
+        Ok(())
+    }
+
+    fn flush(&mut self) -> anyhow::Result<()> {
+        self.file
+            .flush()
+            .with_context(|| format!("cannot write {}", self.path.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::history::{Bytes, PutRequest, RangeRequest, Reader, Response, open_lines};
+    use checker::run::Recorded;
+
+    use super::*;
+
+    async fn record(abandon: bool) -> (Vec<Record>, bool) {
+        let dir = tempfile::tempdir().unwrap();
+        let (recorder, writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
+        let get = Request::Range(RangeRequest {
+            key: Bytes::from("a"),
+            ..Default::default()
+        });
+        let answer = async |_: &Request| Outcome::Ok {
+            response: Response::Range(checker::history::RangeResponse::default()),
+        };
+        recorder
+            .operation(1, "m1", None, get.clone(), answer)
+            .await
+            .unwrap();
+        recorder.invoke(2, "m2", Some("alice"), get).await.unwrap();
+        if abandon {
+            recorder.abandon();
+        }
+        drop(recorder);
+        writer.finish().unwrap();
+        let file = open_lines(&dir.path().join("history.jsonl.gz")).unwrap();
+        let mut reader = Reader::<_, Record>::new(file).unwrap();
+        let records = reader.by_ref().collect::<Result<Vec<_>, _>>().unwrap();
+        (records, reader.is_complete())
+    }
+
+    #[tokio::test]
+    async fn an_invocation_stands_before_its_return_and_the_footer_last() {
+        let (records, complete) = record(false).await;
+        assert!(complete);
+        let ids: Vec<_> = records
+            .iter()
+            .map(|record| match record {
+                Record::Invoke(invoke) => ("invoke", invoke.id),
+                Record::Return(done) => ("return", done.id),
+                other => panic!("{other:?}"),
+            })
+            .collect();
+        assert_eq!(ids, [("invoke", 0), ("return", 0), ("invoke", 1)]);
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_run_has_no_footer() {
+        let (records, complete) = record(true).await;
+        assert_eq!(records.len(), 3);
+        assert!(!complete, "it must be judged as a prefix");
+    }
+
+    #[tokio::test]
+    async fn marks_know_what_was_asked_and_how_many_lines_there_were() {
+        let dir = tempfile::tempdir().unwrap();
+        let (recorder, writer) = Recorder::create(dir.path(), RunClock::start(), "test").unwrap();
+        let ask = async |answer: Duration| {
+            let put = Request::Put(PutRequest::default());
+            let asked = recorder.ask(Purpose::Nemesis, 0, "m1", None, put, async |_| {
+                tokio::time::sleep(answer).await;
+                Outcome::Ok {
+                    response: Response::Put(checker::history::PutResponse::default()),
+                }
+            });
+            let two_marks = Duration::from_nanos(2 * MARK_EVERY_NS);
+            tokio::time::timeout(two_marks, asked).await.is_ok()
+        };
+        assert!(ask(Duration::ZERO).await);
+        assert!(!ask(Duration::MAX).await);
+        recorder.note("a mark is due").await.unwrap();
+        recorder.abandon();
+        drop(recorder);
+        writer.finish().unwrap();
+
+        let path = dir.path().join("observations.jsonl");
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(text.matches(r#""mark""#).count(), 2, "{text}");
+        let observations = Recorded::read(dir.path()).unwrap().observations;
+        assert_eq!(observations.list.len(), 2);
+        let in_flight = observations.mark.unwrap().in_flight;
+        assert_eq!(
+            in_flight.iter().map(|asked| asked.id).collect::<Vec<_>>(),
+            [1]
+        );
+
+        let (first, rest) = text.split_once('\n').unwrap();
+        let (_gone, rest) = rest.split_once('\n').unwrap();
+        std::fs::write(&path, format!("{first}\n{rest}")).unwrap();
+        let damaged = Recorded::read(dir.path()).unwrap().judgeable();
+        let error = damaged.unwrap_err().to_string();
+        assert!(error.starts_with("observations.jsonl line 3, "), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_ends_the_recording_and_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let clock = RunClock::start();
+        let mut files = StreamFiles::create(dir.path(), clock, "test").unwrap();
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        files.history.file = Box::new(BufWriter::new(full));
+        let (recorder, writer) = Recorder::start(files, clock).unwrap();
+        let request = Request::Range(RangeRequest::default());
+        // The second record triggers a mark, which flushes to disk.
+        for _ in 0..2 {
+            let invoked = recorder.invoke(1, "m1", None, request.clone());
+            invoked.await.unwrap();
+            tokio::time::sleep(Duration::from_nanos(MARK_EVERY_NS)).await;
+        }
+        let reason = recorder.failed().await;
+        assert!(
+            reason.contains("history.jsonl.gz: No space left"),
+            "{reason}"
+        );
+        let gone = recorder.invoke(1, "m1", None, request).await.unwrap_err();
+        assert!(gone.to_string().contains(&reason), "{gone}");
+        assert!(writer.finish().is_err());
+    }
+}

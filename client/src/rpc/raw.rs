@@ -1,0 +1,93 @@
+//! Sends requests to any service as raw bytes, and returns the responses as raw bytes.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::time::Duration;
+
+use api::codec::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{Stream, iter, pending};
+use tokio::sync::oneshot;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+
+use super::Session;
+use super::session::MAX_RESPONSE_BYTES;
+
+/// When to stop reading the responses of a call.
+#[derive(Clone, Copy, Debug)]
+pub enum Until {
+    /// When the server closes the stream.
+    End,
+    /// After the first response. The request stream stays open until then.
+    First,
+    /// When no response has arrived for this long.
+    Quiet(Duration),
+}
+
+/// Returns a stream of `messages` that stays open until the returned sender is dropped. It must close eventually,
+/// because a store waits for open streams during a graceful shutdown.
+fn held_open<T: Send + 'static>(
+    messages: Vec<T>,
+) -> (
+    impl Stream<Item = T> + Send + 'static,
+    oneshot::Sender<Infallible>,
+) {
+    let (open, closed) = oneshot::channel();
+    (iter(messages).chain(pending().take_until(closed)), open)
+}
+
+impl Session {
+    pub async fn client(&self) -> Result<Grpc<Channel>, Status> {
+        let mut client =
+            Grpc::new(self.channel().clone()).max_decoding_message_size(MAX_RESPONSE_BYTES);
+        let unready = |error| Status::unavailable(format!("gauntlet: {error}"));
+        client.ready().await.map_err(unready)?;
+        Ok(client)
+    }
+
+    /// Starts a call to `path`, such as `/etcdserverpb.KV/Put`, and sends `messages`.
+    pub async fn stream(
+        &self,
+        path: &PathAndQuery,
+        messages: impl Stream<Item = Vec<u8>> + Send + 'static,
+    ) -> Result<Streaming<Vec<u8>>, Status> {
+        let mut client = self.client().await?;
+        let messages: Pin<Box<dyn Stream<Item = Vec<u8>> + Send>> = Box::pin(messages);
+        let opened = client.streaming(self.with_token(messages), path.clone(), Bytes);
+        Ok(opened.await?.into_inner())
+    }
+
+    /// Sends a message and collects the responses.
+    pub async fn exchange(
+        &self,
+        path: &PathAndQuery,
+        message: Vec<u8>,
+        until: Until,
+    ) -> Result<Vec<Vec<u8>>, Status> {
+        let (messages, open) = held_open(vec![message]);
+        // A unary call starts only after the client has closed its side of the stream.
+        let _open = Some(open).filter(|_| matches!(until, Until::First));
+        let mut stream = self.stream(path, messages).await?;
+        let mut responses = Vec::new();
+        loop {
+            let next = stream.message();
+            let next = match until {
+                Until::End | Until::First => next.await,
+                Until::Quiet(quiet) => match tokio::time::timeout(quiet, next).await {
+                    Ok(next) => next,
+                    Err(_) => return Ok(responses),
+                },
+            };
+            match next? {
+                Some(response) => responses.push(response),
+                None => return Ok(responses),
+            }
+            if matches!(until, Until::First) {
+                return Ok(responses);
+            }
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! One channel to one member, with or without a token.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use api::pb::etcdserverpb as pb;
+use checker::history::{ErrorOrigin, Outcome, Request, Response};
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::{Code, Status};
+
+use super::decode;
+
+/// Maximum response size in bytes. Exceeding tonic's default of 4 MiB yields `OutOfRange`, the code that etcd uses
+/// for a compacted revision.
+pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
+
+/// An HTTP/2 flow-control window that holds only a few messages, in bytes.
+const SMALL_WINDOW: u32 = 8_192;
+
+/// The prefix of the passwords that the harness assigns. The user name follows.
+const PASSWORD_PREFIX: &str = "correct horse of ";
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Numbers auth tokens, so that the history can distinguish them without storing them.
+static NEXT_TOKEN_ID: AtomicU64 = AtomicU64::new(1);
+
+/// PEM certificate and private key by user name.
+pub type Identities = BTreeMap<String, (String, String)>;
+
+/// A client's TLS configuration: the CA to trust and the client certificates.
+#[derive(Clone, Debug)]
+pub struct Tls {
+    /// The run's CA certificate, in PEM format.
+    pub ca_pem: String,
+    /// Empty if members do not require client certificates.
+    pub identities: Arc<Identities>,
+}
+
+/// A member's client endpoint.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    /// For example `127.0.0.1:20001`.
+    pub address: String,
+    /// Present when members serve TLS.
+    pub tls: Option<Tls>,
+}
+
+impl Endpoint {
+    /// The address with its scheme.
+    pub fn url(&self) -> String {
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", self.address)
+    }
+}
+
+/// The credentials with which the harness authenticates a user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Credentials {
+    pub user: String,
+    /// Never written to the history.
+    password: String,
+}
+
+impl Credentials {
+    /// The credentials that the harness assigns to `user`.
+    pub fn of(user: &str) -> Self {
+        Self {
+            user: user.to_owned(),
+            password: format!("{PASSWORD_PREFIX}{user}"),
+        }
+    }
+
+    /// Finds the user to whom the harness assigns this password.
+    pub fn with_password(password: &str) -> Option<Self> {
+        password.strip_prefix(PASSWORD_PREFIX).map(Self::of)
+    }
+
+    pub fn password(&self) -> &str {
+        &self.password
+    }
+
+    /// The label that stands for the password in the history.
+    pub fn password_name(&self) -> String {
+        password_name(&self.user)
+    }
+}
+
+fn password_name(user: &str) -> String {
+    format!("password of {user}")
+}
+
+/// Returns the history's label for a password that the harness assigned. Other passwords belong to randomly generated
+/// users and are returned unchanged.
+pub(super) fn password_name_of(password: &str) -> String {
+    match password.strip_prefix(PASSWORD_PREFIX) {
+        Some(user) => password_name(user),
+        None => password.to_owned(),
+    }
+}
+
+fn password_by_name(name: &str) -> String {
+    let user = name.strip_prefix("password of ").unwrap_or(name);
+    Credentials::of(user).password
+}
+
+/// One channel to one member.
+#[derive(Clone)]
+pub struct Session {
+    channel: Channel,
+    token: Option<MetadataValue<Ascii>>,
+}
+
+/// A pending response. It is boxed and returned by non-`async` functions, because the large body of an `async`
+/// function would be compiled again at every call site.
+type ResponseFuture<'a, T = Result<Response, Status>> =
+    Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+macro_rules! client {
+    ($self:ident, $module:ident :: $client:ident) => {
+        pb::$module::$client::new($self.channel.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES)
+    };
+}
+
+mod services;
+
+impl Session {
+    /// Creates a channel that connects on first use and reconnects after each disconnect. Fails if the address or the
+    /// CA certificate is invalid.
+    pub fn new(endpoint: &Endpoint) -> anyhow::Result<Self> {
+        Ok(Self::of(endpoint, "")?.0)
+    }
+
+    /// Like [`new`](Self::new), but presents `user`'s client certificate. Also returns whether the user has one.
+    pub fn of(endpoint: &Endpoint, user: &str) -> anyhow::Result<(Self, bool)> {
+        let builder = Channel::from_shared(endpoint.url())?.connect_timeout(CONNECT_TIMEOUT);
+        let known = endpoint
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.identities.contains_key(user));
+        Ok((Self::connect_lazily(builder, endpoint, user)?, known))
+    }
+
+    /// Like [`new`](Self::new), but with an 8 KiB window per stream, so that unread responses apply backpressure to
+    /// the member.
+    pub fn with_small_window(endpoint: &Endpoint) -> anyhow::Result<Self> {
+        let builder = Channel::from_shared(endpoint.url())?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .initial_stream_window_size(SMALL_WINDOW);
+        Self::connect_lazily(builder, endpoint, "")
+    }
+
+    fn connect_lazily(
+        mut builder: tonic::transport::Endpoint,
+        endpoint: &Endpoint,
+        user: &str,
+    ) -> anyhow::Result<Self> {
+        if let Some(tls) = &endpoint.tls {
+            let mut config = ClientTlsConfig::new()
+                .ca_certificate(Certificate::from_pem(&tls.ca_pem))
+                .domain_name("localhost");
+            if let Some((certificate, key)) = tls.identities.get(user) {
+                config = config.identity(Identity::from_pem(certificate, key));
+            }
+            builder = builder.tls_config(config)?;
+        }
+        Ok(Self {
+            channel: builder.connect_lazy(),
+            token: None,
+        })
+    }
+
+    pub fn channel(&self) -> &Channel {
+        &self.channel
+    }
+
+    /// Whether requests carry a token.
+    pub fn has_token(&self) -> bool {
+        self.token.is_some()
+    }
+
+    pub fn forget_token(&mut self) {
+        self.token = None;
+    }
+
+    /// Uses `token` for later requests, regardless of who issued it.
+    pub fn take_token(&mut self, token: &'static str) {
+        self.token = Some(MetadataValue::from_static(token));
+    }
+
+    pub fn with_token<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert("token", token.clone());
+        }
+        request
+    }
+
+    pub fn watch_client(&self) -> pb::watch_client::WatchClient<Channel> {
+        client!(self, watch_client::WatchClient)
+    }
+
+    /// Sends one request and waits up to `limit` for the response. Never retries. A successful `Authenticate` sets
+    /// the token for later requests.
+    pub async fn call(&mut self, request: &Request, limit: Duration) -> Outcome {
+        if let Request::Authenticate { user, password } = request {
+            return self.log_in(user, password, limit).await;
+        }
+        match tokio::time::timeout(limit, self.send(request)).await {
+            Ok(Ok(response)) => Outcome::Ok { response },
+            Ok(Err(status)) => error_outcome(&status),
+            Err(_) => deadline_outcome(limit),
+        }
+    }
+
+    fn log_in<'a>(
+        &'a mut self,
+        user: &str,
+        password: &str,
+        limit: Duration,
+    ) -> ResponseFuture<'a, Outcome> {
+        let message = pb::AuthenticateRequest {
+            name: user.to_owned(),
+            password: password_by_name(password),
+        };
+        Box::pin(async move {
+            let mut client = client!(self, auth_client::AuthClient);
+            match tokio::time::timeout(limit, client.authenticate(message)).await {
+                Ok(Ok(response)) => {
+                    let response = response.into_inner();
+                    match response.token.parse() {
+                        Ok(token) => self.token = Some(token),
+                        Err(_) => {
+                            return Outcome::Error {
+                                code: Code::Internal as i32,
+                                message: "the token is not ASCII".into(),
+                                origin: ErrorOrigin::Client,
+                            };
+                        }
+                    }
+                    Outcome::Ok {
+                        response: Response::Authenticate {
+                            header: decode::header(response.header),
+                            token: NEXT_TOKEN_ID.fetch_add(1, Ordering::Relaxed),
+                        },
+                    }
+                }
+                Ok(Err(status)) => error_outcome(&status),
+                Err(_) => deadline_outcome(limit),
+            }
+        })
+    }
+}
+
+fn deadline_outcome(limit: Duration) -> Outcome {
+    Outcome::Error {
+        code: Code::DeadlineExceeded as i32,
+        message: format!("gauntlet: no answer within {} ms", limit.as_millis()),
+        origin: ErrorOrigin::Deadline,
+    }
+}
+
+/// Converts a status to its recorded form. A status without a source error came from the server. If the source is
+/// "connection refused", the request was never sent.
+pub fn error_outcome(status: &Status) -> Outcome {
+    let mut origin = ErrorOrigin::Server;
+    let mut cause = status.source();
+    while let Some(error) = cause {
+        if origin == ErrorOrigin::Server {
+            origin = ErrorOrigin::Client;
+        }
+        if let Some(io) = error.downcast_ref::<std::io::Error>()
+            && io.kind() == std::io::ErrorKind::ConnectionRefused
+        {
+            origin = ErrorOrigin::NotSent;
+        }
+        cause = error.source();
+    }
+    Outcome::Error {
+        code: status.code() as i32,
+        message: status.message().to_owned(),
+        origin,
+    }
+}

@@ -1,0 +1,474 @@
+//! Sends each kind of request to its etcd service and decodes the response.
+
+use api::codec::Bytes;
+use api::pb::etcdserverpb::downgrade_request::DowngradeAction;
+use api::pb::{authpb, etcdserverpb as pb, v3electionpb, v3lockpb};
+use checker::history::{
+    Access, AccountsRequest, AuthRequest, ClusterRequest, HashKvResponse, MaintenanceRequest,
+    PutResponse, Request, Response, Service, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
+};
+use prost::Message;
+use tonic::Status;
+use tonic::codegen::http::uri::PathAndQuery;
+
+use super::{ResponseFuture, Session, password_by_name};
+use crate::rpc::{Until, decode, encode, recorded};
+
+/// The protobuf package of all services except Lock and Election.
+const ETCD: &str = "etcdserverpb";
+
+impl Session {
+    pub fn send<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a> {
+        match request {
+            Request::Txn(txn) if txn.by != Service::Kv => Box::pin(self.send_lock(txn)),
+            Request::Range(_)
+            | Request::Put(_)
+            | Request::Delete(_)
+            | Request::Txn(_)
+            | Request::Compact { .. }
+            | Request::LeaseGrant { .. }
+            | Request::LeaseRevoke { .. }
+            | Request::LeaseKeepAlive { .. }
+            | Request::LeaseTimeToLive { .. }
+            | Request::LeaseList => Box::pin(self.send_data(request)),
+            Request::Auth(change) => Box::pin(self.send_auth(change)),
+            Request::Accounts(query) => Box::pin(self.query_accounts(query)),
+            Request::Cluster(call) => Box::pin(self.send_cluster(call)),
+            Request::Maintenance(call) => Box::pin(self.send_maintenance(call)),
+            Request::Watch(_) | Request::Authenticate { .. } => {
+                let other = Status::internal("not a unary request of this session");
+                Box::pin(std::future::ready(Err(other)))
+            }
+        }
+    }
+
+    /// Sends a KV or Lease request.
+    async fn send_data(&self, request: &Request) -> Result<Response, Status> {
+        let (call, message) = match *request {
+            Request::Range(ref r) if r.stream => {
+                let message = encode::range(r).encode_to_vec();
+                let path = path(ETCD, "KV/RangeStream")?;
+                let parts = self.exchange(&path, message, Until::End).await?;
+                return decode_response("KV/RangeStream", &parts);
+            }
+            Request::Range(ref r) if r.values_dropped => {
+                let mut response: pb::RangeResponse =
+                    self.call_etcd("KV/Range", encode::range(r)).await?;
+                response.kvs.iter_mut().for_each(|kv| kv.value.clear());
+                return Ok(Response::Range(decode::range(response)));
+            }
+            Request::Range(ref r) => ("KV/Range", encode::range(r).encode_to_vec()),
+            Request::Put(ref r) => ("KV/Put", encode::put(r).encode_to_vec()),
+            Request::Delete(ref r) => ("KV/DeleteRange", encode::delete(r).encode_to_vec()),
+            Request::Txn(ref r) => ("KV/Txn", encode::txn(r).encode_to_vec()),
+            Request::Compact { revision, physical } => {
+                let message = pb::CompactionRequest { revision, physical };
+                ("KV/Compact", message.encode_to_vec())
+            }
+            Request::LeaseGrant { id, ttl } => {
+                let message = pb::LeaseGrantRequest { id, ttl };
+                let response: pb::LeaseGrantResponse =
+                    self.call_etcd("Lease/LeaseGrant", message).await?;
+                if !response.error.is_empty() {
+                    return Err(Status::unknown(response.error));
+                }
+                return Ok(Response::LeaseGrant {
+                    header: decode::header(response.header),
+                    id: response.id,
+                    ttl: response.ttl,
+                });
+            }
+            Request::LeaseRevoke { id } => (
+                "Lease/LeaseRevoke",
+                pb::LeaseRevokeRequest { id }.encode_to_vec(),
+            ),
+            Request::LeaseKeepAlive { id } => {
+                let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
+                let path = path(ETCD, "Lease/LeaseKeepAlive")?;
+                let responses = self.exchange(&path, message, Until::First).await?;
+                if responses.is_empty() {
+                    return Err(Status::unknown(
+                        "the keep-alive stream closed without a response",
+                    ));
+                }
+                return decode_response("Lease/LeaseKeepAlive", &responses);
+            }
+            Request::LeaseTimeToLive { id } => {
+                let message = pb::LeaseTimeToLiveRequest { id, keys: true };
+                ("Lease/LeaseTimeToLive", message.encode_to_vec())
+            }
+            Request::LeaseList => ("Lease/LeaseLeases", Vec::new()),
+            _ => return Err(wrong_service(request)),
+        };
+        decode_response(call, &[self.unary(ETCD, call, message).await?])
+    }
+
+    /// Makes a unary call to an `etcdserverpb` service, such as `KV/Range`.
+    async fn call_etcd<A: Message + Default>(
+        &self,
+        call: &str,
+        message: impl Message,
+    ) -> Result<A, Status> {
+        read(&self.unary(ETCD, call, message.encode_to_vec()).await?)
+    }
+
+    /// All unary calls are sent as bytes, because the generated clients would instantiate tonic's generics for each
+    /// call.
+    fn unary<'a>(
+        &'a self,
+        package: &'a str,
+        call: &'a str,
+        message: Vec<u8>,
+    ) -> ResponseFuture<'a, Result<Vec<u8>, Status>> {
+        Box::pin(async move {
+            let (request, path) = (self.with_token(message), path(package, call)?);
+            let response = self.client().await?.unary(request, path, Bytes).await?;
+            Ok(response.into_inner())
+        })
+    }
+
+    /// Sends a Lock or Campaign request. The history records it as the transaction that the member executes for it.
+    async fn send_lock(&self, txn: &TxnRequest) -> Result<Response, Status> {
+        let Some(TxnOp::Put(put)) = txn.success.first() else {
+            return Err(Status::internal("a lock transaction must start with a put"));
+        };
+        let name = put.key.as_slice().rsplitn(2, |byte| *byte == b'/').last();
+        let (name, lease) = (name.unwrap_or_default().to_vec(), put.lease);
+        let header = if txn.by == Service::Election {
+            let value = put.value.as_slice().to_vec();
+            let message = v3electionpb::CampaignRequest { name, lease, value };
+            let response = self.unary("v3electionpb", "Election/Campaign", message.encode_to_vec());
+            read::<v3electionpb::CampaignResponse>(&response.await?)?.header
+        } else {
+            let message = v3lockpb::LockRequest { name, lease };
+            let response = self.unary("v3lockpb", "Lock/Lock", message.encode_to_vec());
+            read::<v3lockpb::LockResponse>(&response.await?)?.header
+        };
+        Ok(Response::Txn(TxnResponse {
+            header: decode::header(header),
+            succeeded: true,
+            responses: vec![TxnOpResponse::Put(PutResponse::default())],
+        }))
+    }
+
+    async fn query_accounts(&self, query: &AccountsRequest) -> Result<Response, Status> {
+        let (header, mut listed) = match query.clone() {
+            AccountsRequest::Users => {
+                let message = pb::AuthUserListRequest {};
+                let response: pb::AuthUserListResponse =
+                    self.call_etcd("Auth/UserList", message).await?;
+                (response.header, response.users)
+            }
+            AccountsRequest::User { user: name } => {
+                let message = pb::AuthUserGetRequest { name };
+                let response: pb::AuthUserGetResponse =
+                    self.call_etcd("Auth/UserGet", message).await?;
+                (response.header, response.roles)
+            }
+            AccountsRequest::Roles => {
+                let message = pb::AuthRoleListRequest {};
+                let response: pb::AuthRoleListResponse =
+                    self.call_etcd("Auth/RoleList", message).await?;
+                (response.header, response.roles)
+            }
+            AccountsRequest::Role { role } => {
+                let message = pb::AuthRoleGetRequest { role };
+                let response: pb::AuthRoleGetResponse =
+                    self.call_etcd("Auth/RoleGet", message).await?;
+                let permissions = response.perm.into_iter().map(decode::permission);
+                (response.header, permissions.collect())
+            }
+            AccountsRequest::Status => {
+                let message = pb::AuthStatusRequest {};
+                let response: pb::AuthStatusResponse =
+                    self.call_etcd("Auth/AuthStatus", message).await?;
+                let on = if response.enabled { "on" } else { "off" };
+                (response.header, vec![on.to_owned()])
+            }
+        };
+        listed.sort();
+        Ok(Response::Accounts {
+            header: decode::header(header),
+            listed,
+        })
+    }
+
+    async fn send_auth(&self, change: &AuthRequest) -> Result<Response, Status> {
+        let (call, message) = match change.clone() {
+            AuthRequest::Enable => ("Auth/AuthEnable", pb::AuthEnableRequest {}.encode_to_vec()),
+            AuthRequest::Disable => (
+                "Auth/AuthDisable",
+                pb::AuthDisableRequest {}.encode_to_vec(),
+            ),
+            AuthRequest::UserAdd { user, password } => (
+                "Auth/UserAdd",
+                match password.as_str() {
+                    "" => pb::AuthUserAddRequest {
+                        name: user,
+                        options: Some(authpb::UserAddOptions { no_password: true }),
+                        ..Default::default()
+                    },
+                    name => pb::AuthUserAddRequest {
+                        name: user,
+                        password: password_by_name(name),
+                        ..Default::default()
+                    },
+                }
+                .encode_to_vec(),
+            ),
+            AuthRequest::UserDelete { user } => (
+                "Auth/UserDelete",
+                pb::AuthUserDeleteRequest { name: user }.encode_to_vec(),
+            ),
+            AuthRequest::UserChangePassword { user, password } => (
+                "Auth/UserChangePassword",
+                pb::AuthUserChangePasswordRequest {
+                    name: user,
+                    password: password_by_name(&password),
+                    ..Default::default()
+                }
+                .encode_to_vec(),
+            ),
+            AuthRequest::UserGrantRole { user, role } => (
+                "Auth/UserGrantRole",
+                pb::AuthUserGrantRoleRequest { user, role }.encode_to_vec(),
+            ),
+            AuthRequest::UserRevokeRole { user, role } => (
+                "Auth/UserRevokeRole",
+                pb::AuthUserRevokeRoleRequest { name: user, role }.encode_to_vec(),
+            ),
+            AuthRequest::RoleAdd { role } => (
+                "Auth/RoleAdd",
+                pb::AuthRoleAddRequest { name: role }.encode_to_vec(),
+            ),
+            AuthRequest::RoleDelete { role } => (
+                "Auth/RoleDelete",
+                pb::AuthRoleDeleteRequest { role }.encode_to_vec(),
+            ),
+            AuthRequest::RoleGrantPermission {
+                role,
+                access,
+                key,
+                range_end,
+            } => (
+                "Auth/RoleGrantPermission",
+                pb::AuthRoleGrantPermissionRequest {
+                    name: role,
+                    perm: Some(authpb::Permission {
+                        perm_type: match access {
+                            Access::ReadWrite => authpb::permission::Type::Readwrite,
+                            Access::Read => authpb::permission::Type::Read,
+                            Access::Write => authpb::permission::Type::Write,
+                        }
+                        .into(),
+                        key: key.to_vec(),
+                        range_end: range_end.to_vec(),
+                    }),
+                }
+                .encode_to_vec(),
+            ),
+            AuthRequest::RoleRevokePermission {
+                role,
+                key,
+                range_end,
+            } => (
+                "Auth/RoleRevokePermission",
+                pb::AuthRoleRevokePermissionRequest {
+                    role,
+                    key: key.to_vec(),
+                    range_end: range_end.to_vec(),
+                }
+                .encode_to_vec(),
+            ),
+        };
+        decode_response(call, &[self.unary(ETCD, call, message).await?])
+    }
+
+    async fn send_cluster(&self, call: &ClusterRequest) -> Result<Response, Status> {
+        macro_rules! members_of {
+            ($call:literal, $message:expr, $response:ident) => {{
+                let response: pb::$response = self.call_etcd($call, $message).await?;
+                (response.header, response.members)
+            }};
+        }
+        let (header, members) = match call {
+            ClusterRequest::List { linearizable } => {
+                let message = pb::MemberListRequest {
+                    linearizable: *linearizable,
+                };
+                members_of!("Cluster/MemberList", message, MemberListResponse)
+            }
+            ClusterRequest::Add { peer_urls, learner } => {
+                let message = pb::MemberAddRequest {
+                    peer_urls: peer_urls.clone(),
+                    is_learner: *learner,
+                };
+                members_of!("Cluster/MemberAdd", message, MemberAddResponse)
+            }
+            ClusterRequest::Remove { id } => {
+                let message = pb::MemberRemoveRequest { id: *id };
+                members_of!("Cluster/MemberRemove", message, MemberRemoveResponse)
+            }
+            ClusterRequest::Promote { id } => {
+                let message = pb::MemberPromoteRequest { id: *id };
+                members_of!("Cluster/MemberPromote", message, MemberPromoteResponse)
+            }
+            ClusterRequest::Update { id, peer_urls } => {
+                let message = pb::MemberUpdateRequest {
+                    id: *id,
+                    peer_urls: peer_urls.clone(),
+                };
+                members_of!("Cluster/MemberUpdate", message, MemberUpdateResponse)
+            }
+        };
+        Ok(Response::Cluster {
+            header: decode::header(header),
+            members: decode::members(members),
+        })
+    }
+
+    async fn send_maintenance(&self, call: &MaintenanceRequest) -> Result<Response, Status> {
+        Ok(match call {
+            MaintenanceRequest::Status => {
+                let message = pb::StatusRequest {};
+                let response: pb::StatusResponse =
+                    self.call_etcd("Maintenance/Status", message).await?;
+                Response::Status(Box::new(decode::status(response)))
+            }
+            MaintenanceRequest::HashKv { revision } => {
+                let message = pb::HashKvRequest {
+                    revision: *revision,
+                };
+                let response: pb::HashKvResponse =
+                    self.call_etcd("Maintenance/HashKV", message).await?;
+                Response::HashKv(decode::hash_kv(response))
+            }
+            MaintenanceRequest::Hash => {
+                let message = pb::HashRequest {};
+                let response: pb::HashResponse =
+                    self.call_etcd("Maintenance/Hash", message).await?;
+                Response::HashKv(HashKvResponse {
+                    header: decode::header(response.header),
+                    hash: response.hash,
+                    ..Default::default()
+                })
+            }
+            MaintenanceRequest::Defragment => {
+                let message = pb::DefragmentRequest {};
+                let response: pb::DefragmentResponse =
+                    self.call_etcd("Maintenance/Defragment", message).await?;
+                Response::Defragment {
+                    header: decode::header(response.header),
+                }
+            }
+            MaintenanceRequest::MoveLeader { target } => {
+                let message = pb::MoveLeaderRequest { target_id: *target };
+                let response: pb::MoveLeaderResponse =
+                    self.call_etcd("Maintenance/MoveLeader", message).await?;
+                Response::MoveLeader {
+                    header: decode::header(response.header),
+                }
+            }
+            MaintenanceRequest::AlarmList => {
+                let get = pb::alarm_request::AlarmAction::Get;
+                self.alarm(get, pb::AlarmType::None, 0).await?
+            }
+            MaintenanceRequest::AlarmRaise { member, corrupt } => {
+                let raise = pb::alarm_request::AlarmAction::Activate;
+                self.alarm(raise, alarm_kind(*corrupt), *member).await?
+            }
+            MaintenanceRequest::AlarmClear { member, corrupt } => {
+                let clear = pb::alarm_request::AlarmAction::Deactivate;
+                self.alarm(clear, alarm_kind(*corrupt), *member).await?
+            }
+            MaintenanceRequest::DowngradeValidate { version } => {
+                self.downgrade(DowngradeAction::Validate, version).await?
+            }
+            MaintenanceRequest::DowngradeEnable { version } => {
+                self.downgrade(DowngradeAction::Enable, version).await?
+            }
+            MaintenanceRequest::DowngradeCancel => {
+                self.downgrade(DowngradeAction::Cancel, "").await?
+            }
+            MaintenanceRequest::Snapshot => {
+                let path = path(ETCD, "Maintenance/Snapshot")?;
+                let mut stream = self.stream(&path, tokio_stream::once(Vec::new())).await?;
+                let (mut first, mut bytes) = (None, 0);
+                while let Some(part) = stream.message().await? {
+                    let part: pb::SnapshotResponse = read(&part)?;
+                    bytes += part.blob.len() as u64;
+                    first = first.or(part.header);
+                }
+                Response::Snapshot {
+                    header: decode::header(first),
+                    bytes,
+                }
+            }
+        })
+    }
+
+    async fn downgrade(&self, action: DowngradeAction, version: &str) -> Result<Response, Status> {
+        let message = pb::DowngradeRequest {
+            action: action.into(),
+            version: version.to_owned(),
+        };
+        let response: pb::DowngradeResponse =
+            self.call_etcd("Maintenance/Downgrade", message).await?;
+        Ok(Response::Downgrade {
+            header: decode::header(response.header),
+            version: response.version,
+        })
+    }
+
+    async fn alarm(
+        &self,
+        action: pb::alarm_request::AlarmAction,
+        kind: pb::AlarmType,
+        member: u64,
+    ) -> Result<Response, Status> {
+        let message = pb::AlarmRequest {
+            action: action.into(),
+            member_id: member,
+            alarm: kind.into(),
+        };
+        let response: pb::AlarmResponse = self.call_etcd("Maintenance/Alarm", message).await?;
+        let alarms = response
+            .alarms
+            .iter()
+            .map(|a| format!("{:x}: {:?}", a.member_id, a.alarm()))
+            .collect();
+        Ok(Response::Alarms {
+            header: decode::header(response.header),
+            alarms,
+        })
+    }
+}
+
+fn path(package: &str, call: &str) -> Result<PathAndQuery, Status> {
+    PathAndQuery::try_from(format!("/{package}.{call}"))
+        .map_err(|error| Status::internal(error.to_string()))
+}
+
+fn read<A: Message + Default>(response: &[u8]) -> Result<A, Status> {
+    A::decode(response).map_err(|error| Status::internal(error.to_string()))
+}
+
+fn decode_response(call: &str, messages: &[Vec<u8>]) -> Result<Response, Status> {
+    recorded::response(call, messages)
+        .ok_or_else(|| Status::internal(format!("cannot decode the response to {call}")))
+}
+
+fn alarm_kind(corrupt: bool) -> pb::AlarmType {
+    if corrupt {
+        pb::AlarmType::Corrupt
+    } else {
+        pb::AlarmType::Nospace
+    }
+}
+
+fn wrong_service(request: &Request) -> Status {
+    Status::internal(format!(
+        "{} does not belong to this service",
+        request.kind()
+    ))
+}

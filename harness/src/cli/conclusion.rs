@@ -1,0 +1,238 @@
+//! The rule behind every exit code: a pass states what it covered, and needs coverage.
+//!
+//! Every command returns a [`Conclusion`]. A command that checks something can only build one together with its
+//! [`Coverage`], so it cannot pass without having checked anything.
+
+use std::time::Duration;
+
+use checker::verdict::Exit;
+use reports::grouped;
+use runner::system::console::{errln, outln};
+
+/// An amount of something that a command checked, such as `5 of 6 runs`.
+///
+/// Nouns mark their plural with `(s)`, as in `"request(s) during a fault"`.
+#[derive(Clone, Debug)]
+pub(crate) struct Coverage {
+    text: String,
+    is_empty: bool,
+    is_sufficient: bool,
+}
+
+impl Coverage {
+    /// A count that is stated, but that a pass does not depend on.
+    pub(crate) fn any(count: impl TryInto<u64>, noun: &str) -> Self {
+        let count = count.try_into().unwrap_or(u64::MAX);
+        Self {
+            text: format!("{} {}", grouped(count), inflect(noun, count)),
+            is_empty: count == 0,
+            is_sufficient: true,
+        }
+    }
+
+    /// A count that must be at least 1.
+    pub(crate) fn some(count: impl TryInto<u64>, noun: &str) -> Self {
+        let coverage = Self::any(count, noun);
+        Self {
+            is_sufficient: !coverage.is_empty,
+            ..coverage
+        }
+    }
+
+    /// A count of which at least 1 of `total` is required.
+    pub(crate) fn some_of<N: TryInto<u64>>(count: N, total: N, noun: &str) -> Self {
+        let [count, total] = [count, total].map(|n| n.try_into().unwrap_or(u64::MAX));
+        let noun = inflect(noun, total);
+        Self {
+            text: format!("{} of {} {noun}", grouped(count), grouped(total)),
+            is_empty: count == 0,
+            is_sufficient: count > 0,
+        }
+    }
+
+    /// A count that must reach `total`.
+    pub(crate) fn all_of<N: TryInto<u64> + PartialOrd>(count: N, total: N, noun: &str) -> Self {
+        Self {
+            is_sufficient: count >= total,
+            ..Self::some_of(count, total, noun)
+        }
+    }
+
+    /// The time spent, which must reach the time requested.
+    pub(crate) fn time(spent: Duration, requested: Duration) -> Self {
+        let [spent_text, requested_text] = [spent, requested].map(|time| {
+            let rounded = Duration::from_secs(time.as_secs());
+            humantime::format_duration(rounded)
+        });
+        let is_sufficient = spent >= requested;
+        Self {
+            text: if is_sufficient {
+                spent_text.to_string()
+            } else {
+                format!("{spent_text} of {requested_text}")
+            },
+            is_empty: spent.is_zero(),
+            is_sufficient,
+        }
+    }
+}
+
+fn inflect(noun: &str, count: u64) -> String {
+    noun.replace("(s)", if count == 1 { "" } else { "s" })
+}
+
+/// The result of a command, with the coverage that supports it.
+#[derive(Clone, Debug)]
+#[must_use]
+pub(crate) struct Conclusion {
+    /// The exit code that the command's findings alone would give.
+    claimed: Exit,
+    /// Empty if the command checks nothing. The first entry is the command's unit of work.
+    coverage: Vec<Coverage>,
+    /// Whether standard output is reserved for JSON.
+    json: bool,
+}
+
+impl Conclusion {
+    /// The success of a command that checks nothing, such as `list`.
+    pub(crate) const DONE: Self = Self {
+        claimed: Exit::Holds,
+        coverage: Vec::new(),
+        json: false,
+    };
+
+    /// The result of a check. `work` is its unit of work: if that is zero, nothing ran.
+    pub(crate) fn new(exit: Exit, work: Coverage) -> Self {
+        Self {
+            claimed: exit,
+            coverage: vec![work],
+            json: false,
+        }
+    }
+
+    /// A result that is not a pass, and so needs no coverage. Exit code 0 becomes "nothing ran".
+    pub(crate) fn failure(exit: Exit) -> Self {
+        Self::new(exit, Coverage::some(0, "check(s)"))
+    }
+
+    /// Adds further coverage.
+    pub(crate) fn and(mut self, coverage: Coverage) -> Self {
+        self.coverage.push(coverage);
+        self
+    }
+
+    /// Keeps standard output free of text, if `json` is set.
+    pub(crate) fn json(self, json: bool) -> Self {
+        Self { json, ..self }
+    }
+
+    /// The exit code. Use it for headlines and stored results too, so that they agree with the process.
+    ///
+    /// Insufficient coverage never hides a failure. It turns a pass into "nothing ran" or "inconclusive".
+    pub(crate) fn exit(&self) -> Exit {
+        if !is_pass(self.claimed) {
+            return self.claimed;
+        }
+        if self.coverage.first().is_some_and(|work| work.is_empty) {
+            Exit::NothingRan
+        } else if self.coverage.iter().all(|part| part.is_sufficient) {
+            self.claimed
+        } else {
+            Exit::Inconclusive
+        }
+    }
+
+    /// The sentence that states the coverage of a pass, or the coverage that prevented one.
+    fn statement(&self) -> Option<String> {
+        if !is_pass(self.claimed) || self.coverage.is_empty() {
+            return None;
+        }
+        let join = |parts: Vec<&Coverage>| {
+            let texts: Vec<_> = parts.iter().map(|part| part.text.as_str()).collect();
+            texts.join(", ")
+        };
+        Some(match self.exit() {
+            Exit::NothingRan => format!("Nothing was tested: {}.", self.coverage[0].text),
+            Exit::Inconclusive => {
+                let lacking = self.coverage.iter().filter(|part| !part.is_sufficient);
+                format!("Inconclusive: covered only {}.", join(lacking.collect()))
+            }
+            _ => format!("Covered: {}.", join(self.coverage.iter().collect())),
+        })
+    }
+
+    /// Prints the coverage, and returns the exit code of the process.
+    pub(crate) fn report(self) -> Exit {
+        match self.statement() {
+            Some(statement) if !self.json => outln!("{statement}"),
+            // The JSON of a pass has its own counts.
+            Some(statement) if !is_pass(self.exit()) => errln!("gauntlet: {statement}"),
+            _ => {}
+        }
+        self.exit()
+    }
+}
+
+/// Whether an exit code says that nothing new is wrong.
+fn is_pass(exit: Exit) -> bool {
+    matches!(exit, Exit::Holds | Exit::Known)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(conclusion: &Conclusion) -> (Exit, String) {
+        let statement = conclusion.statement().unwrap_or_default();
+        (conclusion.exit(), statement)
+    }
+
+    #[test]
+    fn a_pass_states_its_coverage() {
+        let conclusion = Conclusion::new(Exit::Holds, Coverage::all_of(1, 1, "run(s)"))
+            .and(Coverage::some(12_345, "request(s)"))
+            .and(Coverage::any(0, "fault(s)"));
+        let expected = "Covered: 1 of 1 run, 12,345 requests, 0 faults.";
+        assert_eq!(outcome(&conclusion), (Exit::Holds, expected.into()));
+    }
+
+    #[test]
+    fn a_pass_without_work_is_nothing_ran() {
+        for exit in [Exit::Holds, Exit::Known] {
+            let conclusion = Conclusion::new(exit, Coverage::any(0, "run(s)"));
+            let expected = "Nothing was tested: 0 runs.";
+            assert_eq!(outcome(&conclusion), (Exit::NothingRan, expected.into()));
+            assert_eq!(Conclusion::failure(exit).exit(), Exit::NothingRan);
+        }
+    }
+
+    #[test]
+    fn a_pass_with_a_shortfall_is_inconclusive() {
+        let [spent, requested] = [7, 8 * 3600].map(Duration::from_secs);
+        for (coverage, text) in [
+            (Coverage::some(0, "fault(s)"), "0 faults"),
+            (Coverage::all_of(2, 3, "member(s)"), "2 of 3 members"),
+            (Coverage::time(spent, requested), "7s of 8h"),
+        ] {
+            for exit in [Exit::Holds, Exit::Known] {
+                let conclusion =
+                    Conclusion::new(exit, Coverage::some(4, "run(s)")).and(coverage.clone());
+                let expected = format!("Inconclusive: covered only {text}.");
+                assert_eq!(outcome(&conclusion), (Exit::Inconclusive, expected));
+            }
+        }
+    }
+
+    #[test]
+    fn a_shortfall_hides_no_failure() {
+        for exit in Exit::ALL.iter().copied().filter(|exit| !is_pass(*exit)) {
+            let conclusion = Conclusion::new(exit, Coverage::all_of(0, 3, "run(s)"));
+            assert_eq!(outcome(&conclusion), (exit, String::new()));
+        }
+    }
+
+    #[test]
+    fn a_command_that_checks_nothing_states_nothing() {
+        assert_eq!(outcome(&Conclusion::DONE), (Exit::Holds, String::new()));
+    }
+}

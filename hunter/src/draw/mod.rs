@@ -1,0 +1,545 @@
+//! Generates request sequences from etcd's protobuf descriptors.
+
+mod fields;
+mod follow;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use client::calls;
+use client::calls::Call;
+use client::rpc::{Credentials, recorded};
+use scenarios::stream::Stream;
+use serde_json::{Value, json};
+
+use crate::sequence::{Fault, Line, Placeholders, Sequence, Setup, Twin};
+use crate::{state, twin};
+
+/// Users and roles; the first of each is root.
+const USERS: [&str; 3] = ["root", "alice", "bob"];
+const ROLES: [&str; 3] = ["root", "reader", "writer"];
+
+/// The number of keys in two of three sequences. The others use 30.
+const FEW_KEYS: usize = 8;
+
+/// The first member's peer URL, which no other member may use.
+const TAKEN_URL: &str = "http://127.0.0.1:$peer1";
+
+const LEASES: [i64; 3] = [101, 102, 103];
+
+/// Optional flags, with the percentage of clusters that get them. Flags in one row are set together.
+const FLAGS: &[(&str, u64)] = &[
+    ("--feature-gates=InitialCorruptCheck=true", 6),
+    (
+        "--feature-gates=CompactHashCheck=true --compact-hash-check-time=100ms",
+        6,
+    ),
+    ("--corrupt-check-time=300ms", 4),
+    ("--downgrade-check-time=100ms", 6),
+    ("--feature-gates=LeaseCheckpoint=true", 3),
+    (
+        "--feature-gates=LeaseCheckpoint=true --feature-gates=LeaseCheckpointPersist=true",
+        3,
+    ),
+    ("--feature-gates=StopGRPCServiceOnDefrag=true", 4),
+    ("--feature-gates=TxnModeWriteWithSharedBuffer=false", 6),
+    ("--feature-gates=FastLeaseKeepAlive=false", 6),
+    ("--feature-gates=PriorityRequest=true", 6),
+    ("--backend-bbolt-freelist-type=array", 4),
+    ("--bootstrap-defrag-threshold-megabytes=1", 6),
+    ("--watch-progress-notify-interval=100ms", 10),
+    // Sends every request through the code that formats, logs or counts it.
+    (
+        "--warning-apply-duration=1ns --warning-unary-request-duration=1ns",
+        4,
+    ),
+    ("--log-level=debug --metrics=extensive", 3),
+    ("--max-learners=2", 6),
+    ("--initial-election-tick-advance=false", 4),
+    ("--compaction-sleep-interval=1ms", 6),
+    (COMPACT_SLOWLY, 20),
+    ("--quota-backend-bytes=4194304", 8),
+    ("--max-txn-ops=4", 6),
+    ("--pre-vote=false", 6),
+    ("--auth-token-ttl=1", 6),
+    ("--max-request-bytes=4000", 4),
+    (COMMIT_AT_ONCE, 30),
+    (COMMIT_LATE, 30),
+];
+
+/// Lets a member join in a cluster's first five seconds. Not for a single member, which could then be removed.
+const JOIN_AT_ONCE: &str = "--strict-reconfig-check=false";
+
+/// Slows compaction down, so that a crash can interrupt it.
+const COMPACT_SLOWLY: &str = "--compaction-batch-limit=1";
+
+/// Disables periodic commits in practice, so that after a crash the database is as the last forced commit left it.
+const COMMIT_LATE: &str = "--backend-batch-interval=10s";
+
+/// Commits every write, so that a restarted member uses its saved state instead of replaying the WAL.
+const COMMIT_AT_ONCE: &str = "--backend-batch-limit=1";
+
+/// Relative frequencies of calls. Unlisted calls have weight 2.
+const WEIGHTS: &[(&str, u64)] = &[
+    ("KV/Txn", 60),
+    ("KV/Put", 70),
+    ("KV/Range", 30),
+    ("KV/DeleteRange", 12),
+    ("KV/Compact", 8),
+    ("KV/RangeStream", 6),
+    ("Watch/Watch", 10),
+    ("Lease/LeaseGrant", 8),
+    ("Lease/LeaseRevoke", 5),
+    ("Lease/LeaseTimeToLive", 4),
+    ("Lease/LeaseKeepAlive", 4),
+    ("Maintenance/Alarm", 3),
+    ("Maintenance/Defragment", 3),
+    ("Maintenance/Snapshot", 1),
+    ("Auth/AuthDisable", 1),
+    ("Cluster/MemberRemove", 1),
+    ("Cluster/MemberAdd", 1),
+];
+
+/// A low `--snapshot-count`, so that a member that was unavailable needs a snapshot to catch up.
+const SNAPSHOT_COUNT: u64 = 20;
+const CATCH_UP: &str = "--snapshot-catchup-entries=5";
+
+/// Services that a sequence may focus on, since their bugs need many requests to the same service.
+const FOCUS: [&str; 6] = ["KV/", "Watch/", "Lease/", "Auth/", "Maintenance/", ""];
+
+/// The number of half-second waits in a session that tests lease expiry: slightly longer than a store may take.
+const WAITS: usize = 16;
+
+/// The maximum number of candidates generated per request in the sequence.
+const DRAWS_MAX: usize = 10;
+
+struct Generator {
+    stream: Stream,
+    keys: Vec<String>,
+    /// The index of the hot key, which most requests use.
+    first: usize,
+    setup: Setup,
+    members: u32,
+    /// The member that most recently recovered or joined.
+    back: Option<u32>,
+    /// The name prefix of the calls that this sequence favours.
+    focus: &'static str,
+    /// Whether the sequence uses short leases and waits for them to expire.
+    waits: bool,
+    on_hot_key: bool,
+    /// The number of values generated so far, which makes each one unique.
+    values: u64,
+    /// Whether the current request may have unusual values that no real client sends.
+    unusual: bool,
+    /// Percentages: of unusual requests, of keys that are the hot key, and of transactions that only use the hot key.
+    unusual_share: u64,
+    first_share: u64,
+    hot_txn_share: u64,
+    /// The probability of each optional field in this sequence, in percent.
+    shares: BTreeMap<String, u64>,
+}
+
+/// Generates the cluster for a seed: usually one member and one client, so that every response can be checked.
+pub(crate) fn setup(seed: u64, mixed: Option<&str>) -> Setup {
+    let mut stream = Stream::new(seed, "hunt/setup");
+    let mut per_cent = |chance| stream.below(100) < chance;
+    let several = mixed.is_some() || per_cent(25);
+    let clients = if per_cent(25) { 8 } else { 1 };
+    let mut setup = Setup {
+        mixed: mixed.map(str::to_owned),
+        ..Setup::of(if several { 3 } else { 1 }, clients)
+    };
+    for (flags, chance) in FLAGS {
+        if per_cent(*chance) {
+            setup.flags.extend(flags.split(' ').map(str::to_owned));
+        }
+    }
+    if several && per_cent(40) {
+        setup.flags.push(JOIN_AT_ONCE.to_owned());
+    }
+    if per_cent(if several { 65 } else { 25 }) {
+        setup.snapshot_count = Some(SNAPSHOT_COUNT);
+        setup.flags.push(CATCH_UP.to_owned());
+    }
+    setup
+}
+
+/// Generates the setup for a sequence that runs twice. The second run uses the `other` store, if there is one.
+pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
+    let mut stream = Stream::new(seed, "hunt/twin");
+    let own = [
+        Twin::InTxn,
+        Twin::InNestedTxn,
+        Twin::Restarted,
+        Twin::WithoutRefused,
+        Twin::EmptyFields,
+    ];
+    let own = own[stream.below(own.len() as u64) as usize].clone();
+    let commits = own == Twin::Restarted && stream.below(2) == 0;
+    Setup {
+        flags: Vec::from_iter(commits.then(|| COMMIT_AT_ONCE.into())),
+        twin: Some(other.map_or(own, |store| Twin::Store(store.into()))),
+        ..Setup::of(1, 1)
+    }
+}
+
+/// Generates the requests and faults for a seed, omitting `unwanted` lines.
+pub(crate) fn sequence(
+    seed: u64,
+    setup: Setup,
+    requests: usize,
+    unwanted: impl Fn(&Line) -> bool,
+) -> Sequence {
+    let mut stream = Stream::new(seed, "hunt/requests");
+    let keys = if stream.below(3) == 0 {
+        30
+    } else {
+        FEW_KEYS as u64
+    };
+    let focus = FOCUS[stream.below(FOCUS.len() as u64) as usize];
+    let mut one_of = |values: [u64; 4]| values[stream.below(4) as usize];
+    let (unusual_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
+    let fault_every = one_of([50, 100, 100, 300]);
+    let hot_txn_share = one_of([0, 25, 50, 75]);
+    let mut generator = Generator {
+        waits: focus == "Lease/" && stream.below(3) != 0,
+        focus,
+        first: stream.below(keys - 1) as usize,
+        stream,
+        keys: (0..keys).map(|number| format!("k{number:02}")).collect(),
+        members: setup.members,
+        back: None,
+        setup,
+        on_hot_key: false,
+        values: 0,
+        unusual: false,
+        unusual_share,
+        first_share,
+        hot_txn_share,
+        shares: BTreeMap::new(),
+    };
+    let is_twin = generator.setup.twin.is_some();
+    generator.waits &= !is_twin;
+    let unwanted = |line: &Line| unwanted(line) || is_twin && !twin::is_repeatable(line);
+    let mut lines = generator.first_lines();
+    lines.retain(|line| !unwanted(line));
+    let calls = generator.some_calls();
+    let sum: u64 = calls.iter().map(|(_, weight)| weight).sum();
+    // Lines scheduled for a later position, and lines that are due now.
+    let mut later: BTreeMap<usize, Vec<Line>> = BTreeMap::new();
+    let mut next = VecDeque::new();
+    // Writes that cannot be recorded go last, because later responses could not be checked.
+    let mut last = Vec::new();
+    let names = Placeholders::any();
+    if generator.waits {
+        let places = (1..=WAITS).map(|number| number * requests / (WAITS + 1));
+        later.extend(places.map(|at| (at, vec![Line::of_fault(Fault::Wait, 1)])));
+    }
+    for _ in 0..requests * DRAWS_MAX {
+        if lines.len() >= requests {
+            break;
+        }
+        if next.is_empty()
+            && let Some(due) = later.first_entry().filter(|due| *due.key() <= lines.len())
+        {
+            next.extend(due.remove());
+        }
+        let is_drawn = next.is_empty();
+        let line = match next.pop_front() {
+            Some(line) => line,
+            None => match generator.any_of(&calls, sum) {
+                Some(call) => generator.line(call),
+                None => break,
+            },
+        };
+        if unwanted(&line) {
+            continue;
+        }
+        if !is_recorded(&line, &names) {
+            let elected =
+                (line.call == "Election/Campaign").then(|| generator.about_elected(&line));
+            last.push(line);
+            last.extend(elected.into_iter().flatten().filter(|line| !unwanted(line)));
+            continue;
+        }
+        let mut follow = generator.follow(&line);
+        if is_drawn && generator.one_in(fault_every) {
+            follow.extend(generator.faults());
+        }
+        generator.passed(&line);
+        lines.push(line);
+        let (soon, rest): (Vec<_>, Vec<_>) = follow.into_iter().partition(|(after, _)| *after == 0);
+        for (_, line) in soon.into_iter().rev() {
+            next.push_front(line);
+        }
+        for (after, line) in rest {
+            later.entry(lines.len() + after).or_default().push(line);
+        }
+    }
+    lines.extend(last);
+    if is_twin {
+        let queries = state::queries().map(|(call, request)| Line::new(call, request));
+        lines.extend(queries.into_iter().filter(|line| !unwanted(line)));
+    }
+    Sequence {
+        setup: generator.setup,
+        lines,
+    }
+}
+
+/// Whether the history can represent a request, or does not need to because it modifies no keys.
+fn is_recorded(line: &Line, names: &Placeholders) -> bool {
+    calls::find(&line.call).is_none_or(|call| {
+        let is_recorded = |message: Vec<u8>| recorded::request(&call.name, &message).is_some();
+        !call.writes()
+            || call
+                .encode(&names.fill(&line.request))
+                .is_ok_and(is_recorded)
+    })
+}
+
+fn base64(bytes: impl AsRef<[u8]>) -> Value {
+    STANDARD.encode(bytes).into()
+}
+
+impl Generator {
+    fn one_in(&mut self, times: u64) -> bool {
+        self.stream.below(times) == 0
+    }
+
+    fn per_cent(&mut self, chance: u64) -> bool {
+        self.stream.below(100) < chance
+    }
+
+    fn pick<'a, T: ?Sized>(&mut self, from: &[&'a T]) -> &'a T {
+        from[self.stream.below(from.len() as u64) as usize]
+    }
+
+    fn member(&mut self) -> u32 {
+        let any = 1 + self.stream.below(u64::from(self.members)) as u32;
+        let is_back = self.per_cent(40);
+        self.back.filter(|_| is_back).unwrap_or(any)
+    }
+
+    /// Picks a call at random by weight. `sum` is the total weight.
+    fn any_of(&mut self, calls: &[(&'static Call, u64)], sum: u64) -> Option<&'static Call> {
+        let mut at = self.stream.below(sum);
+        let drawn = calls.iter().find(|(_, weight)| {
+            let here = at < *weight;
+            at = at.wrapping_sub(*weight);
+            here
+        });
+        drawn.map(|(call, _)| *call)
+    }
+
+    /// Tracks the members that join or recover in this line.
+    fn passed(&mut self, line: &Line) {
+        match line.fault() {
+            Some(Fault::Join) => {
+                self.members = line.member;
+                self.back = Some(line.member);
+            }
+            Some(Fault::Heal) => self.back = Some(line.member),
+            _ => {}
+        }
+    }
+
+    fn weight(&self, call: &str) -> u64 {
+        let listed = WEIGHTS.iter().find(|(of, _)| *of == call);
+        let weight = listed.map_or(2, |(_, weight)| *weight);
+        // There are many other calls of the auth service.
+        let times = if self.focus == "Auth/" { 2 } else { 5 };
+        if !self.focus.is_empty() && call.starts_with(self.focus) {
+            times * weight
+        } else {
+            weight
+        }
+    }
+
+    /// Setup requests, without which most others would be rejected: keys, leases, and sometimes users and roles.
+    fn first_lines(&mut self) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for id in &LEASES[..2] {
+            let grant = json!({"ID": id.to_string(), "TTL": self.ttl()});
+            lines.push(Line::new("Lease/LeaseGrant", grant));
+        }
+        for number in 0..5 {
+            let mut put = json!({"key": base64(&self.keys[number]), "value": self.value()});
+            if number == 0 {
+                put["lease"] = LEASES[0].to_string().into();
+            }
+            lines.push(Line::new("KV/Put", put));
+        }
+        if self.focus == "Auth/" || self.per_cent(20) {
+            self.accounts(&mut lines);
+        }
+        lines
+    }
+
+    fn accounts(&mut self, lines: &mut Vec<Line>) {
+        for (user, role) in USERS.into_iter().zip(ROLES) {
+            let password = Credentials::of(user).password().to_owned();
+            lines.push(Line::new("Auth/RoleAdd", json!({"name": role})));
+            if role != "root" {
+                let access = match role {
+                    "reader" => "READ",
+                    _ => self.pick(&["READWRITE", "WRITE"]),
+                };
+                let (from, to) = if self.one_in(2) {
+                    self.span()
+                } else {
+                    (base64(&self.keys[1]), base64(&self.keys[6]))
+                };
+                let permission = json!({"permType": access, "key": from, "rangeEnd": to});
+                let grant = json!({"name": role, "perm": permission});
+                lines.push(Line::new("Auth/RoleGrantPermission", grant));
+            }
+            let add = json!({"name": user, "password": password});
+            lines.push(Line::new("Auth/UserAdd", add));
+            let grant = json!({"user": user, "role": role});
+            lines.push(Line::new("Auth/UserGrantRole", grant));
+        }
+        let chance = if self.focus == "Auth/" { 90 } else { 60 };
+        if self.per_cent(chance) {
+            lines.push(Line::new("Auth/AuthEnable", Value::Null));
+        }
+    }
+
+    /// This sequence's calls with their weights. A random subset is omitted, so that the rest reach deeper states.
+    fn some_calls(&mut self) -> Vec<(&'static Call, u64)> {
+        let mut some = Vec::new();
+        let locks = self.per_cent(20);
+        for call in calls::all() {
+            let name = call.name.as_str();
+            let is_lock = name.starts_with("Lock/") || name.starts_with("Election/");
+            let dropped = self.per_cent(25) && !["KV/Put", "KV/Txn"].contains(&name);
+            if !dropped && (locks || !is_lock) {
+                some.push((call, self.weight(name)));
+            }
+        }
+        some
+    }
+
+    fn line(&mut self, call: &Call) -> Line {
+        self.unusual = self.per_cent(self.unusual_share);
+        let request = match call.name.as_str() {
+            "Watch/Watch" if !self.unusual => {
+                let create = call
+                    .input
+                    .get_field_by_name("create_request")
+                    .map(|field| self.field(&field, &call.input, 0));
+                json!({"createRequest": create})
+            }
+            // All operations use one key, so each depends on the one before it.
+            "KV/Txn" if !self.on_hot_key && self.per_cent(self.hot_txn_share) => {
+                self.on_hot_key = true;
+                let txn = self.message(&call.input, 0);
+                self.on_hot_key = false;
+                txn
+            }
+            _ => self.message(&call.input, 0),
+        };
+        let others = if self.focus == "Auth/" { 60 } else { 25 };
+        let user = self.per_cent(others).then(|| {
+            let user = self.pick(&["alice", "bob", ""]);
+            user.to_owned()
+        });
+        Line {
+            call: call.name.clone(),
+            member: self.member(),
+            user,
+            request,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use prost_reflect::MessageDescriptor;
+
+    use super::*;
+
+    #[test]
+    fn every_call_and_field_is_drawn_and_can_be_sent() {
+        let names = Placeholders::any();
+        let mut drawn = BTreeSet::new();
+        for seed in 0..120 {
+            for line in sequence(seed, Setup::of(1, 1), 300, |_| false).lines {
+                if line.fault().is_some() {
+                    continue;
+                }
+                let call = calls::find(&line.call).unwrap();
+                let request = names.fill(&line.request);
+                if let Err(error) = call.encode(&request) {
+                    panic!("{error}: {request}");
+                }
+                each_field(&call.input, &line.request, &mut drawn);
+            }
+        }
+        let mut all = BTreeSet::new();
+        let mut left = Vec::from_iter(calls::all().map(|call| call.input.clone()));
+        while let Some(message) = left.pop() {
+            for field in message.fields() {
+                if all.insert(field.full_name().to_owned()) {
+                    left.extend(field.kind().as_message().cloned());
+                }
+            }
+        }
+        let lacking = Vec::from_iter(all.difference(&drawn));
+        assert!(lacking.is_empty(), "never drawn: {lacking:?}");
+    }
+
+    fn each_field(message: &MessageDescriptor, value: &Value, drawn: &mut BTreeSet<String>) {
+        for item in value.as_array().into_iter().flatten() {
+            each_field(message, item, drawn);
+        }
+        for (name, value) in value.as_object().into_iter().flatten() {
+            let field = message.get_field_by_json_name(name).unwrap();
+            drawn.insert(field.full_name().to_owned());
+            if let Some(inner) = field.kind().as_message() {
+                each_field(inner, value, drawn);
+            }
+        }
+    }
+
+    #[test]
+    fn without_faults_only_the_first_member_is_used() {
+        for seed in 0..30 {
+            let lines = sequence(seed, Setup::of(1, 1), 300, |line| line.fault().is_some()).lines;
+            assert!(
+                lines
+                    .iter()
+                    .all(|line| line.fault().is_none() && line.member == 1)
+            );
+        }
+    }
+
+    /// A read before the heal would not show whether the member caught up.
+    #[test]
+    fn a_member_is_asked_after_it_is_healed() {
+        let lines = (0..40).flat_map(|seed| sequence(seed, Setup::of(3, 1), 300, |_| false).lines);
+        let lines: Vec<_> = lines.collect();
+        let healed = lines
+            .windows(2)
+            .filter(|two| two[0].fault() == Some(Fault::Heal));
+        let (all, asked) = healed.fold((0, 0), |(all, asked), two| {
+            let read = Line::new("KV/Range", super::super::sequence::all_keys());
+            let member = two[0].member;
+            (
+                all + 1,
+                asked + usize::from(two[1] == Line { member, ..read }),
+            )
+        });
+        assert!(all > 10 && asked * 10 > all * 9, "{asked} of {all}");
+    }
+
+    #[test]
+    fn a_seed_gives_one_sequence() {
+        let drawn = |seed| sequence(seed, Setup::of(1, 1), 50, |_| false);
+        assert_eq!(drawn(7), drawn(7));
+        assert_ne!(drawn(7), drawn(8));
+    }
+}

@@ -1,0 +1,234 @@
+//! Injects the faults of a sequence.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use checker::history::Response;
+use checker::verdict::{FindingKind, Guarantee, Kind};
+use client::rpc::recorded;
+use futures_util::future::join;
+use serde_json::json;
+
+use crate::client::{POLL, lock};
+use crate::playing::LiveSession;
+use crate::sequence::{Fault, Line, all_keys};
+
+const WAIT: Duration = Duration::from_millis(500);
+/// How long a new member may take to start serving.
+const JOIN_LIMIT: Duration = Duration::from_secs(5);
+
+impl LiveSession<'_> {
+    /// Sends these requests, then injects the fault. A crash is injected while the last requests are still in flight.
+    pub(crate) async fn with_fault(
+        &mut self,
+        requests: &[(usize, &Line)],
+        (number, line): (usize, &Line),
+    ) -> anyhow::Result<()> {
+        let is_away = lock(&self.shared.away).is_some_and(|(away, _)| away == line.member);
+        let crashes = line.fault() == Some(Fault::Crash) && !is_away;
+        let under_way = if crashes { self.clients.len() } else { 0 };
+        let (before, under_way) = requests.split_at(requests.len().saturating_sub(under_way));
+        self.share(before).await?;
+        if self.is_over() {
+            return Ok(());
+        }
+        if !under_way.is_empty() {
+            self.crash(under_way, line).await?;
+            if self.is_over() {
+                return Ok(());
+            }
+        }
+        lock(&self.shared.sent).push(number);
+        self.inject(line).await
+    }
+
+    async fn crash(&mut self, requests: &[(usize, &Line)], line: &Line) -> anyhow::Result<()> {
+        let micros = line.request["micros"].as_str();
+        let micros = micros.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let member = format!("m{}", line.member);
+        let cluster = self.admin.cluster();
+        self.shared.step(line.member, "kill").await?;
+        self.shared.crashing.store(true, Relaxed);
+        let kill = async {
+            tokio::time::sleep(Duration::from_micros(micros)).await;
+            cluster.kill(&member).await
+        };
+        let (sent, killed) = join(self.send(requests), kill).await;
+        self.shared.crashing.store(false, Relaxed);
+        lock(&self.shared.timed_out).clear();
+        // The member had already exited.
+        if killed.is_err() {
+            self.shared.aborted.store(true, Relaxed);
+        }
+        sent
+    }
+
+    async fn inject(&mut self, line: &Line) -> anyhow::Result<()> {
+        let Some(fault) = line.fault() else {
+            return Ok(());
+        };
+        let member = format!("m{}", line.member);
+        let cluster = self.admin.cluster();
+        let away = *lock(&self.shared.away);
+        let is_there = line.member <= self.shared.members.load(Relaxed);
+        match fault {
+            Fault::Wait => tokio::time::sleep(WAIT).await,
+            Fault::Heal => self.heal().await?,
+            Fault::Join => self.join().await?,
+            _ if !is_there => {}
+            _ if away.is_some_and(|(away, _)| away == line.member) => {}
+            Fault::Crash if !cluster.is_running(&member).await => {
+                cluster.restart(&member, None).await?;
+                self.await_recovery(&member).await?;
+            }
+            Fault::Restart | Fault::Crash => {
+                self.shared.step(line.member, "kill").await?;
+                self.restart(&member).await?;
+            }
+            _ if away.is_some() || !self.can_spare_one() => {}
+            Fault::Kill | Fault::Pause | Fault::Cut => {
+                self.shared.step(line.member, fault.name()).await?;
+                let done = match fault {
+                    Fault::Kill => cluster.kill(&member).await.map(|_| ()),
+                    Fault::Pause => cluster.pause(&member).await,
+                    _ => cluster.cut(&member).await,
+                };
+                if done.is_err() {
+                    self.shared.aborted.store(true, Relaxed);
+                    return Ok(());
+                }
+                *lock(&self.shared.away) = Some((line.member, fault));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a learner and starts it, if the cluster accepts it.
+    async fn join(&mut self) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        let number = self.shared.members.load(Relaxed) + 1;
+        let member = format!("m{number}");
+        let url = cluster.prepare(&member, true).await?;
+        let request = json!({"peerURLs": [url], "isLearner": true});
+        let add = Line::new("Cluster/MemberAdd", request);
+        // `$added` must never name a running member: changing its URL or removing it would then look like a bug.
+        let added = lock(&self.shared.names).0["added"];
+        let response = self.clients[0].ask(&add).await?;
+        lock(&self.shared.names).0.insert("added".into(), added);
+        let listed = response.and_then(|response| recorded::response(&add.call, &response));
+        let members = match listed {
+            Some(Response::Cluster { members, .. }) => members,
+            _ => Vec::new(),
+        };
+        // The new member needs the names of all others, and a member that was added but never started has no name.
+        if members.iter().filter(|m| m.name.is_empty()).count() != 1 {
+            cluster.forget(&member).await;
+            return Ok(());
+        }
+        cluster.join(&member, &url, &members, true).await?;
+        let began = Instant::now();
+        while !self.serves(&member).await? && began.elapsed() < JOIN_LIMIT {
+            // Another member has crashed, which the run's records show.
+            if cluster.is_running(&member).await {
+                return Ok(());
+            }
+            // The new member exited because it contacted a member that did not know about it yet.
+            self.shared.aborted.store(false, Relaxed);
+            cluster.restart(&member, None).await?;
+        }
+        cluster.wait_until_known(&member).await?;
+        let id = cluster.id(&member).await;
+        lock(&self.shared.names)
+            .0
+            .insert(format!("member{number}"), id.into());
+        self.shared.members.store(number, Relaxed);
+        Ok(())
+    }
+
+    /// Whether the other members would keep quorum and reach each other if one failed.
+    fn can_spare_one(&self) -> bool {
+        let shared = &self.shared;
+        !shared.quorum_at_risk.load(Relaxed) && !shared.peer_url_changed.load(Relaxed)
+    }
+
+    pub(crate) async fn heal(&mut self) -> anyhow::Result<()> {
+        let Some((number, fault)) = lock(&self.shared.away).take() else {
+            return Ok(());
+        };
+        let member = format!("m{number}");
+        let cluster = self.admin.cluster();
+        let ends = match fault {
+            Fault::Kill => "restart",
+            Fault::Pause => "resume",
+            _ => "heal_network",
+        };
+        self.shared.step(number, ends).await?;
+        match fault {
+            Fault::Kill => cluster.restart(&member, None).await?,
+            Fault::Pause => return self.resume(number).await,
+            _ => cluster.heal_network(&member).await.map(|_| ())?,
+        }
+        self.await_recovery(&member).await
+    }
+
+    /// Resumes a paused member with a read already queued, to check its response before it has caught up.
+    async fn resume(&mut self, number: u32) -> anyhow::Result<()> {
+        let read = Line {
+            member: number,
+            ..Line::new("KV/Range", all_keys())
+        };
+        let admin = self.admin;
+        let resume = async {
+            tokio::time::sleep(POLL).await;
+            admin.cluster().resume(&format!("m{number}")).await
+        };
+        let (response, resumed) = join(self.clients[0].ask(&read), resume).await;
+        response.and(resumed)
+    }
+
+    pub(crate) async fn restart(&mut self, member: &str) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        if cluster.kill(member).await.is_err() {
+            // The member had already exited.
+            self.shared.aborted.store(true, Relaxed);
+            return Ok(());
+        }
+        cluster.restart(member, None).await?;
+        self.await_recovery(member).await
+    }
+
+    /// Waits until the other members serve: a write to a member that does not know the new leader may be lost.
+    async fn others_serve(&mut self, member: &str) -> anyhow::Result<()> {
+        let away = lock(&self.shared.away).map(|(away, _)| format!("m{away}"));
+        let cluster = self.admin.cluster();
+        for other in cluster.names().await {
+            let is_here = other != member && Some(&other) != away.as_ref();
+            if is_here && cluster.is_running(&other).await {
+                self.serves(&other).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a member serves again, and reports a violation if it does not.
+    async fn await_recovery(&mut self, member: &str) -> anyhow::Result<()> {
+        for client in &mut self.clients {
+            client.sessions.clear();
+        }
+        let peer_url_changed = self.shared.peer_url_changed.load(Relaxed);
+        let waits = self.admin.cluster().waits().await;
+        let serves = self.serves(member).await?;
+        if serves && !peer_url_changed {
+            self.others_serve(member).await?;
+        }
+        // A member with a wrong peer URL is expected to be unreachable.
+        let cluster = self.admin.cluster();
+        let is_late = !serves && !peer_url_changed && waits.starved().is_empty();
+        if is_late && cluster.is_running(member).await && cluster.has_quorum().await {
+            let title = format!("{member} does not serve after a restart");
+            let kind = Kind::new(FindingKind::Unserved);
+            self.add_violation(Guarantee::Live, kind, title, Vec::new());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! A finding of a hunt, and its reproducer.
+
+use std::collections::BTreeSet;
+
+use checker::known::Symptom;
+use scenarios::plan::StorePin;
+use serde::{Deserialize, Serialize};
+
+use crate::sequence::Sequence;
+use crate::sign::Sighting;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Reproducer {
+    Requests(Sequence),
+    /// The text of a scenario file.
+    Scenario(String),
+}
+
+pub(crate) const REQUESTS: &str = "requests.jsonl";
+pub(crate) const SCENARIO: &str = "scenario.toml";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReproductionRate {
+    pub store: String,
+    pub shown: u64,
+    pub runs: u64,
+}
+
+/// The content of `find.json`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct HuntFinding {
+    /// The name of the finding's directory.
+    pub name: String,
+    pub(crate) sign: Symptom,
+    /// Other symptoms with the same cause.
+    #[serde(default)]
+    pub(crate) also: BTreeSet<Symptom>,
+    pub title: String,
+    pub explanation: Vec<String>,
+    /// The known bug that the finding is attributed to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known: Option<String>,
+    /// Whether the member crashes again on every restart.
+    pub(crate) ends_again: bool,
+    /// The number of sessions in which it was seen.
+    pub times: u64,
+    pub tried: Vec<ReproductionRate>,
+    /// The store on which it was seen, as a `--store` value.
+    #[serde(default)]
+    pub store: String,
+    #[serde(default)]
+    pub version: String,
+    /// The releases of the members that produced it; empty unless the cluster was mixed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<String>,
+    #[serde(default)]
+    pub seed: u32,
+    /// Whether it still has to be shrunk and rerun.
+    #[serde(default)]
+    pub pending: bool,
+}
+
+impl HuntFinding {
+    pub fn of(seen: &Sighting, store: &StorePin, seed: u32) -> Self {
+        let mut finding = Self {
+            times: 1,
+            store: store.spec.clone(),
+            version: store.version.clone(),
+            seed,
+            pending: true,
+            ..Self::default()
+        };
+        finding.update_from(seen, false);
+        finding
+    }
+
+    /// Updates the description from a rerun, whose shrunk sequence gives more precise evidence.
+    pub(crate) fn update_from(&mut self, seen: &Sighting, ends_again: bool) {
+        self.sign.clone_from(&seen.sign);
+        self.title.clone_from(&seen.title);
+        self.explanation.clone_from(&seen.explanation);
+        self.known.clone_from(&seen.known);
+        self.releases.clone_from(&seen.releases);
+        self.ends_again |= ends_again;
+    }
+
+    pub fn shows(&self, sign: &Symptom) -> bool {
+        self.sign.is_same(sign) || self.also.iter().any(|other| other.is_same(sign))
+    }
+
+    /// The severity, lowest number first: a crash loop, a crash, wrong data or responses, a hang.
+    fn rank(&self) -> u8 {
+        match () {
+            () if self.sign.is_crash() => u8::from(!self.ends_again),
+            () if self.sign.is_hang() => 3,
+            () => 2,
+        }
+    }
+
+    /// Orders findings: new before known, reproduced before not reproduced, then by severity.
+    pub fn sort_key(&self) -> (bool, bool, u8) {
+        (self.known.is_some(), !self.is_confirmed(), self.rank())
+    }
+
+    /// A short description of the impact.
+    pub fn cost(&self) -> &'static str {
+        match self.rank() {
+            0 => "members crash, again at each start",
+            1 => "a member crashes",
+            3 => "requests hang",
+            _ => "wrong data or responses",
+        }
+    }
+
+    /// Whether it was reproduced.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.tried.first().is_some_and(|tried| tried.shown > 0)
+    }
+}

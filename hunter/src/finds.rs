@@ -1,0 +1,291 @@
+//! Stores findings: one directory per cause, with a README, the reproducer, and a run that reproduced it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use checker::history::read_text;
+use checker::known::Symptom;
+use runner::cluster::sparse::make_sparse;
+use runner::run::judging;
+use runner::run::run_dir::write_whole;
+use sha2::{Digest as _, Sha256};
+
+use crate::avoid::{FEW, have_one_cause};
+use crate::find::{HuntFinding, REQUESTS, Reproducer, SCENARIO};
+use crate::page::page;
+use crate::sequence::Sequence;
+
+const FIND: &str = "find.json";
+
+#[derive(Clone, Debug)]
+pub struct StoredFinding {
+    pub finding: HuntFinding,
+    pub(crate) repro: Reproducer,
+}
+
+impl StoredFinding {
+    /// Whether the finding was reproduced by a scenario or a short sequence.
+    pub(crate) fn is_shrunk(&self) -> bool {
+        let is_long =
+            matches!(&self.repro, Reproducer::Requests(sequence) if sequence.lines.len() > 3 * FEW);
+        self.finding.is_confirmed() && !is_long
+    }
+
+    /// Whether a later sighting should replace this finding and be shrunk instead. A new finding that has reproduced is
+    /// replaced only if it needed several clients and the later one needs one: races between clients prevent shrinking.
+    pub(crate) fn is_superseded_by(&self, later: &Reproducer) -> bool {
+        let clients = |by: &Reproducer| match by {
+            Reproducer::Requests(sequence) => Some(sequence.setup.clients),
+            Reproducer::Scenario(_) => None,
+        };
+        let is_surer = clients(&self.repro) > Some(1) && clients(later) == Some(1);
+        let is_kept = self.finding.known.is_none() && self.finding.is_confirmed() && !is_surer;
+        !self.finding.pending && !self.is_shrunk() && !is_kept
+    }
+
+    /// Whether two findings have the same cause. A new one never merges with a known bug: only a signature attributes it.
+    pub(crate) fn has_cause_of(&self, other: &Self) -> bool {
+        let by_requests = || match (&self.repro, &other.repro) {
+            (Reproducer::Requests(one), Reproducer::Requests(other)) => have_one_cause(one, other),
+            _ => false,
+        };
+        let (one, other) = (&self.finding, &other.finding);
+        one.known == other.known
+            && (one.known.is_some()
+                || one.shows(&other.sign)
+                || other.shows(&one.sign)
+                || by_requests())
+    }
+
+    fn read(dir: &Path) -> anyhow::Result<Self> {
+        let text =
+            |name| read_text(&dir.join(name)).with_context(|| dir.join(name).display().to_string());
+        let mut finding: HuntFinding = serde_json::from_str(&text(FIND)?)
+            .with_context(|| dir.join(FIND).display().to_string())?;
+        // Ignore the name in the file: the directory may have been copied, or be untrusted.
+        finding.name = dir.file_name().unwrap_or_default().to_string_lossy().into();
+        let requests = dir.join(REQUESTS);
+        let repro = if requests.exists() {
+            Reproducer::Requests(Sequence::parse(
+                &requests.display().to_string(),
+                &text(REQUESTS)?,
+            )?)
+        } else {
+            Reproducer::Scenario(text(SCENARIO)?)
+        };
+        Ok(Self { finding, repro })
+    }
+}
+
+/// Merges findings with the same cause and sums their sightings. The most severe comes first.
+pub fn by_cause<'a>(entries: impl Iterator<Item = &'a StoredFinding>) -> Vec<HuntFinding> {
+    let mut entries: Vec<_> = entries.collect();
+    entries.sort_by_key(|entry| (entry.finding.sort_key(), entry.finding.pending));
+    let mut causes: Vec<StoredFinding> = Vec::new();
+    for entry in entries {
+        match causes.iter_mut().find(|cause| cause.has_cause_of(entry)) {
+            Some(cause) => cause.finding.times += entry.finding.times,
+            None => causes.push(entry.clone()),
+        }
+    }
+    causes.into_iter().map(|entry| entry.finding).collect()
+}
+
+pub struct FindingStore {
+    dir: PathBuf,
+    entries: BTreeMap<String, StoredFinding>,
+}
+
+impl FindingStore {
+    pub fn open(dir: PathBuf) -> anyhow::Result<Self> {
+        let mut entries = BTreeMap::new();
+        for entry in fs::read_dir(&dir).with_context(|| format!("cannot read {}", dir.display()))? {
+            let path = entry?.path();
+            if path.join(FIND).exists() {
+                let entry = StoredFinding::read(&path)?;
+                entries.insert(entry.finding.name.clone(), entry);
+            }
+        }
+        Ok(Self { dir, entries })
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &StoredFinding> + Clone {
+        self.entries.values()
+    }
+
+    /// An unused name for a finding. It ends in the shard's number, so that names from different machines never collide.
+    pub(crate) fn name_for(&self, sign: &Symptom, shard: Option<usize>) -> String {
+        let text = match sign.site.split(" < ").next() {
+            None | Some("") => format!("{} {} {}", sign.call, sign.what, sign.by),
+            Some(function) => function.to_owned(),
+        };
+        let text = format!("{:.40}", text.to_lowercase());
+        let words = text.split(|letter: char| !letter.is_ascii_alphanumeric());
+        let slug = words
+            .filter(|word| !word.is_empty())
+            .collect::<Vec<_>>()
+            .join("-");
+        let shard = shard.map_or(String::new(), |part| format!("-{part}"));
+        let names = (0..u32::MAX).map(|number| {
+            let hash = Sha256::digest(format!("{sign:?}{number}"));
+            format!("{slug}-{:02x}{:02x}{shard}", hash[0], hash[1])
+        });
+        { names }
+            .find(|name| !self.entries.contains_key(name))
+            .unwrap_or_default()
+    }
+
+    /// Writes a finding, replacing any with the same name. If `run` is given, it replaces the stored run.
+    pub(crate) fn put(&mut self, entry: StoredFinding, run: Option<&Path>) -> anyhow::Result<()> {
+        let StoredFinding { finding, repro } = &entry;
+        let dir = self.dir.join(&finding.name);
+        fs::create_dir_all(&dir)?;
+        let (file, text, stale) = match repro {
+            Reproducer::Requests(sequence) => (REQUESTS, sequence.text(), SCENARIO),
+            Reproducer::Scenario(text) => (SCENARIO, text.clone(), REQUESTS),
+        };
+        write_whole(&dir.join(file), text.as_bytes())?;
+        let _ = fs::remove_file(dir.join(stale));
+        write_whole(&dir.join("README.md"), page(finding, repro).as_bytes())?;
+        if let Some(run) = run {
+            let own = dir.join("run");
+            let _ = fs::remove_dir_all(&own);
+            make_sparse(&run.join("members"))?;
+            link_all(run, &own).context("cannot keep the run")?;
+            judging::judge_and_write(&own, false)?;
+        }
+        // Written last: a directory without this file is not a finding.
+        write_whole(&dir.join(FIND), &serde_json::to_vec_pretty(finding)?)?;
+        self.entries.insert(finding.name.clone(), entry);
+        Ok(())
+    }
+
+    /// Updates only a finding's `find.json`.
+    pub(crate) fn update(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&mut HuntFinding),
+    ) -> anyhow::Result<()> {
+        let entry = self.entries.get_mut(name).context("no such finding")?;
+        let finding = &mut entry.finding;
+        change(finding);
+        write_whole(
+            &self.dir.join(name).join(FIND),
+            &serde_json::to_vec_pretty(finding)?,
+        )
+    }
+
+    pub fn remove(&mut self, name: &str) -> std::io::Result<()> {
+        self.entries.remove(name);
+        // Removed first, so that no partial finding remains if the hunt is killed now.
+        fs::remove_file(self.dir.join(name).join(FIND))?;
+        fs::remove_dir_all(self.dir.join(name))
+    }
+}
+
+/// Copies a directory, using hard links if possible: several findings can share one run.
+fn link_all(from: &Path, to: &Path) -> std::io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            link_all(&from, &to)?;
+        } else {
+            fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::find::ReproductionRate;
+    use crate::sequence::{Line, Setup};
+
+    #[test]
+    fn a_long_find_of_eight_clients_gives_way_to_a_sighting_by_one() {
+        let by = |clients, lines| {
+            Reproducer::Requests(Sequence {
+                setup: Setup::of(1, clients),
+                lines: vec![Line::new("KV/Put", serde_json::Value::Null); lines],
+            })
+        };
+        let confirmed = |repro| {
+            let tried = vec![ReproductionRate {
+                store: "etcd".into(),
+                shown: 2,
+                runs: 5,
+            }];
+            let finding = HuntFinding {
+                tried,
+                ..HuntFinding::default()
+            };
+            StoredFinding { finding, repro }
+        };
+        assert!(confirmed(by(8, 200)).is_superseded_by(&by(1, 400)));
+        assert!(!confirmed(by(8, 200)).is_superseded_by(&by(8, 400)));
+        assert!(!confirmed(by(8, 2)).is_superseded_by(&by(1, 400)));
+        assert!(!confirmed(by(1, 200)).is_superseded_by(&by(1, 400)));
+    }
+
+    #[test]
+    fn finds_of_several_machines_are_merged_by_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut finds = FindingStore::open(dir.path().into()).unwrap();
+        for (what, known) in [
+            ("a", None),
+            ("a", None),
+            ("b", None),
+            ("a", Some("#1")),
+            ("c", Some("#1")),
+        ] {
+            let sign = Symptom {
+                what: what.into(),
+                ..Symptom::default()
+            };
+            let finding = HuntFinding {
+                name: finds.name_for(&sign, None),
+                sign,
+                known: known.map(Into::into),
+                times: 1,
+                ..HuntFinding::default()
+            };
+            let repro = Reproducer::Scenario(String::new());
+            finds.put(StoredFinding { finding, repro }, None).unwrap();
+        }
+        let causes = by_cause(FindingStore::open(dir.path().into()).unwrap().all());
+        let causes: Vec<_> = causes
+            .iter()
+            .map(|f| (f.known.is_some(), f.times))
+            .collect();
+        assert_eq!(causes, [(false, 2), (false, 1), (true, 2)]);
+    }
+
+    #[test]
+    fn shards_keep_their_finds_of_one_cause_and_the_finished_one_is_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        // Both shards open the directory before either writes to it.
+        let shards = [1, 2].map(|shard| (shard, FindingStore::open(dir.path().into()).unwrap()));
+        for (shard, mut finds) in shards {
+            let finding = HuntFinding {
+                name: finds.name_for(&Symptom::default(), Some(shard)),
+                pending: shard == 1,
+                times: 1,
+                ..HuntFinding::default()
+            };
+            let repro = Reproducer::Scenario(String::new());
+            finds.put(StoredFinding { finding, repro }, None).unwrap();
+        }
+        let causes = by_cause(FindingStore::open(dir.path().into()).unwrap().all());
+        let causes = Vec::from_iter(causes.iter().map(|f| (f.pending, f.times)));
+        assert_eq!(causes, [(false, 2)]);
+    }
+}

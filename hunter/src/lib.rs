@@ -1,0 +1,34 @@
+//! Searches for unknown bugs: generates requests, sends them to fresh clusters, and checks every guarantee that does not
+//! need a scenario.
+//!
+//! - [`draw`] generates a [`sequence`] of requests from etcd's protobuf descriptors ([`calls`]).
+//! - [`session`] runs it with [`faults`] on a fresh cluster, compares the members' [`state`] or the responses of a [`twin`],
+//!   and checks the history. [`shrink`] reduces a failing sequence.
+//! - [`places`] lists the functions that traffic reaches, so that each can be paused in turn.
+//! - [`finds`] stores one finding ([`find`]) per cause, with a [`page`] and a [`script`]. Intended behaviour is not stored.
+//! - [`avoid`] recognises requests that would only trigger a finding again.
+#![forbid(unsafe_code)]
+
+pub(crate) mod avoid;
+mod client;
+pub(crate) mod draw;
+pub(crate) mod expiry;
+mod faults;
+pub mod find;
+pub mod finds;
+pub(crate) mod finish;
+mod page;
+pub(crate) mod places;
+mod playing;
+pub mod progress;
+pub mod schedule;
+mod script;
+pub mod sequence;
+pub mod session;
+pub mod shards;
+pub(crate) mod shares;
+pub(crate) mod shrink;
+pub(crate) mod sign;
+mod state;
+pub(crate) mod twin;
+pub mod worker;

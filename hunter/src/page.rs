@@ -1,0 +1,185 @@
+//! Writes a finding's README.md, which can be filed as an issue.
+
+use std::fmt::Write as _;
+
+use reports::quoted;
+use scenarios::bugs::NEWEST;
+
+use crate::find::{HuntFinding, REQUESTS, Reproducer, ReproductionRate, SCENARIO};
+use crate::script::script;
+use crate::sequence::{Fault, Line, Sequence, Twin};
+use crate::state;
+use crate::twin::Responses;
+
+const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
+
+pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
+    let mut text = format!("# {}\n\n* **Effect:** {}.\n", finding.title, finding.cost());
+    if let Some(known) = &finding.known {
+        let _ = writeln!(text, "* **Known** as {known}.");
+    }
+    let tried = finding.tried.iter();
+    let tried = tried.map(|ReproductionRate { store, shown, runs }| {
+        format!("{store} in {shown} of {runs} runs")
+    });
+    let tried = tried.collect::<Vec<_>>().join(", ");
+    let _ = if finding.is_confirmed() {
+        writeln!(text, "* **Seen** on {tried}.")
+    } else {
+        writeln!(
+            text,
+            "* **Seen** on {} in `run/`, and not reproduced so far.",
+            finding.store
+        )
+    };
+    if !finding.releases.is_empty() {
+        let releases = finding.releases.join(" and ");
+        let _ = writeln!(
+            text,
+            "* **Produced** by {releases}, in a cluster of several releases."
+        );
+    }
+    let untried = NEWEST.iter().map(|version| format!("etcd@{version}"));
+    let is_tried = |store: &String| {
+        *store == finding.store || finding.tried.iter().any(|tried| tried.store == *store)
+    };
+    let untried = Vec::from_iter(untried.filter(|store| !is_tried(store))).join(", ");
+    if finding.known.is_none() && !untried.is_empty() {
+        let _ = writeln!(
+            text,
+            "* **Not tried** on {untried}. To try one, pass it as `--store` in the command below."
+        );
+    }
+    if finding.sign.is_crash() {
+        text.push_str(
+            "* **Before you publish this:** these requests may crash other people's clusters. Unless the bug is fixed, \
+             report it to\n  etcd's security contact first (https://github.com/etcd-io/etcd/blob/main/security/README.md).\n",
+        );
+    }
+    text.push_str("\n## To reproduce\n\n");
+    let store = quoted(&finding.store);
+    match repro {
+        Reproducer::Requests(sequence) => {
+            scripts(&mut text, finding, sequence);
+            let other = sequence
+                .setup
+                .other_store()
+                .map(|other| format!(" --store {}", quoted(other)));
+            let other = other.unwrap_or_default();
+            let _ = writeln!(
+                text,
+                "Or: `gauntlet hunt --replay {REQUESTS} --store {store}{other}`"
+            );
+        }
+        Reproducer::Scenario(_) => {
+            let seed = finding.seed;
+            let _ = writeln!(
+                text,
+                "`gauntlet run ./{SCENARIO} --store {store} --seed {seed} --runs 10`"
+            );
+        }
+    }
+    text.push_str("\n## What happened\n\n```text\n");
+    for line in finding.explanation.iter().take(20) {
+        let _ = writeln!(text, "{}", line.replace("```", "'''"));
+    }
+    let _ = writeln!(
+        text,
+        "```\n\n## What was expected\n\n{}",
+        expected(finding, repro)
+    );
+    text
+}
+
+fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence) {
+    let release = finding.version.parse().ok();
+    let block =
+        |sequence: &Sequence| format!("\n\n```sh\n{}```\n\n", script(sequence, release.as_ref()));
+    text.push_str("Run this with bash, with `etcd` and `curl` on the path.");
+    if sequence.setup.clients > 1 {
+        let clients = sequence.setup.clients;
+        let _ = write!(
+            text,
+            " It sends in order what {clients} clients sent at once."
+        );
+    }
+    match &sequence.setup.twin {
+        None => text.push_str(&block(&with_comparison(sequence, &finding.sign.call))),
+        Some(twin) => {
+            let second = match twin {
+                Twin::WithoutRefused | Twin::Store(_) => "\n\n".into(),
+                _ => block(&twin.of(sequence, &Responses::new()).0),
+            };
+            let _ = write!(
+                text,
+                "{}Compare with the responses {}.{second}",
+                block(sequence),
+                twin.describe()
+            );
+        }
+    }
+}
+
+/// Appends the state queries and the restart that end every session, if `call` is one of those queries.
+fn with_comparison(sequence: &Sequence, call: &str) -> Sequence {
+    let mut sequence = sequence.clone();
+    let queries = state::queries_of(call, &sequence.lines);
+    if !queries.is_empty() {
+        for member in 1..=sequence.setup.members {
+            sequence.lines.extend(queries.iter().map(|line| Line {
+                member,
+                ..line.clone()
+            }));
+        }
+        sequence.lines.push(Line::of_fault(Fault::Restart, 1));
+        sequence.lines.extend(queries);
+    }
+    sequence
+}
+
+/// Describes the expected behaviour, with a link to etcd's guarantee.
+fn expected(finding: &HuntFinding, repro: &Reproducer) -> String {
+    if let Reproducer::Requests(sequence) = repro
+        && let Some(twin) = &sequence.setup.twin
+        && finding.sign.call.contains('/')
+    {
+        let when = twin.describe();
+        return format!("The same responses {when} (https://etcd.io/docs/latest/learning/api/).");
+    }
+    match finding.sign.by.as_str() {
+        "process-stays-up" => {
+            "No request crashes a member: it succeeds, or is rejected with an error.".into()
+        }
+        "live" => "Every request succeeds, or is rejected with an error.".into(),
+        "durable" => {
+            format!("A restart preserves a member's data ({GUARANTEES}).")
+        }
+        "converges" => {
+            format!("Members that have applied the same log hold the same data ({GUARANTEES}).")
+        }
+        _ => format!("The guarantees in {GUARANTEES} hold; see `run/report.html`."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_releases_that_a_new_find_was_not_tried_on_are_named() {
+        let [a, b, c, d] = NEWEST.each_ref().map(|version| format!("etcd@{version}"));
+        let mut finding = HuntFinding {
+            store: d,
+            tried: vec![ReproductionRate {
+                store: b,
+                shown: 0,
+                runs: 2,
+            }],
+            ..HuntFinding::default()
+        };
+        let repro = Reproducer::Scenario(String::new());
+        assert!(page(&finding, &repro).contains(&format!("**Not tried** on {a}, {c}. ")));
+        finding.known = Some("etcd #1".into());
+        assert!(!page(&finding, &repro).contains("Not tried"));
+    }
+}

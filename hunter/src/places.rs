@@ -1,0 +1,261 @@
+//! Finds the etcd functions that traffic reaches, and generates scenarios that briefly hold (pause) a thread in each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use checker::history::FaultRecord;
+use checker::run::Recorded;
+use failpoints::symbol::Symbols;
+use failpoints::trace::{Act, Arm, Edge, Event, Point, Tracer};
+use runner::cluster::launcher::launcher;
+use runner::run::phases;
+use runner::run::progress::Progress;
+use runner::workload::admin::Admin;
+use scenarios::plan::{Plan, StoreKind};
+use scenarios::{Overrides, Scenario};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::broadcast::error::RecvError;
+
+use crate::session::HuntRunner;
+
+/// The number of sites held in one run.
+const AT_ONCE: usize = 4;
+/// The number of steps between the last hold under traffic and the first hold without traffic.
+const BETWEEN: usize = 5;
+/// The number of breakpoint addresses per request to the tracer.
+const ARMED_AT_ONCE: usize = 1_000;
+const READY_LIMIT: Duration = Duration::from_secs(20);
+
+/// Name fragments of functions that are not worth holding: protobuf code, clients, start-up, logging and flags.
+const IGNORED: &[&str] = &[
+    "pb.", "/client/", "/proxy/", "etcdmain", "embed.", ".init", ".String", "zap", "flags.",
+    "cobra",
+];
+
+/// Packages whose functions run in several goroutines at once. They are swept first, because all holds within the Raft
+/// loop, or within one bbolt transaction, have much the same effect.
+const SHARED: [&str; 6] = [
+    "/mvcc.",
+    "/v3rpc.",
+    "/lease.",
+    "/backend.",
+    "/auth.",
+    "/etcdserver.",
+];
+
+/// The traffic under which a function is held: the cheapest kind that reaches it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum TrafficKind {
+    Keys,
+    Users,
+    Peers,
+}
+
+/// The entry or the return of a function, where a thread can be held.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HoldSite {
+    pub(crate) function: String,
+    edge: String,
+    load: TrafficKind,
+}
+
+/// The entries and returns of the etcd functions that traffic reaches, found with a one-shot breakpoint on each function.
+pub(crate) fn reached(runner: &HuntRunner) -> anyhow::Result<Vec<HoldSite>> {
+    let mut places = Vec::new();
+    if runner.subject.pin.kind != StoreKind::Etcd {
+        return Ok(places);
+    }
+    let symbols = Symbols::open(&runner.subject.program.binary)?;
+    let own = |name: &&str| {
+        name.starts_with("go.etcd.io/") && !IGNORED.iter().any(|fragment| name.contains(fragment))
+    };
+    let mut names: BTreeSet<&str> = symbols.names().filter(own).collect();
+    for load in [TrafficKind::Keys, TrafficKind::Users, TrafficKind::Peers] {
+        let scenario = Scenario::parse("places", &hold_scenario(load, "places", &[]))?;
+        let mut plan = scenarios::plan(&scenario, 1, &Overrides::default())?;
+        plan.store = runner.subject.pin.clone();
+        runner.subject.without.fit(&mut plan);
+        let run = runner.record(&plan, async |admin| {
+            trace_reached(admin, &plan, &symbols, &names).await
+        })?;
+        std::fs::remove_dir_all(run.dir)?;
+        for function in symbols.functions() {
+            if !run.result.contains(function.name) || !names.remove(function.name) {
+                continue;
+            }
+            // A function that never returns, or ends in a tail call, has no return to hold.
+            let returns = symbols.addresses(function, Edge::Return).is_ok();
+            let edges = std::iter::once("entry").chain(returns.then_some("return"));
+            places.extend(edges.map(|edge| HoldSite {
+                function: function.name.into(),
+                edge: edge.into(),
+                load,
+            }));
+        }
+    }
+    places.sort_by_cached_key(|place| {
+        let package = SHARED.iter().position(|name| place.function.contains(name));
+        package.unwrap_or(SHARED.len())
+    });
+    Ok(places)
+}
+
+/// Sets the breakpoints, and then runs the plan until it kills the member.
+async fn trace_reached(
+    admin: &Admin,
+    plan: &Plan,
+    symbols: &Symbols,
+    names: &BTreeSet<&str>,
+) -> anyhow::Result<BTreeSet<String>> {
+    admin.wait_ready("m1", READY_LIMIT).await?;
+    let process = admin
+        .cluster()
+        .process("m1")
+        .await
+        .context("m1 has exited")?;
+    let tracer = Tracer::start(&launcher(), process.pid()).await?;
+    let mut events = tracer.events();
+    let bias = symbols.bias_in(process.pid())?;
+    let functions = symbols.functions().filter(|f| names.contains(f.name));
+    let entries = functions.filter_map(|function| {
+        let addresses = symbols.addresses(function, Edge::Entry).ok()?;
+        Some((addresses.first()? + bias, function.name))
+    });
+    let entries: BTreeMap<u64, &str> = entries.collect();
+    let addresses: Vec<u64> = entries.keys().copied().collect();
+    for some in addresses.chunks(ARMED_AT_ONCE) {
+        let point = Point::Code {
+            addresses: some.to_vec(),
+            entry: true,
+        };
+        let arm = Arm {
+            once: true,
+            ..Arm::new("reached", point, Act::Report)
+        };
+        tracer.arm(arm).await?;
+    }
+    let mut reached = BTreeSet::new();
+    let progress = Progress::new("", true);
+    let mut run = std::pin::pin!(phases(plan, admin, &progress));
+    loop {
+        let event = tokio::select! {
+            event = events.recv() => event,
+            end = &mut run => return end.map(|_| reached),
+        };
+        match event {
+            Ok(Event::Reached { address, .. }) => {
+                reached.extend(entries.get(&address).map(|name| (*name).to_owned()));
+            }
+            Ok(Event::Ended { .. } | Event::TracerEnded) | Err(RecvError::Closed) => break,
+            // Functions whose events were dropped are left out of the sweep.
+            Ok(_) | Err(RecvError::Lagged(_)) => {}
+        }
+    }
+    Ok(reached)
+}
+
+/// A scenario that holds each site twice. Under full traffic, other requests overtake the held thread. With clients paused,
+/// maintenance overtakes it; a write would instead wait for that thread with the database locked. Finally the member is
+/// killed, to check what it had persisted.
+fn hold_scenario(load: TrafficKind, name: &str, places: &[HoldSite]) -> String {
+    let (members, traffic, own) = match load {
+        TrafficKind::Keys => (
+            1,
+            "[[traffic.watchers]]\neach = 4\nlives = \"50..250 ms\"\nprogress = \"20..100 ms\"\n",
+            "do = \"lease_churn\"\ncount = 5\nprefix = \"l/\"",
+        ),
+        TrafficKind::Users => (
+            1,
+            "profile = \"auth\"\n\n[auth.users]\nalice = [\"k/\"]\n",
+            "do = \"accounts\"",
+        ),
+        TrafficKind::Peers => (3, "", "do = \"move_leader\"\ntarget = \"follower\""),
+    };
+    let to_all = |action: &str| format!("do = \"{action}\"");
+    let to_m1 = |action: &str, after: &str| {
+        format!("do = \"{action}\"\ntarget = \"m1\"\nafter = \"{after} ms\"")
+    };
+    let holds = |name: &str, after: &str, millis: u32| {
+        let hold = |(number, HoldSite { function, edge, .. }): (usize, &HoldSite)| {
+            let [function, edge] = [function, edge].map(|text| Value::from(text.as_str()));
+            format!(
+                "{}\nfault = \"{name} {number}\"\nsymbol = {function}\nedge = {edge}\nact = \"hold\"\n\
+                 for = \"{millis} ms\"\noptional = true",
+                to_m1("arm", after)
+            )
+        };
+        Vec::from_iter(places.iter().enumerate().map(hold))
+    };
+    let mut steps = holds("busy", "20", 80);
+    steps.push(own.into());
+    steps.extend(["defragment", "snapshot", "inspect"].map(|work| to_m1(work, "30..100")));
+    steps.push(to_all("clients_pause"));
+    assert_eq!(steps.len(), places.len() + BETWEEN);
+    steps.extend(holds("quiet", "0", 200));
+    // etcd's background loops run every 100 ms, and holding one function delays the hold of the next.
+    steps.extend([(); 3].map(|()| to_m1("defragment", "100")));
+    steps.extend([to_all("compact"), to_all("clients_resume")]);
+    steps.extend([to_m1("kill", "0..200"), to_m1("restart", "0")]);
+    let mut text = format!(
+        "name = \"{name}\"\ntitle = \"Functions are held for a moment, one after the other\"\n\n[cluster]\n\
+         members = {members}\nheartbeat = \"50 ms\"\nelection = \"500 ms\"\nsnapshot_count = 200\n\
+         env = [\"GOMAXPROCS=8\", \"GOGC=off\"]\n\n[traffic]\ntime = \"1200 ms\"\nclients = 4\n{traffic}"
+    );
+    for step in steps {
+        let _ = write!(text, "\n[[step]]\n{step}\n");
+    }
+    text
+}
+
+/// Splits the sites into batches, one for each run of the sweep.
+pub(crate) fn parts(places: &[HoldSite]) -> impl Iterator<Item = &[HoldSite]> {
+    let loads = places.chunk_by(|site, other| site.load == other.load);
+    loads.flat_map(|places| places.chunks(AT_ONCE))
+}
+
+pub(crate) fn scenario(part: &[HoldSite], number: usize) -> String {
+    hold_scenario(part[0].load, &format!("places-{number}"), part)
+}
+
+/// How many of a batch's sites were actually held in its run: traffic does not reach every site every time.
+pub(crate) fn held_in(run: &Path, part: &[HoldSite]) -> anyhow::Result<usize> {
+    let faults = Recorded::read(run)?.faults.list;
+    let hit = faults.iter().filter_map(|record| match record {
+        FaultRecord::Fault { step, action, .. } if action == "hit" => {
+            Some(step % (part.len() + BETWEEN))
+        }
+        _ => None,
+    });
+    Ok(hit.collect::<BTreeSet<_>>().len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_of_a_sweep_is_a_scenario() {
+        let loads = [TrafficKind::Keys; 5]
+            .into_iter()
+            .chain([TrafficKind::Users, TrafficKind::Peers]);
+        let function = "go.etcd.io/etcd/mvcc.(*store).Put";
+        let places: Vec<_> = loads
+            .map(|load| HoldSite {
+                function: function.into(),
+                edge: "return".into(),
+                load,
+            })
+            .collect();
+        assert_eq!(Vec::from_iter(parts(&places).map(<[_]>::len)), [4, 1, 1, 1]);
+        for text in parts(&places).map(|part| scenario(part, 0)) {
+            if let Err(error) = Scenario::parse("places.toml", &text) {
+                panic!("{error}\n{text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,532 @@
+//! Runs a sequence on a started cluster, and collects violations that the history cannot show: hangs and state differences.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use checker::history::Phase;
+use checker::known::AFTER_MEMBERSHIP_CHANGE;
+use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
+use client::calls;
+use client::rpc::{Session, Until};
+use futures_util::future::join_all;
+use runner::run::judging::{Evidence, runs_second_store};
+use runner::workload::admin::Admin;
+use runner::workload::wind_down::enter;
+use tokio::sync::watch;
+
+use crate::client::{Client, HistoryState, POLL, QUIET, Shared, Tally, is_auth, lock};
+use crate::expiry::NO_EXPIRY_WITHIN;
+use crate::sequence::{Line, Placeholders, Sequence};
+use crate::state::{Difference, State};
+use crate::twin::Responses;
+use crate::{expiry, state};
+
+const READY_LIMIT: Duration = Duration::from_secs(10);
+/// The timeout of the first readiness probe: a read sent before a leader is elected may block for seconds. Later probes get
+/// as long as all earlier ones took, since every read is slower on a busy machine.
+const READY_TRY: Duration = Duration::from_millis(250);
+/// How long to watch a crashed member for a second crash after restarting it.
+const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
+/// The number of attempts to read a member's state if requests time out.
+const STATE_TRIES: u32 = 3;
+
+/// What a session checks in addition to the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckMode {
+    /// Nothing else.
+    Records,
+    /// Collect the responses, to compare them with a twin's.
+    Responses,
+    /// Compare the members' final states, also after a restart, and check whether crashed members crash again.
+    State,
+}
+
+pub(crate) struct SessionEnd {
+    pub(crate) evidence: Evidence,
+    pub(crate) tally: Tally,
+    pub(crate) sent: Vec<usize>,
+    pub(crate) responses: Responses,
+    pub(crate) ends_again: bool,
+    /// Whether the members' states could be compared completely.
+    pub(crate) compared: bool,
+}
+
+pub(crate) struct LiveSession<'a> {
+    pub(crate) admin: &'a Admin,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) clients: Vec<Client>,
+    evidence: Evidence,
+    mode: CheckMode,
+    is_mixed: bool,
+    /// Members compact on a timer, which changes their hashes.
+    compacts_by_itself: bool,
+}
+
+impl<'a> LiveSession<'a> {
+    pub(crate) fn new(
+        admin: &'a Admin,
+        sequence: &Sequence,
+        mode: CheckMode,
+    ) -> anyhow::Result<Self> {
+        let ports = (0..3).map(|_| failpoints::ports::lease());
+        let ports = ports.collect::<Result<Vec<_>, _>>()?;
+        let mut names = Placeholders::default();
+        for (number, port) in ports.iter().enumerate() {
+            names
+                .0
+                .insert(format!("port{}", number + 1), port.port().into());
+        }
+        names.0.insert("revision".into(), 1);
+        names.0.insert("compacted".into(), 0);
+        names.0.insert("added".into(), 0);
+        let shared = Arc::new(Shared {
+            recorder: admin.recorder().clone(),
+            clients: sequence.setup.clients,
+            members: AtomicU32::new(sequence.setup.members),
+            sent: Mutex::default(),
+            responses: (mode == CheckMode::Responses).then(Mutex::default),
+            passwords: Mutex::default(),
+            names: Mutex::new(names),
+            tally: Mutex::default(),
+            timed_out: Mutex::default(),
+            auth_is_on: AtomicBool::new(false),
+            late: AtomicBool::new(false),
+            empty_fields: sequence.setup.empty_fields,
+            complete: watch::Sender::new(if sequence.setup.empty_fields {
+                HistoryState::Incomplete
+            } else {
+                HistoryState::Complete
+            }),
+            peer_url_changed: AtomicBool::new(false),
+            aborted: AtomicBool::new(false),
+            quorum_at_risk: AtomicBool::new(sequence.setup.members == 1),
+            crashing: AtomicBool::new(false),
+            away: Mutex::default(),
+            stop: watch::Sender::new(false),
+            watches: Mutex::default(),
+            _ports: ports,
+        });
+        let client = |number| Client {
+            number,
+            admin: admin.clone(),
+            shared: shared.clone(),
+            sessions: HashMap::new(),
+            watches: Vec::new(),
+        };
+        Ok(Self {
+            admin,
+            clients: (1..=sequence.setup.clients).map(client).collect(),
+            shared,
+            evidence: Vec::new(),
+            mode,
+            is_mixed: sequence.setup.mixed.is_some(),
+            compacts_by_itself: sequence
+                .setup
+                .flags
+                .iter()
+                .any(|flag| flag.contains("auto-compaction")),
+        })
+    }
+
+    pub(crate) async fn play(mut self, sequence: &Sequence) -> anyhow::Result<SessionEnd> {
+        let whole = self.mode == CheckMode::State;
+        enter(self.admin, Phase::Setup).await?;
+        let members = self.admin.cluster().names().await;
+        for member in &members {
+            anyhow::ensure!(self.serves(member).await?, "{member} does not serve");
+        }
+        self.admin.learn_members(READY_LIMIT).await?;
+        for (number, member) in members.iter().enumerate() {
+            let id = self.admin.cluster().id(member).await;
+            let name = format!("member{}", number + 1);
+            lock(&self.shared.names).0.insert(name, id.into());
+        }
+        let port = self.admin.cluster().peer_port("m1").await;
+        lock(&self.shared.names)
+            .0
+            .insert("peer1".into(), port.into());
+        // The sequence may have been generated for a larger cluster.
+        let first = self.admin.cluster().id("m1").await;
+        for number in members.len() + 1..=5 {
+            let name = format!("member{number}");
+            lock(&self.shared.names).0.insert(name, first.into());
+        }
+        if let Some(store) = &sequence.setup.mixed {
+            for (_, member) in (1..)
+                .zip(&members)
+                .filter(|(number, _)| runs_second_store(*number))
+            {
+                self.admin.cluster().swap(member, store).await?;
+                self.restart(member).await?;
+            }
+        }
+        enter(self.admin, Phase::Traffic).await?;
+        let lines = sequence.lines.iter().enumerate();
+        let (last, lines): (Vec<_>, Vec<_>) = lines.partition(|(_, line)| line.is_disruptive());
+        for part in lines.chunk_by(|(_, line), _| line.fault().is_none()) {
+            match part.split_last() {
+                Some((last, requests)) if last.1.fault().is_some() => {
+                    self.with_fault(requests, *last).await?;
+                }
+                _ => self.share(part).await?,
+            }
+            if self.is_over() {
+                break;
+            }
+        }
+        if !self.is_over() {
+            self.heal().await?;
+        }
+        let mut compared = false;
+        if self.clients.iter().any(|client| !client.watches.is_empty()) {
+            for client in &mut self.clients {
+                client.ask_for_progress()?;
+            }
+            tokio::time::sleep(QUIET).await;
+        }
+        if whole && !self.is_over() {
+            compared = self.compare().await?;
+        }
+        if !self.is_over() {
+            self.share(&last).await?;
+        }
+        let ends_again = whole && self.ends_again().await?;
+        self.shared.stop.send_replace(true);
+        let mut watches = std::mem::take(&mut *lock(&self.shared.watches));
+        while watches.join_next().await.is_some() {}
+        enter(self.admin, Phase::Stop).await?;
+        let tally = lock(&self.shared.tally).clone();
+        Ok(SessionEnd {
+            evidence: self.evidence,
+            tally,
+            sent: std::mem::take(&mut *lock(&self.shared.sent)),
+            responses: self
+                .shared
+                .responses
+                .iter()
+                .flat_map(|all| std::mem::take(&mut *lock(all)))
+                .collect(),
+            ends_again,
+            compared,
+        })
+    }
+
+    /// Distributes these requests among the clients, and investigates any that time out.
+    pub(crate) async fn share(&mut self, requests: &[(usize, &Line)]) -> anyhow::Result<()> {
+        let mut rest = requests.to_vec();
+        while !rest.is_empty() && !self.is_over() {
+            self.send(&rest).await?;
+            // A timeout stops all clients.
+            if lock(&self.shared.timed_out).is_empty() {
+                return Ok(());
+            }
+            self.investigate_timeout().await?;
+            let sent = lock(&self.shared.sent);
+            rest.retain(|(number, _)| !sent.contains(number));
+        }
+        Ok(())
+    }
+
+    /// Has each client send its share of these requests, in order, until a request times out.
+    pub(crate) async fn send(&mut self, requests: &[(usize, &Line)]) -> anyhow::Result<()> {
+        let clients = self.clients.len();
+        let each = self.clients.iter_mut().enumerate();
+        let ends = each.map(|(number, client)| {
+            let mut share = requests.iter().skip(number).step_by(clients);
+            async move { client.ask_each(&mut share).await }
+        });
+        join_all(ends).await.into_iter().collect()
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.shared.aborted.load(Relaxed)
+    }
+
+    /// Waits until a member serves. If it exits, quorum is lost or time is up, aborts the session and returns false.
+    pub(crate) async fn serves(&mut self, member: &str) -> anyhow::Result<bool> {
+        let began = Instant::now();
+        let read = calls::find("KV/Range").context("KV/Range")?;
+        let is_learner = !self
+            .admin
+            .cluster()
+            .voters()
+            .await
+            .contains(&member.to_owned());
+        let request = serde_json::json!({"key": "cmVhZHk=", "serializable": is_learner});
+        let request = read.encode(&request).map_err(anyhow::Error::msg)?;
+        let session = Session::new(&self.admin.cluster().client_endpoint(member).await?)?;
+        while began.elapsed() < READY_LIMIT {
+            let asked = session.exchange(&read.path, request.clone(), Until::End);
+            match tokio::time::timeout(READY_TRY.max(began.elapsed()), asked).await {
+                Ok(Ok(_)) => return Ok(true),
+                // With auth enabled, the read is rejected only after it has reached quorum.
+                Ok(Err(status)) if is_auth(&status) => return Ok(true),
+                // A request of the sequence may have raised the alarm.
+                Ok(Err(status))
+                    if api::errors::is_corrupt(status.code() as i32, status.message()) =>
+                {
+                    return Ok(true);
+                }
+                _ => {}
+            }
+            let cluster = self.admin.cluster();
+            if !cluster.is_running(member).await || !cluster.has_quorum().await {
+                self.shared.aborted.store(true, Relaxed);
+                return Ok(false);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        self.shared.aborted.store(true, Relaxed);
+        Ok(false)
+    }
+
+    /// Investigates a timeout. Reports a hanging call if the members still serve, and an unavailable cluster otherwise.
+    async fn investigate_timeout(&mut self) -> anyhow::Result<()> {
+        let timed_out = std::mem::take(&mut *lock(&self.shared.timed_out));
+        let Some(line) = timed_out.first() else {
+            return Ok(());
+        };
+        let call = &line.call;
+        let members = self.admin.cluster().names().await;
+        // With a wrong peer URL, members cannot reach each other, so the remaining requests would time out too.
+        if self.is_over() || self.shared.peer_url_changed.load(Relaxed) || line.is_disruptive() {
+            self.shared.aborted.store(true, Relaxed);
+            return Ok(());
+        }
+        self.heal().await?;
+        let waits = self.admin.cluster().waits().await;
+        let mut serve = true;
+        for member in &members {
+            serve &= self.serves(member).await?;
+        }
+        if serve {
+            // Retry: a response may just be slow on a busy machine, but a real hang repeats.
+            self.clients[0].ask(line).await?;
+            if std::mem::take(&mut *lock(&self.shared.timed_out)).is_empty() {
+                return Ok(());
+            }
+        }
+        if !waits.starved().is_empty() {
+            self.shared.aborted.store(true, Relaxed);
+            return Ok(());
+        }
+        let (kind, title) = if serve {
+            (
+                FindingKind::Hangs,
+                format!("{call} gets no response, although the members serve other requests"),
+            )
+        } else {
+            (
+                FindingKind::Unserved,
+                format!("the cluster stops responding after {call}"),
+            )
+        };
+        // A member that has exited is reported as a separate finding.
+        let mut running = true;
+        for member in &members {
+            running &= self.admin.cluster().is_running(member).await;
+        }
+        if running {
+            let follows_change =
+                lock(&self.shared.tally)
+                    .iter()
+                    .any(|(call, [accepted, rejected, ..])| {
+                        call.starts_with("Cluster/")
+                            && call != "Cluster/MemberList"
+                            && accepted + rejected > 0
+                    });
+            let kind = Kind {
+                request: call.clone(),
+                options: Vec::from_iter(follows_change.then(|| AFTER_MEMBERSHIP_CHANGE.to_owned())),
+                ..Kind::new(kind)
+            };
+            self.add_violation(Guarantee::Live, kind, title, Vec::new());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn add_violation(
+        &mut self,
+        guarantee: Guarantee,
+        kind: Kind,
+        title: String,
+        explanation: Vec<String>,
+    ) {
+        let mut finding = Finding::new(title, explanation);
+        finding.kind = Some(kind);
+        finding.at = Some(self.shared.recorder.clock().now());
+        self.evidence.push((guarantee, finding));
+    }
+
+    /// Restarts the members that crashed, and returns whether any of them crashes again.
+    async fn ends_again(&mut self) -> anyhow::Result<bool> {
+        let cluster = self.admin.cluster();
+        let mut started = Vec::new();
+        for member in cluster.names().await {
+            if !cluster.is_running(&member).await {
+                cluster.restart(&member, None).await?;
+                started.push(member);
+            }
+        }
+        let began = Instant::now();
+        while !started.is_empty() && began.elapsed() < ENDS_AGAIN_LIMIT {
+            for member in &started {
+                if !cluster.is_running(member).await {
+                    return Ok(true);
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(false)
+    }
+
+    /// Compares the members' states with each other, and the first member's with its state after a restart. Returns
+    /// whether everything could be compared.
+    async fn compare(&mut self) -> anyhow::Result<bool> {
+        let began = Instant::now();
+        let has_no_short_lease = expiry::revoke_short_leases(&mut self.clients[0]).await?;
+        let shared = self.shared.clone();
+        // A request that timed out can take effect, and a lease can expire, between two reads.
+        let keys_are_stable = || {
+            has_no_short_lease && began.elapsed() < NO_EXPIRY_WITHIN && !shared.late.load(Relaxed)
+        };
+        // Learners reject most of these queries.
+        let members = self.admin.cluster().voters().await;
+        let mut before = Vec::new();
+        for member in &members {
+            let number = member[1..].parse()?;
+            let Some(state) = self.state(number).await? else {
+                return Ok(false);
+            };
+            before.push(state);
+        }
+        let mut named = Vec::new();
+        for (state, member) in before.iter().zip(&members).skip(1) {
+            let whom = [members[0].as_str(), member];
+            let found = state::differences(&before[0], state, keys_are_stable());
+            self.report(Guarantee::Converges, found, whom, &mut named);
+        }
+        let first = &members[0];
+        self.restart(first).await?;
+        if self.is_over() {
+            return Ok(false);
+        }
+        let Some(after) = self.state(1).await? else {
+            return Ok(false);
+        };
+        let when = ["before", "after the restart"];
+        let found = state::differences(&before[0], &after, keys_are_stable());
+        self.report(Guarantee::Durable, found, when, &mut named);
+        Ok(keys_are_stable())
+    }
+
+    /// Adds differences to the evidence, once for each method: one cause makes several pairs of states differ.
+    fn report(
+        &mut self,
+        broken: Guarantee,
+        differences: Vec<Difference>,
+        whose: [&str; 2],
+        named: &mut Vec<&'static str>,
+    ) {
+        for found in differences {
+            if named.contains(&found.call) {
+                continue;
+            }
+            named.push(found.call);
+            let Difference { call, field, .. } = &found;
+            let title = match broken {
+                Guarantee::Durable => {
+                    format!("{call} responses differ after a restart: {field}")
+                }
+                _ => format!("members' responses to {call} differ: {field}"),
+            };
+            let values = [&found.one, &found.other].into_iter().zip(whose);
+            let lines = values.map(|(value, who)| {
+                let text: String = value.to_string().chars().take(300).collect();
+                format!("{who}: {text}")
+            });
+            let kind = match *call {
+                "KV/Range" => FindingKind::Revision,
+                "Maintenance/HashKV" => FindingKind::Hash,
+                _ => FindingKind::State,
+            };
+            let kind = Kind {
+                request: (*call).to_owned(),
+                field: field.clone(),
+                ..Kind::new(kind)
+            };
+            self.add_violation(broken, kind, title, lines.collect());
+        }
+    }
+
+    /// Reads a member's state, with retries for a busy machine. Returns `None` if requests keep timing out; a hang is
+    /// reported as a finding.
+    async fn state(&mut self, member: u32) -> anyhow::Result<Option<State>> {
+        let found = self.evidence.len();
+        for _ in 0..STATE_TRIES {
+            let state = self.query_state(member).await?;
+            if lock(&self.shared.timed_out).is_empty() {
+                return Ok(Some(state));
+            }
+            self.investigate_timeout().await?;
+            if self.is_over() || self.evidence.len() > found {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    async fn query_state(&mut self, member: u32) -> anyhow::Result<State> {
+        let mut state = State::new();
+        let mut queries: Vec<_> = state::queries().into_iter().rev().collect();
+        while let Some((call, request)) = queries.pop() {
+            let line = Line {
+                member,
+                ..Line::new(call, request)
+            };
+            if call == "Maintenance/HashKV" {
+                if self.compacts_by_itself {
+                    continue;
+                }
+                self.await_compaction(member).await?;
+            }
+            let mut response = self.clients[0].read(&line).await?;
+            if response.is_none() && lock(&self.shared.timed_out).is_empty() {
+                // The auth token may have expired.
+                response = self.clients[0].read(&line).await?;
+            }
+            let Some(response) = response else {
+                if !lock(&self.shared.timed_out).is_empty() {
+                    break;
+                }
+                state.push((call, state::REFUSED.into()));
+                continue;
+            };
+            let mut response = state::without_volatile_fields(call, response);
+            if self.is_mixed {
+                state::across_releases(&line, &mut response);
+            }
+            queries.extend(state::further(call, &response).into_iter().rev());
+            state.push((call, response));
+        }
+        Ok(state)
+    }
+
+    /// Waits until a member has physically completed the last compaction.
+    async fn await_compaction(&mut self, member: u32) -> anyhow::Result<()> {
+        let last = lock(&self.shared.names).0.get("compacted").copied();
+        let Some(last) = last.filter(|last| *last > 0) else {
+            return Ok(());
+        };
+        let again = serde_json::json!({"revision": last.to_string(), "physical": true});
+        let line = Line {
+            member,
+            ..Line::new("KV/Compact", again)
+        };
+        self.clients[0].ask(&line).await.map(|_| ())
+    }
+}

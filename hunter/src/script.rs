@@ -1,0 +1,304 @@
+//! Writes a sequence as a bash script that needs nothing but etcd and curl.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use client::calls;
+use client::rpc::Credentials;
+use reports::quoted;
+use scenarios::stores::flags;
+use semver::Version;
+use serde_json::Value;
+
+use crate::sequence::{Fault, Line, Placeholders, Sequence};
+
+const BEGIN: &str = r#"cd "$(mktemp -d)"; trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT
+base=${PORT:-23790}
+client() { echo http://127.0.0.1:$((base + 2 * $1 - 2)); }
+peer() { echo http://127.0.0.1:$((base + 2 * $1 - 1)); }
+ask() { answer=$(curl -sSNm 3 ${token:+-H "Authorization: $token"} $(client $1)/v3/$2 -d "$3" 2>&1); echo "$2: $answer"; }
+ready() { for _ in {1..50}; do ask $1 kv/range '{"key":"YQ=="}' | grep -q '{' && break; sleep 0.1; done; }
+start() {
+  ${program[$1]:-etcd} --name m$1 --listen-client-urls $(client $1) --advertise-client-urls $(client $1) \
+    --listen-peer-urls $(peer $1) --initial-advertise-peer-urls $(peer $1) --initial-cluster $cluster \
+    --initial-cluster-state ${state:-new} FLAGS2>> m$1.log &
+  pid[$1]=$!
+}
+"#;
+
+/// Shell functions that are included only if the script calls them.
+const HELPERS: [(&str, &str); 3] = [
+    (
+        "\ngrpc ",
+        r#"grpc() {
+  printf "$3" | curl -sSNm 3 --http2-prior-knowledge -H 'content-type: application/grpc' ${token:+-H "token: $token"} \
+    --data-binary @- $(client $1)$2 | tr -c '[:print:]' .; echo
+}"#,
+    ),
+    (
+        "$(field ",
+        r#"field() { grep -o "\"$1\": *\"[^\"]*" <<< "$answer" | head -1 | cut -d'"' -f4; }"#,
+    ),
+    (
+        "\nstop ",
+        r#"stop() { kill -9 ${pid[$1]}; wait ${pid[$1]}; } 2> /dev/null"#,
+    ),
+];
+
+/// Builds the script, with flags spelt as this release expects. It ends by printing the panic of any member that crashed.
+pub(crate) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
+    let setup = &sequence.setup;
+    let mut script = Script {
+        uses: sequence.text(),
+        ..Script::default()
+    };
+    // A request with placeholders cannot be encoded in advance.
+    script.by_grpc = setup.empty_fields && !script.uses.contains('$');
+    if setup.empty_fields && !script.by_grpc {
+        script.add(
+            "# etcd's gateway leaves empty fields out: only gauntlet hunt --replay sends them."
+                .into(),
+        );
+    }
+    let all = 1..=setup.members;
+    let cluster: Vec<_> = all.clone().map(|n| format!("m{n}=$(peer {n})")).collect();
+    script.add(format!("cluster={}", cluster.join(",")));
+    if setup.mixed.is_some() {
+        script.add("program[2]=${OTHER:?the other build of etcd} program[4]=$OTHER".into());
+    }
+    all.clone().for_each(|n| script.add(format!("start {n}")));
+    all.for_each(|n| script.add(format!("ready {n}")));
+    for n in 1..=5 {
+        let asked = if n <= setup.members { n } else { 1 };
+        let status = format!("ask {asked} maintenance/status {{}} > /dev/null; ");
+        script.set(&status, &format!("member{n}"), "$(field member_id)");
+        script.set("", &format!("port{n}"), &format!("$((base + {}))", 12 + n));
+    }
+    script.set("", "revision", "1");
+    script.set("", "compacted", "0");
+    script.set("", "added", "0");
+    script.set("", "peer1", "$((base + 1))");
+    for line in &sequence.lines {
+        match line.fault() {
+            Some(fault) => script.fault(fault, line.member),
+            None => script.request(line),
+        }
+    }
+    if script.uses.contains("Watch/Watch") {
+        script.add("wait $watch".into());
+    }
+    script.add(r#"sleep 1; grep -m1 -E '^panic|"level":"(panic|fatal)"' m*.log"#.into());
+
+    let called = |flag: &String| {
+        release.map_or_else(|| flag.clone(), |release| flags::called(flag, release))
+    };
+    let count = setup
+        .snapshot_count
+        .map(|count| format!("--snapshot-count={count}"));
+    let flags = setup
+        .flags
+        .iter()
+        .map(called)
+        .chain(count)
+        .filter(|flag| !flag.is_empty());
+    let flags: String = flags.map(|flag| format!("{} ", quoted(&flag))).collect();
+    let mut text = BEGIN.replace("FLAGS", &flags);
+    for (_, helper) in HELPERS
+        .iter()
+        .filter(|(call, _)| script.text.contains(call))
+    {
+        let _ = writeln!(text, "{helper}");
+    }
+    format!("{text}\n{}", script.text)
+}
+
+#[derive(Default)]
+struct Script {
+    text: String,
+    /// The sequence as text, to check which placeholders it uses.
+    uses: String,
+    /// Whether to send requests by gRPC with their empty fields, which the JSON gateway would omit.
+    by_grpc: bool,
+    logs_in: bool,
+    passwords: BTreeMap<String, String>,
+    away: Option<(Fault, u32)>,
+}
+
+impl Script {
+    fn add(&mut self, command: String) {
+        let _ = writeln!(self.text, "{command}");
+    }
+
+    /// Sets a variable after a command, if requests use it.
+    fn set(&mut self, command: &str, name: &str, value: &str) {
+        if self.uses.contains(&format!("${name}")) {
+            self.add(format!("{command}{name}={value}"));
+        }
+    }
+
+    fn request(&mut self, line: &Line) {
+        let n = line.member;
+        match line.user.as_deref().unwrap_or("root") {
+            _ if !self.logs_in => {}
+            "" => self.add("token=".into()),
+            name => {
+                let first = Credentials::of(name);
+                let password = self.passwords.get(name).map_or(first.password(), |p| p);
+                let user = word(&serde_json::json!({"name": name, "password": password}));
+                self.add(format!(
+                    "token= ask {n} auth/authenticate {user} > /dev/null; token=$(field token)"
+                ));
+            }
+        }
+        let rest = if line.call == "Watch/Watch" {
+            " & watch=$!; sleep 0.1"
+        } else {
+            ""
+        };
+        let command = self.by_grpc.then(|| grpc(line)).flatten();
+        let command = command
+            .unwrap_or_else(|| format!("ask {n} {} {}", gateway(&line.call), word(&line.request)));
+        self.add(format!("{command}{rest}"));
+        self.logs_in |= line.call == "Auth/AuthEnable";
+        if let Some((user, password)) = line.sets_password() {
+            self.passwords.insert(user.into(), password.into());
+        }
+        const ACCEPTED: &str = "[[ $answer = *header* ]] && ";
+        if line.call == "KV/Compact" {
+            let revision = line.request["revision"].as_str().unwrap_or("0");
+            self.set(ACCEPTED, "compacted", &with_variables(revision));
+        }
+        if line.call == "Cluster/MemberAdd" {
+            self.set(ACCEPTED, "added", "$(field ID)");
+        }
+        if line.call.starts_with("KV/") {
+            self.set(ACCEPTED, "revision", "$(field revision)");
+        }
+    }
+
+    fn fault(&mut self, fault: Fault, n: u32) {
+        if matches!(fault, Fault::Kill | Fault::Pause | Fault::Cut) {
+            self.away = Some((fault, n));
+        }
+        let command = match fault {
+            Fault::Wait => "sleep 0.5".into(),
+            Fault::Restart => format!("stop {n}; start {n}; ready {n}"),
+            Fault::Crash => format!(
+                "stop {n}; start {n}; ready {n}   # it was killed during the request before"
+            ),
+            Fault::Kill => format!("stop {n}; sleep 2"),
+            Fault::Pause => format!("kill -STOP ${{pid[{n}]}}; sleep 2"),
+            Fault::Cut => {
+                format!("kill -STOP ${{pid[{n}]}}; sleep 2   # it was cut off from its peers")
+            }
+            Fault::Heal => match self.away.take() {
+                Some((Fault::Kill, n)) => format!("start {n}; ready {n}"),
+                Some((_, n)) => format!("kill -CONT ${{pid[{n}]}}; ready {n}"),
+                None => return,
+            },
+            Fault::Join => format!(
+                "sleep 5; ask 1 cluster/member/add '{{\"peerURLs\":[\"'$(peer {n})'\"],\"isLearner\":true}}'\n\
+                 member{n}=$(field ID) cluster+=,m{n}=$(peer {n}) state=existing; start {n}; ready {n}"
+            ),
+        };
+        self.add(command);
+    }
+}
+
+/// The command that sends a request with its empty fields, as one gRPC message: a flag, its length, and its bytes.
+fn grpc(line: &Line) -> Option<String> {
+    let call = calls::find(&line.call)?;
+    let message = call.encode_with_empty_fields(&line.request).ok()?;
+    let length = u32::try_from(message.len()).ok()?.to_be_bytes();
+    let bytes = [&[0], &length[..], &message].concat();
+    let escaped = String::from_iter(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
+    Some(format!("grpc {} {} '{escaped}'", line.member, call.path))
+}
+
+fn word(request: &Value) -> String {
+    match request {
+        Value::Null => "{}".into(),
+        request => with_variables(&request.to_string()),
+    }
+}
+
+/// Quotes a string for the shell, and turns its placeholders into shell variables.
+fn with_variables(text: &str) -> String {
+    let variable = |name: &str, difference| match difference {
+        0 => format!("'${name}'"),
+        _ => format!("'$(({name}{difference:+}))'"),
+    };
+    format!(
+        "'{}'",
+        Placeholders::any().replace(&text.replace('\'', r"'\''"), variable)
+    )
+}
+
+/// The path of a call in etcd's JSON gateway, relative to `/v3/`.
+fn gateway(call: &str) -> String {
+    let (service, method) = call.split_once('/').unwrap_or((call, ""));
+    let service = service.to_lowercase();
+    let rest = |prefix| method.strip_prefix(prefix).unwrap_or(method).to_lowercase();
+    match (service.as_str(), method) {
+        ("kv", "Compact") => "kv/compaction".into(),
+        ("watch", _) => "watch".into(),
+        ("lease", _) => format!("lease/{}", rest("Lease")),
+        ("cluster", _) => format!("cluster/member/{}", rest("Member")),
+        ("maintenance", "MoveLeader") => "maintenance/transfer-leadership".into(),
+        ("auth", "UserChangePassword") => "auth/user/changepw".into(),
+        ("auth", "UserGrantRole" | "RoleGrantPermission") => {
+            format!("auth/{}/grant", &method[..4].to_lowercase())
+        }
+        ("auth", "UserRevokeRole" | "RoleRevokePermission") => {
+            format!("auth/{}/revoke", &method[..4].to_lowercase())
+        }
+        ("auth", _) if method.starts_with("User") => format!("auth/user/{}", rest("User")),
+        ("auth", _) if method.starts_with("Role") => format!("auth/role/{}", rest("Role")),
+        ("auth", "Authenticate") => "auth/authenticate".into(),
+        ("auth", _) => format!("auth/{}", rest("Auth")),
+        _ => format!("{service}/{}", method.to_lowercase()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shell_fills_names_and_nothing_else() {
+        let word = with_variables("$revision-3 $member1 it's $HOME $(false) `false`");
+        let script = format!("revision=5 member1=18446744073709551615; printf %s {word}");
+        let output = std::process::Command::new("bash")
+            .args(["-c", &script])
+            .output();
+        assert_eq!(
+            output.unwrap().stdout,
+            b"2 18446744073709551615 it's $HOME $(false) `false`"
+        );
+    }
+
+    /// The paths are from the annotations in etcd's rpc.proto.
+    #[test]
+    fn the_gateway_has_calls_where_etcd_says() {
+        for (call, path) in [
+            ("KV/DeleteRange", "kv/deleterange"),
+            ("KV/Compact", "kv/compaction"),
+            ("Watch/Watch", "watch"),
+            ("Lease/LeaseTimeToLive", "lease/timetolive"),
+            ("Lease/LeaseLeases", "lease/leases"),
+            ("Cluster/MemberPromote", "cluster/member/promote"),
+            ("Maintenance/HashKV", "maintenance/hashkv"),
+            ("Maintenance/MoveLeader", "maintenance/transfer-leadership"),
+            ("Auth/AuthEnable", "auth/enable"),
+            ("Auth/Authenticate", "auth/authenticate"),
+            ("Auth/UserChangePassword", "auth/user/changepw"),
+            ("Auth/UserGrantRole", "auth/user/grant"),
+            ("Auth/RoleRevokePermission", "auth/role/revoke"),
+            ("Auth/RoleAdd", "auth/role/add"),
+            ("Lock/Unlock", "lock/unlock"),
+            ("Election/Campaign", "election/campaign"),
+        ] {
+            assert_eq!(gateway(call), path, "{call}");
+        }
+    }
+}

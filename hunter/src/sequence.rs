@@ -1,0 +1,415 @@
+//! The text format of request sequences: one JSON line per request, whose `request` field is valid for etcd's JSON gateway.
+//!
+//! The first line describes the cluster, and a line may also be a [`Fault`]. Values known only at run time are
+//! placeholders: `$revision` (the latest revision seen), `$compacted` (the last compacted revision), `$member1` (the first
+//! member's ID), `$added` (the ID of the member last added by a request), `$peer1` (the first member's peer port) and
+//! `$port1` (an unused port). The first two accept an offset, as in `$revision-3`.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use client::calls;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// The cluster and clients that a sequence runs on.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Setup {
+    pub members: u32,
+    /// The number of clients that share the requests. A single client sends them in order.
+    pub clients: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flags: Vec<String>,
+    /// etcd's `--snapshot-count`. A low value makes lagging members catch up by snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) snapshot_count: Option<u64>,
+    /// The store that even-numbered members run, in a mixed cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) mixed: Option<String>,
+    /// Send empty fields with length 0 instead of omitting them. The history cannot represent such requests.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) empty_fields: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) twin: Option<Twin>,
+}
+
+/// How a sequence is varied for a second run on a fresh cluster, which must return the same responses.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Twin {
+    InTxn,
+    InNestedTxn,
+    Restarted,
+    WithoutRefused,
+    EmptyFields,
+    /// Run it on another store, given as a `--store` value.
+    Store(String),
+}
+
+impl Setup {
+    /// A setup with these numbers of members and clients, and default options.
+    pub fn of(members: u32, clients: u32) -> Self {
+        Self {
+            members,
+            clients,
+            flags: Vec::new(),
+            snapshot_count: None,
+            mixed: None,
+            empty_fields: false,
+            twin: None,
+        }
+    }
+
+    /// The second store that the sequence needs, if any.
+    pub fn other_store(&self) -> Option<&str> {
+        match &self.twin {
+            Some(Twin::Store(store)) => Some(store),
+            _ => self.mixed.as_deref(),
+        }
+    }
+}
+
+/// A line that injects a fault. Only one member at a time is killed, paused or partitioned, so the others keep quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The member is killed and started again.
+    Restart,
+    /// Like `Restart`, but while the preceding requests are in flight: `micros` microseconds after they are sent.
+    Crash,
+    /// The member is killed until `heal`.
+    Kill,
+    /// The member is stopped by a signal until `heal`.
+    Pause,
+    /// The member is partitioned from its peers until `heal`. Clients can still reach it.
+    Cut,
+    Heal,
+    /// Waits half a second, so that leases can expire and members can elect a leader.
+    Wait,
+    /// A learner joins, with the next member number.
+    Join,
+}
+
+impl Fault {
+    const ALL: [(&'static str, Self); 8] = [
+        ("restart", Self::Restart),
+        ("crash", Self::Crash),
+        ("kill", Self::Kill),
+        ("pause", Self::Pause),
+        ("cut", Self::Cut),
+        ("heal", Self::Heal),
+        ("wait", Self::Wait),
+        ("join", Self::Join),
+    ];
+
+    pub fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+}
+
+/// The key range that covers all keys, for a read, a delete or a watch.
+pub(crate) fn all_keys() -> Value {
+    json!({"key": "AA==", "rangeEnd": "AA=="})
+}
+
+/// A request, or a fault.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Line {
+    /// A method such as `KV/Put`, or the name of a [`Fault`].
+    pub call: String,
+    /// The target member, counted from 1.
+    #[serde(default = "first", skip_serializing_if = "is_first")]
+    pub member: u32,
+    /// The user whose token is sent. Empty means no token; the default is root if auth is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub(crate) request: Value,
+}
+
+fn first() -> u32 {
+    1
+}
+
+fn is_first(member: &u32) -> bool {
+    *member == 1
+}
+
+/// Calls that can be operations of a transaction, with their field names in `RequestOp`.
+pub(crate) const OPERATIONS: [(&str, &str); 4] = [
+    ("KV/Range", "requestRange"),
+    ("KV/Put", "requestPut"),
+    ("KV/DeleteRange", "requestDeleteRange"),
+    ("KV/Txn", "requestTxn"),
+];
+
+impl Line {
+    pub fn new(call: &str, request: Value) -> Self {
+        Self {
+            call: call.to_owned(),
+            member: 1,
+            user: None,
+            request,
+        }
+    }
+
+    pub(crate) fn of_fault(fault: Fault, member: u32) -> Self {
+        Self {
+            member,
+            ..Self::new(fault.name(), Value::Null)
+        }
+    }
+
+    pub fn fault(&self) -> Option<Fault> {
+        let mut all = Fault::ALL.into_iter();
+        all.find_map(|(name, fault)| (name == self.call).then_some(fault))
+    }
+
+    /// The request's field name in `RequestOp`, if it can be part of a transaction.
+    pub(crate) fn operation(&self) -> Option<&'static str> {
+        let mut all = OPERATIONS.into_iter();
+        all.find_map(|(call, name)| (call == self.call).then_some(name))
+    }
+
+    /// Wraps the request in a transaction, if it can be part of one.
+    pub(crate) fn in_txn(self) -> Self {
+        let Some(name) = self.operation() else {
+            return self;
+        };
+        Self {
+            call: "KV/Txn".into(),
+            request: json!({"success": [{name: self.request}]}),
+            ..self
+        }
+    }
+
+    /// The user and the new password, if this request sets one.
+    pub(crate) fn sets_password(&self) -> Option<(&str, &str)> {
+        let sets = ["Auth/UserAdd", "Auth/UserChangePassword"].contains(&self.call.as_str());
+        let text = |field: &str| self.request[field].as_str().unwrap_or_default();
+        sets.then(|| (text("name"), text("password")))
+    }
+
+    /// Whether this request may legitimately make the cluster unavailable: it removes a running member, changes a running
+    /// member's peer URL, or adds a voter that is never started.
+    pub(crate) fn is_disruptive(&self) -> bool {
+        let id = self.request["ID"].as_str();
+        let of_running = id.is_some_and(|id| id.starts_with("$member"));
+        match self.call.as_str() {
+            "Cluster/MemberRemove" | "Cluster/MemberUpdate" => of_running,
+            "Cluster/MemberAdd" => self.request["isLearner"] != true,
+            _ => false,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sequence {
+    pub setup: Setup,
+    pub lines: Vec<Line>,
+}
+
+impl Sequence {
+    /// Removes lines for members that have not joined. They would not be sent, and are invalid in a file.
+    pub(crate) fn drop_absent(&mut self) {
+        let mut members = self.setup.members;
+        self.lines.retain_mut(|line| {
+            if line.fault() == Some(Fault::Join) {
+                members += 1;
+                line.member = members;
+            }
+            line.member <= members
+        });
+    }
+
+    pub(crate) fn last_request(&self) -> Option<&Line> {
+        self.lines.iter().rfind(|line| line.fault().is_none())
+    }
+
+    pub fn text(&self) -> String {
+        let json = |error| unreachable!("plain data: {error}");
+        let mut text = serde_json::to_string(&self.setup).unwrap_or_else(json);
+        for line in &self.lines {
+            text.push('\n');
+            text.push_str(&serde_json::to_string(line).unwrap_or_else(json));
+        }
+        text.push('\n');
+        text
+    }
+
+    /// Parses a sequence. Errors include `file` and the line number.
+    pub fn parse(file: &str, text: &str) -> anyhow::Result<Self> {
+        let mut lines = text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| !line.trim().is_empty());
+        let wrong = |number: usize| format!("{file}:{}", number + 1);
+        let (number, line) = lines.next().with_context(|| {
+            format!("{file}:1: expected the cluster, as {{\"members\": 1, \"clients\": 1}}")
+        })?;
+        let setup: Setup = serde_json::from_str(line).with_context(|| wrong(number))?;
+        let allowed = matches!(setup.members, 1 | 3 | 5) && (1..=64).contains(&setup.clients);
+        anyhow::ensure!(
+            allowed,
+            "{}: allowed: 1, 3 or 5 members, and 1 to 64 clients",
+            wrong(number)
+        );
+        anyhow::ensure!(
+            setup.twin.is_none() || (setup.members, setup.clients) == (1, 1),
+            "{}: a twin needs one member and one client: with more, responses are not deterministic",
+            wrong(number)
+        );
+        let mut members = setup.members;
+        let names = Placeholders::any();
+        let lines = lines.map(|(number, line)| {
+            let line: Line = serde_json::from_str(line).with_context(|| wrong(number))?;
+            let known = line.fault().is_some() || calls::find(&line.call).is_some();
+            anyhow::ensure!(known, "{}: there is no call {:?}", wrong(number), line.call);
+            if let Some(call) = calls::find(&line.call) {
+                let encoded = call.encode(&names.fill(&line.request));
+                encoded
+                    .map_err(anyhow::Error::msg)
+                    .with_context(|| wrong(number))?;
+            }
+            members += u32::from(line.fault() == Some(Fault::Join));
+            anyhow::ensure!(
+                (1..=members).contains(&line.member),
+                "{}: there is no member {}",
+                wrong(number),
+                line.member
+            );
+            Ok(line)
+        });
+        let lines = lines.collect::<anyhow::Result<_>>()?;
+        Ok(Self { setup, lines })
+    }
+}
+
+/// The current value of each placeholder.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Placeholders(pub(crate) BTreeMap<String, i128>);
+
+impl Placeholders {
+    /// Arbitrary values for all placeholders, for callers that only need a request's structure.
+    pub(crate) fn any() -> Self {
+        let members = (1..=9).map(|number| format!("member{number}"));
+        let ports = (1..=3).map(|number| format!("port{number}"));
+        let names = ["revision", "compacted", "added", "peer1"]
+            .map(str::to_owned)
+            .into_iter();
+        let names = names.chain(members).chain(ports);
+        Self(names.map(|name| (name, 20)).collect())
+    }
+
+    pub(crate) fn fill(&self, request: &Value) -> Value {
+        match request {
+            Value::String(text) => self
+                .replace(text, |name, difference| {
+                    self.0[name].saturating_add(difference).to_string()
+                })
+                .into(),
+            Value::Array(list) => list.iter().map(|item| self.fill(item)).collect(),
+            Value::Object(fields) => {
+                let fields = fields.iter();
+                let filled = fields.map(|(name, value)| (name.clone(), self.fill(value)));
+                Value::Object(filled.collect())
+            }
+            other => other.clone(),
+        }
+    }
+
+    /// Replaces each placeholder in a string, with its offset, by the result of `by`.
+    pub(crate) fn replace(&self, text: &str, by: impl Fn(&str, i128) -> String) -> String {
+        let mut filled = String::new();
+        let mut rest = text;
+        while let Some(at) = rest.find('$') {
+            let (before, after) = rest.split_at(at);
+            filled.push_str(before);
+            let name = after[1..].split(|c: char| !c.is_ascii_alphanumeric());
+            let name = name.clone().next().unwrap_or_default();
+            if !self.0.contains_key(name) {
+                filled.push('$');
+                rest = &after[1..];
+                continue;
+            }
+            rest = &after[1 + name.len()..];
+            let sign = rest.starts_with(['+', '-']);
+            let digits = rest.get(1..).filter(|_| sign).map_or(0, |rest| {
+                rest.bytes().take_while(u8::is_ascii_digit).count()
+            });
+            let (difference, left) = match digits {
+                0 => (0, rest),
+                digits => (rest[..=digits].parse().unwrap_or(0), &rest[1 + digits..]),
+            };
+            filled.push_str(&by(name, difference));
+            rest = left;
+        }
+        filled + rest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sequence_is_read_as_it_was_written() {
+        let sequence = Sequence {
+            setup: Setup {
+                flags: vec!["--pre-vote=false".into()],
+                ..Setup::of(3, 1)
+            },
+            lines: vec![
+                Line::new("KV/Put", json!({"key": "YQ=="})),
+                Line {
+                    member: 3,
+                    user: Some("alice".into()),
+                    ..Line::new("Maintenance/Status", Value::Null)
+                },
+                Line::of_fault(Fault::Restart, 1),
+            ],
+        };
+        let text = sequence.text();
+        assert!(text.contains("\n{\"call\":\"KV/Put\",\"request\":{\"key\":\"YQ==\"}}\n"));
+        assert_eq!(Sequence::parse("x.jsonl", &text).unwrap(), sequence);
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        let setup = r#"{"members":1,"clients":1}"#;
+        for (text, says) in [
+            (String::new(), "x.jsonl:1: expected the cluster"),
+            ("{\"members\":2,\"clients\":1}".into(), "x.jsonl:1: allowed"),
+            (
+                format!("{setup}\n{{\"call\":\"KV/Pt\"}}"),
+                "x.jsonl:2: there is no call \"KV/Pt\"",
+            ),
+            (
+                format!("{setup}\n\n{{\"call\":\"restart\",\"member\":2}}"),
+                "x.jsonl:3: there is no member 2",
+            ),
+            (
+                format!(
+                    "{setup}\n{}",
+                    json!({"call": "KV/Put", "request": {"ky": ""}})
+                ),
+                "x.jsonl:2: KV/Put does not accept this request",
+            ),
+            (format!("{setup}\n{{\"cal\":1}}"), "x.jsonl:2"),
+        ] {
+            let error = Sequence::parse("x.jsonl", &text).unwrap_err();
+            assert!(format!("{error:#}").contains(says), "{error:#}");
+        }
+    }
+
+    #[test]
+    fn placeholders_are_substituted() {
+        let names =
+            [("revision", 10), ("port1", 2000)].map(|(name, value)| (name.to_owned(), value));
+        let names = Placeholders(names.into());
+        let given = json!({"revision": "$revision-3", "peerURLs": ["http://127.0.0.1:$port1/x"], "limit": 3, "a": "$b$revision+1"});
+        let filled = json!({"revision": "7", "peerURLs": ["http://127.0.0.1:2000/x"], "limit": 3, "a": "$b11"});
+        assert_eq!(names.fill(&given), filled);
+    }
+}

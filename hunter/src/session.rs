@@ -1,0 +1,376 @@
+//! Runs a sequence on a fresh cluster, and returns its findings.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use anyhow::Context as _;
+use checker::known::Symptom;
+use runner::cluster::launcher::launcher;
+use runner::run::judging::{EVIDENCE, Evidence};
+use runner::run::progress::Progress;
+use runner::run::{Driven, Interrupted, RunOptions, judging, record, run_dir};
+use runner::subject;
+use runner::subject::Subject;
+use runner::workload::admin::Admin;
+use scenarios::plan::{AuthPlan, Plan, Planted, StoreKind};
+use scenarios::{Overrides, Scenario};
+
+pub(crate) use crate::client::Tally;
+use crate::find::REQUESTS;
+use crate::playing::{CheckMode, LiveSession};
+use crate::sequence::{Fault, Line, Sequence, Setup, Twin};
+use crate::sign::Sighting;
+use crate::twin::Responses;
+use runner::run::judging::expiry::SHORT_TTL;
+
+/// The base scenario of every session. Its cluster settings are overridden.
+const PLAN: &str = r#"
+name = "hunt"
+title = "hunt"
+[cluster]
+members = 1
+heartbeat = "50 ms"
+election = "500 ms"
+snapshot_count = 10000
+[traffic]
+clients = 1
+"#;
+
+#[derive(Clone)]
+pub struct HuntRunner {
+    pub subject: Subject,
+    /// The stores that sequences may refer to, by `--store` value.
+    pub others: BTreeMap<String, Subject>,
+    pub out: PathBuf,
+    pub planted: Option<Planted>,
+}
+
+pub struct PlayResult {
+    pub dir: PathBuf,
+    pub seen: Vec<Sighting>,
+    pub(crate) tally: Tally,
+    /// The lines that were sent before the session ended, in sending order.
+    pub sent: Sequence,
+    /// Whether a member crashed, and crashed again when restarted.
+    pub(crate) ends_again: bool,
+    /// Whether the final states, or the responses and the twin's, could be compared completely.
+    pub compared: bool,
+    responses: Responses,
+    evidence: Evidence,
+}
+
+impl PlayResult {
+    fn judge(&mut self) -> anyhow::Result<()> {
+        if !self.evidence.is_empty() {
+            std::fs::write(self.dir.join(EVIDENCE), serde_json::to_vec(&self.evidence)?)?;
+        }
+        self.seen = Sighting::of_run(&self.dir, &judging::judgement(&self.dir)?)?;
+        Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
+    }
+
+    /// Whether this run has a finding whose attribution the other run lacks.
+    fn has_bug_absent_from(&self, other: &Self) -> bool {
+        let is_own = |own: &Sighting| other.seen.iter().all(|seen| seen.known != own.known);
+        self.seen.iter().any(is_own)
+    }
+
+    /// Whether the run has a new finding or a crash, as opposed to only wrong responses from known bugs.
+    fn is_new_or_crash(&self) -> bool {
+        self.seen
+            .iter()
+            .any(|seen| seen.known.is_none() || seen.sign.is_crash())
+    }
+}
+
+impl HuntRunner {
+    pub fn new(subject: Subject, out: PathBuf) -> Self {
+        Self {
+            subject,
+            others: BTreeMap::new(),
+            out,
+            planted: None,
+        }
+    }
+
+    /// A copy of this runner for another store, without a planted bug.
+    pub(crate) fn on(&self, subject: Subject) -> Self {
+        Self {
+            subject,
+            planted: None,
+            ..self.clone()
+        }
+    }
+
+    /// Runs a sequence, and keeps its run directory.
+    pub fn play(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<PlayResult> {
+        match &sequence.setup.twin {
+            Some(twin) => self.play_twice(sequence, twin, seed),
+            None => self.play_once(sequence, seed, CheckMode::State),
+        }
+    }
+
+    /// Whether a sequence reproduces this symptom; `quickly` omits the final restart and comparison. Fails if the
+    /// machine cannot run a cluster at all.
+    pub fn shows(
+        &self,
+        sequence: &Sequence,
+        sign: &Symptom,
+        quickly: bool,
+    ) -> anyhow::Result<bool> {
+        let out = tempfile::tempdir_in(&self.out)?;
+        let runner = Self {
+            out: out.path().into(),
+            ..self.clone()
+        };
+        let play = |sequence: &Sequence| {
+            let played = if quickly && sequence.setup.twin.is_none() {
+                runner.play_once(sequence, 1, CheckMode::Records)
+            } else {
+                runner.play(sequence, 1)
+            };
+            Ok(played?.seen.iter().any(|seen| seen.sign.is_same(sign)))
+        };
+        reproduces(sequence, play)
+    }
+
+    fn play_twice(
+        &self,
+        sequence: &Sequence,
+        twin: &Twin,
+        seed: u64,
+    ) -> anyhow::Result<PlayResult> {
+        let began = Instant::now();
+        let mut first = self.play_once(sequence, seed, CheckMode::Responses)?;
+        if first.is_new_or_crash() {
+            first.sent.setup.twin = None;
+            return Ok(first);
+        }
+        let other = match twin {
+            Twin::Store(store) => {
+                Some(self.on(self.others.get(store).context("no such store")?.clone()))
+            }
+            _ => None,
+        };
+        let (lines, numbers) = twin.of(sequence, &first.responses);
+        let second =
+            other
+                .as_ref()
+                .unwrap_or(self)
+                .play_once(&lines, seed, CheckMode::Responses)?;
+        // If only the twin triggers a known bug, that bug explains the difference.
+        if other.is_none() && (second.is_new_or_crash() || second.has_bug_absent_from(&first)) {
+            std::fs::remove_dir_all(&first.dir)?;
+            return Ok(second);
+        }
+        std::fs::remove_dir_all(&second.dir)?;
+        run_dir::point(&self.out, "latest", &first.dir);
+        add(&mut first.tally, &second.tally);
+        // Do not also report a difference if either store has its own finding, or only the first run hit a known bug.
+        if other.is_some() && !(first.seen.is_empty() && second.seen.is_empty())
+            || first.has_bug_absent_from(&second)
+        {
+            return Ok(first);
+        }
+        // On a very slow machine, even the long leases of a twin can have expired.
+        if began.elapsed().as_secs() >= SHORT_TTL.cast_unsigned() {
+            return Ok(first);
+        }
+        let responses = second.responses.into_iter();
+        let responses: Responses = responses
+            .filter_map(|(at, response)| Some((numbers[at]?, response)))
+            .collect();
+        first.compared = first.responses.len() == sequence.lines.len()
+            && responses.len() == numbers.iter().flatten().count()
+            && sequence.lines.iter().all(crate::twin::is_repeatable);
+        if let Some((number, found)) =
+            twin.difference(&sequence.lines, &first.responses, &responses)
+        {
+            if first.seen.is_empty() {
+                first.sent.lines.truncate(number + 1);
+            }
+            first.evidence.push(found);
+            first.judge()?;
+        }
+        Ok(first)
+    }
+
+    fn play_once(
+        &self,
+        sequence: &Sequence,
+        seed: u64,
+        mode: CheckMode,
+    ) -> anyhow::Result<PlayResult> {
+        let plan = self.plan(sequence, seed)?;
+        let phases = async |admin: &Admin| {
+            LiveSession::new(admin, sequence, mode)?
+                .play(sequence)
+                .await
+        };
+        let Driven {
+            dir, result: ended, ..
+        } = self.record(&plan, phases)?;
+        let lines = ended.sent.iter().map(|at| sequence.lines[*at].clone());
+        let mut played = PlayResult {
+            dir,
+            seen: Vec::new(),
+            sent: Sequence {
+                lines: lines.collect(),
+                setup: sequence.setup.clone(),
+            },
+            tally: ended.tally,
+            ends_again: ended.ends_again,
+            compared: ended.compared,
+            responses: ended.responses,
+            evidence: ended.evidence,
+        };
+        played.sent.drop_absent();
+        played.judge()?;
+        Ok(played)
+    }
+
+    pub fn record<T>(
+        &self,
+        plan: &Plan,
+        phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+    ) -> anyhow::Result<Driven<T>> {
+        let options = RunOptions {
+            program: self.subject.program.clone(),
+            swaps: self
+                .others
+                .iter()
+                .map(|(spec, other)| (spec.clone(), other.program.clone()))
+                .collect(),
+            launcher: launcher(),
+            out: self.out.clone(),
+            keep_data: false,
+            typed: false,
+            private: false,
+            first_port: None,
+        };
+        // Sessions already run in parallel. A second thread per session would only add a wake-up to every request.
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        runtime.block_on(record(plan, &options, &Progress::new("", true), phases))
+    }
+
+    pub fn plan(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<Plan> {
+        static SCENARIO: LazyLock<Scenario> = LazyLock::new(|| {
+            Scenario::parse("hunt", PLAN).unwrap_or_else(|error| unreachable!("{error}"))
+        });
+        let mut plan = scenarios::plan(&SCENARIO, seed, &Overrides::default())?;
+        plan.title = Plan::HUNT_TITLE.into();
+        plan.store = self.subject.pin.clone();
+        let mixed = sequence
+            .setup
+            .mixed
+            .iter()
+            .filter_map(|store| self.others.get(store));
+        plan.swaps = mixed.clone().map(|other| other.pin.clone()).collect();
+        plan.cluster.members = sequence.setup.members;
+        // Use short timeouts: a single member cannot lose leadership, and larger clusters elect a new leader sooner.
+        (plan.cluster.heartbeat_ms, plan.cluster.election_ms) = match sequence.setup.members {
+            1 => (10, 100),
+            _ => (20, 200),
+        };
+        plan.cluster.flags.clone_from(&sequence.setup.flags);
+        let mut faults = sequence.lines.iter().map(Line::fault);
+        plan.cluster.peer_proxies = faults.any(|fault| fault == Some(Fault::Cut));
+        if let Some(count) = sequence.setup.snapshot_count {
+            plan.cluster.snapshot_count = count;
+        }
+        // Only responses are judged, not what survives a crash of the machine.
+        let no_fsync = "--unsafe-no-fsync";
+        if self.accepts(no_fsync) {
+            plan.cluster.flags.push(no_fsync.into());
+        }
+        if plan.store.kind == StoreKind::Embedded {
+            // The embedded store rejects unknown flags.
+            plan.cluster
+                .flags
+                .retain(|flag| subject::embedded_takes(flag));
+        }
+        // Members' heaps are small, and collecting garbage less often saves a seventh of a session's CPU time.
+        plan.cluster.env = vec!["GOGC=400".into()];
+        // With an auth plan, members use a cheap password hash.
+        plan.auth = Some(AuthPlan { users: Vec::new() });
+        plan.planted.clone_from(&self.planted);
+        let subjects = std::iter::once(&self.subject).chain(mixed);
+        let programs = subjects.map(|subject| &subject.program);
+        // A member that rejects a flag of a replayed sequence reports that when it starts.
+        subject::fit_flags(&mut plan, programs.clone(), |_| false);
+        subject::enable_assertions(&mut plan, programs);
+        Ok(plan)
+    }
+
+    /// Whether no binary of etcd in the hunt rejects this flag.
+    pub(crate) fn accepts(&self, flag: &str) -> bool {
+        let mut subjects = std::iter::once(&self.subject).chain(self.others.values());
+        subjects.all(|subject| subject.accepts(flag))
+    }
+}
+
+/// Calls `play` until it gives a result. A sequence that fails twice while a plain cluster of its size works cannot be
+/// played, and so does not reproduce: etcd rejects some subsets of a valid set of flags.
+fn reproduces(
+    sequence: &Sequence,
+    mut play: impl FnMut(&Sequence) -> anyhow::Result<bool>,
+) -> anyhow::Result<bool> {
+    let control = Sequence {
+        setup: Setup::of(sequence.setup.members, 1),
+        lines: Vec::new(),
+    };
+    for _ in 0..2 {
+        match play(sequence) {
+            Err(error) if !error.is::<Interrupted>() => play(&control)?,
+            result => return result,
+        };
+    }
+    Ok(false)
+}
+
+pub(crate) fn add(sum: &mut Tally, tally: &Tally) {
+    for (call, counts) in tally {
+        let sums = sum.entry(call.clone()).or_default();
+        sums.iter_mut()
+            .zip(counts)
+            .for_each(|(sum, count)| *sum += count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The result if the sequence and the control, which has no lines, fail so many times before they work.
+    fn after_failures(mut of_sequence: u32, mut of_control: u32) -> Option<bool> {
+        let sequence = Sequence {
+            setup: Setup::of(3, 1),
+            lines: vec![Line::of_fault(Fault::Wait, 1)],
+        };
+        let result = reproduces(&sequence, |played| {
+            let is_control = played.lines.is_empty();
+            let failures = if is_control {
+                &mut of_control
+            } else {
+                &mut of_sequence
+            };
+            if *failures > 0 {
+                *failures -= 1;
+                anyhow::bail!("no member started");
+            }
+            Ok(!is_control)
+        });
+        result.ok()
+    }
+
+    #[test]
+    fn a_failed_try_is_repeated_and_a_failing_machine_is_an_error() {
+        assert_eq!(after_failures(0, 9), Some(true));
+        assert_eq!(after_failures(1, 0), Some(true));
+        assert_eq!(after_failures(9, 0), Some(false));
+        assert_eq!(after_failures(9, 9), None);
+    }
+}

@@ -1,0 +1,138 @@
+//! Extracts the distinct findings of a session from its verdict.
+
+use std::path::Path;
+
+use checker::known::{Failure, Symptom};
+use checker::verdict::{Guarantee, Judgement};
+use scenarios::bugs;
+
+/// One finding of a session.
+#[derive(Clone, Debug)]
+pub struct Sighting {
+    pub(crate) sign: Symptom,
+    pub(crate) title: String,
+    pub(crate) explanation: Vec<String>,
+    /// The known bug that it is attributed to.
+    pub known: Option<String>,
+    /// Why it is intended behaviour of etcd, if it is.
+    pub by_design: Option<&'static str>,
+    /// The releases of the members that produced it; empty unless the cluster was mixed.
+    pub(crate) releases: Vec<String>,
+}
+
+impl Sighting {
+    /// The findings of the run in `dir`. Fails if the machine spoiled the run, for example with a full disk.
+    pub(crate) fn of_run(dir: &Path, judgement: &Judgement) -> anyhow::Result<Vec<Self>> {
+        if let Some(problem) = checker::judge::machine_problem(judgement) {
+            anyhow::bail!("run {}: {problem}", dir.display());
+        }
+        Ok(Self::all_in(judgement))
+    }
+
+    /// The findings of a verdict, one for each symptom and attribution. Hangs and later findings in a run with a crash
+    /// are taken to be its consequences.
+    fn all_in(judgement: &Judgement) -> Vec<Self> {
+        let first_crash = Failure::each(judgement)
+            .filter(|(failure, _)| failure.guarantee == Some(Guarantee::ProcessStaysUp))
+            .map(|(_, finding)| finding.at.unwrap_or(0))
+            .min();
+        let mut all: Vec<Self> = Vec::new();
+        for (failure, finding) in Failure::each(judgement) {
+            let sign = failure.symptom();
+            let follows = |crash: u64| sign.is_hang() || finding.at.is_none_or(|at| at >= crash);
+            if !sign.is_crash() && first_crash.is_some_and(follows) {
+                continue;
+            }
+            let seen = Self {
+                sign,
+                title: finding.title.clone(),
+                explanation: finding.explanation.clone(),
+                known: failure.known.first().cloned(),
+                by_design: failure
+                    .guarantee
+                    .and_then(|guarantee| bugs::by_design(guarantee, finding)),
+                releases: finding.facts.releases.clone(),
+            };
+            match all
+                .iter_mut()
+                .find(|earlier| earlier.is_duplicate_of(&seen))
+            {
+                // One member's log may be cut off before the stack trace.
+                Some(earlier) if earlier.sign.site < seen.sign.site => *earlier = seen,
+                Some(_) => {}
+                None => all.push(seen),
+            }
+        }
+        all.sort_by_key(|seen| !seen.sign.is_crash());
+        all
+    }
+
+    /// A known finding does not hide a new one with the same symptom, unless the latter is a crash without a stack
+    /// trace, which no signature with a `site` can match.
+    fn is_duplicate_of(&self, other: &Self) -> bool {
+        let lacks_trace = |seen: &Self| seen.sign.is_crash() && seen.sign.site.is_empty();
+        self.sign.is_same(&other.sign)
+            && ((&self.known, self.by_design) == (&other.known, other.by_design)
+                || lacks_trace(self)
+                || lacks_trace(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// A verdict from the guarantee, kind, time and known bug of each finding.
+    fn verdict(findings: &[(&str, &str, u64, Option<&str>)]) -> Judgement {
+        let checks: Vec<Value> = findings
+            .iter()
+            .map(|(guarantee, what, at, issue)| {
+                let finding = json!({"title": "", "explanation": [], "kind": {"what": what}, "at": at, "issue": issue});
+                json!({"guarantee": guarantee, "verdict": "violated", "engine": "", "summary": "", "findings": [finding]})
+            })
+            .collect();
+        let verdict = json!({"major": 1, "minor": 0, "build": "", "options": [], "complete": true, "verdict": "violated",
+            "exit": 1, "new": 1, "guarantee": null, "checks": checks, "operations": []});
+        serde_json::from_value(verdict).unwrap()
+    }
+
+    /// The kind of each distinct finding, and whether it is known.
+    fn seen(findings: &[(&str, &str, u64, Option<&str>)]) -> Vec<(String, bool)> {
+        let all = Sighting::of_run(Path::new("run"), &verdict(findings)).unwrap();
+        all.into_iter()
+            .map(|seen| (seen.sign.what, seen.known.is_some()))
+            .collect()
+    }
+
+    #[test]
+    fn a_run_that_the_machine_spoiled_has_no_findings() {
+        let mut spoiled = verdict(&[("converges", "hash", 10, None)]);
+        spoiled
+            .options
+            .push(("machine_problem".into(), "the disk is full".into()));
+        let error = Sighting::of_run(Path::new("run"), &spoiled).unwrap_err();
+        assert!(error.to_string().contains("the disk is full"), "{error}");
+    }
+
+    #[test]
+    fn a_known_crash_does_not_hide_an_earlier_wrong_response() {
+        let found = seen(&[
+            ("linearizable", "count", 10, None),
+            ("durable", "lost", 30, None),
+            ("live", "hangs", 15, None),
+            ("process-stays-up", "exit", 20, Some("etcd #1")),
+        ]);
+        assert_eq!(found, [("exit".into(), true), ("count".into(), false)]);
+    }
+
+    #[test]
+    fn a_known_finding_does_not_hide_a_new_one_of_its_kind() {
+        let found = seen(&[
+            ("watch", "prev-kv", 10, Some("etcd #1")),
+            ("watch", "prev-kv", 20, None),
+        ]);
+        assert_eq!(found, [("prev-kv".into(), true), ("prev-kv".into(), false)]);
+    }
+}

@@ -1,0 +1,244 @@
+//! Runs one session of a hunt: a generated request sequence, or a scenario.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use checker::verdict::{Exit, Verdict};
+use runner::campaign::{Cell, create_output_dir, planting, resolve};
+use runner::run::judging;
+use scenarios::stores::Feature;
+use scenarios::stream::Stream;
+use scenarios::{Scenario, bugs};
+
+use crate::avoid::{RequestShape, is_among, is_unattributable};
+use crate::find::Reproducer;
+use crate::schedule::HuntOptions;
+use crate::sequence::{Fault, Line, Sequence, Setup};
+use crate::session::{HuntRunner, Tally};
+use crate::sign::Sighting;
+use crate::{draw, twin};
+
+const REQUESTS: usize = 400;
+
+/// Call name prefixes with the feature that they need. They are not generated for a store that lacks the feature.
+const NEEDS: &[(&str, Feature)] = &[
+    ("Auth/", Feature::Auth),
+    ("Cluster/", Feature::Membership),
+    ("KV/Compact", Feature::Compact),
+    ("KV/RangeStream", Feature::RangeStream),
+    ("KV/Txn", Feature::Txn),
+    ("Lease/", Feature::Lease),
+    ("Maintenance/Alarm", Feature::Alarm),
+    ("Maintenance/Defragment", Feature::Defragment),
+    ("Maintenance/Downgrade", Feature::Downgrade),
+    ("Watch/", Feature::Watch),
+];
+
+pub struct SessionResult {
+    pub by: Reproducer,
+    pub seed: u32,
+    /// The findings, except for intended behaviour.
+    pub seen: Vec<Sighting>,
+    pub(crate) tally: Tally,
+    pub(crate) ends_again: bool,
+    /// Whether the session tested anything.
+    pub judged: bool,
+    pub dir: Option<PathBuf>,
+}
+
+impl SessionResult {
+    pub fn remove(self) -> std::io::Result<()> {
+        self.dir.map_or(Ok(()), std::fs::remove_dir_all)
+    }
+}
+
+pub(crate) fn run_session(
+    runner: &HuntRunner,
+    by: &Reproducer,
+    seed: u32,
+) -> anyhow::Result<SessionResult> {
+    let mut shown = match by {
+        Reproducer::Requests(sequence) => {
+            let played = runner.play(sequence, seed.into())?;
+            let count = |which: usize| {
+                played
+                    .tally
+                    .values()
+                    .map(|counts| counts[which])
+                    .sum::<u64>()
+            };
+            SessionResult {
+                judged: 10 * count(0) > count(1) || !played.seen.is_empty(),
+                by: Reproducer::Requests(played.sent),
+                seed,
+                seen: played.seen,
+                tally: played.tally,
+                ends_again: played.ends_again,
+                dir: Some(played.dir),
+            }
+        }
+        Reproducer::Scenario(text) => {
+            let scenario = Scenario::parse("scenario.toml", text)?;
+            let mut cell = Cell::new(&scenario, &runner.subject, seed.into(), &runner.out);
+            cell.bug = runner
+                .planted
+                .as_ref()
+                .map(|planted| planted.issue.as_str());
+            let outcome = cell.run()?;
+            if let Some(why) = outcome
+                .why
+                .as_ref()
+                .filter(|_| outcome.exit() != Exit::NothingRan)
+            {
+                anyhow::bail!("{why}");
+            }
+            let seen = match outcome
+                .dir
+                .as_ref()
+                .filter(|_| outcome.verdict == Some(Verdict::Violated))
+            {
+                Some(dir) => Sighting::of_run(dir, &judging::read_verdict(dir)?)?,
+                None => Vec::new(),
+            };
+            SessionResult {
+                by: by.clone(),
+                seed,
+                seen,
+                tally: Tally::new(),
+                ends_again: false,
+                judged: outcome.is_decided(),
+                dir: outcome.dir,
+            }
+        }
+    };
+    shown.seen.retain(|seen| seen.by_design.is_none());
+    Ok(shown)
+}
+
+/// A request that triggers a finding, and the percentage of sessions that avoid it.
+pub type Avoided = (RequestShape, u64);
+
+/// Generates and runs a sequence; if `plain`, on one member without flags or faults. Also returns the store's index.
+pub(crate) fn requests(
+    runners: &[HuntRunner],
+    seed: u64,
+    plain: bool,
+    avoid: &[Avoided],
+) -> anyhow::Result<(usize, SessionResult)> {
+    let mut stream = Stream::new(seed, "hunt/session");
+    let at = stream.below(runners.len() as u64) as usize;
+    let runner = &runners[at];
+    let other = &runners[(at + 1) % runners.len()];
+    let spec = other.subject.pin.spec.as_str();
+    let second = Some(spec).filter(|_| runners.len() > 1 && stream.below(2) == 0);
+    let lacks = |feature| {
+        runner.subject.without.lacks(feature)
+            || second.is_some() && other.subject.without.lacks(feature)
+    };
+    // A rolling upgrade passes through clusters of a release and the next.
+    let ahead = minors_ahead(runner, other);
+    let mixed = second.filter(|_| matches!(ahead, Some(0 | 1)));
+    let mut setup = match stream.below(4) {
+        _ if plain => Setup::of(1, 1),
+        0 => draw::twins(seed, second.filter(|_| ahead.is_none() || mixed.is_some())),
+        1 if mixed.is_some() => draw::twins(seed, second),
+        _ => draw::setup(seed, mixed),
+    };
+    setup.flags.retain(|flag| runner.accepts(flag));
+    if lacks(Feature::Clusters) {
+        setup.members = 1;
+    }
+    let avoid: Vec<_> = avoid
+        .iter()
+        .filter(|(_, share)| stream.below(100) < *share)
+        .collect();
+    // Nearly every session would trigger these bugs, and other findings would be attributed to them.
+    let avoids_masking_bugs = stream.below(20) != 0;
+    let masking: Vec<_> = std::iter::once(runner)
+        .chain(setup.other_store().map(|_| other))
+        .flat_map(|runner| bugs::of_store(&runner.subject.pin))
+        .filter_map(|(bug, _)| bug.hunt_avoids)
+        .collect();
+    let is_masking = if avoids_masking_bugs {
+        is_among
+    } else {
+        is_unattributable
+    };
+    let unwanted = |line: &Line| match line.fault() {
+        Some(_) if plain => true,
+        Some(Fault::Join) => [Feature::Clusters, Feature::Membership, Feature::Learner]
+            .into_iter()
+            .any(lacks),
+        Some(Fault::Cut) => lacks(Feature::PeerProxies),
+        Some(_) => false,
+        None => {
+            let shape = RequestShape::of(line);
+            avoid.iter().any(|(trigger, _)| trigger.is_in(&shape))
+                || masking.iter().any(|avoided| is_masking(line, *avoided))
+                || NEEDS
+                    .iter()
+                    .any(|(call, feature)| line.call.starts_with(call) && lacks(*feature))
+        }
+    };
+    let sequence = draw::sequence(seed, setup, REQUESTS, unwanted);
+    let shown = run_session(runner, &Reproducer::Requests(sequence), 1)?;
+    // Minor releases may respond differently by design. It is a bug only if members of a mixed cluster diverge.
+    if let Reproducer::Requests(sent) = &shown.by
+        && ahead == Some(1)
+        && shown
+            .seen
+            .iter()
+            .any(|seen| seen.sign.what.starts_with(twin::STORES_DIFFER))
+    {
+        let mut sequence = sent.clone();
+        sequence.setup = Setup {
+            mixed: Some(spec.into()),
+            ..Setup::of(3, 1)
+        };
+        let member = 1 + stream.below(2) as u32;
+        sequence
+            .lines
+            .iter_mut()
+            .for_each(|line| line.member = member);
+        shown.remove()?;
+        return Ok((at, run_session(runner, &Reproducer::Requests(sequence), 1)?));
+    }
+    Ok((at, shown))
+}
+
+/// How many minor releases `other` is ahead, if both stores are etcd.
+fn minors_ahead(runner: &HuntRunner, other: &HuntRunner) -> Option<i64> {
+    let minor = |runner: &HuntRunner| Some(runner.subject.pin.release()?.minor.cast_signed());
+    Some(minor(other)? - minor(runner)?)
+}
+
+/// Returns one runner for each store, with run directories in `out`.
+pub fn runners(options: &HuntOptions, out: &Path) -> anyhow::Result<Vec<HuntRunner>> {
+    let subjects = options
+        .stores
+        .iter()
+        .map(|spec| resolve(spec, &[]))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let others = BTreeMap::from_iter(
+        subjects
+            .iter()
+            .map(|subject| (subject.pin.spec.clone(), subject.clone())),
+    );
+    let runner = |subject| {
+        let mut runner = HuntRunner::new(subject, create_output_dir(out)?);
+        runner.others = others.clone();
+        if let Some(bug) = &options.bug {
+            let mut plan = runner.plan(
+                &Sequence {
+                    setup: Setup::of(1, 1),
+                    lines: Vec::new(),
+                },
+                1,
+            )?;
+            planting::plant(&mut plan, bug)?;
+            runner.planted = plan.planted;
+        }
+        Ok(runner)
+    };
+    subjects.into_iter().map(runner).collect()
+}

@@ -1,0 +1,266 @@
+//! Downloads etcd's official release archives from a server with GitHub's URL layout.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Write};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use flate2::read::GzDecoder;
+use semver::Version;
+use sha2::{Digest, Sha256};
+use ureq::Agent;
+use ureq::tls::{RootCerts, TlsConfig};
+
+use crate::InstallError;
+use crate::cache::Staging;
+use crate::error::{IoContext, SourceError};
+use crate::probe::hex;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
+/// Delays between retries of a request.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
+const MAX_ARCHIVE_BYTES: u64 = 512 * 1024 * 1024;
+const MAX_CHECKSUMS_BYTES: u64 = 1024 * 1024;
+
+/// Servers that this process failed to reach, with the error. Cached because each attempt takes seconds.
+static UNREACHABLE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+
+/// Returns the earlier error if this server is known to be unreachable.
+pub(crate) fn unreachable_reason(base_url: &str) -> Option<String> {
+    let unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    unreachable_reason.get(base_url).cloned()
+}
+
+/// Checks that the server works by requesting a file that is known to exist.
+pub(crate) fn probe(base_url: &str) -> Result<String, String> {
+    let url = format!("{}/v3.5.0/SHA256SUMS", base_url.trim_end_matches('/'));
+    match first_request(&agent(), &url, base_url) {
+        Ok(_) => Ok(format!("{base_url} responds")),
+        Err(failure) => Err(failure.to_string()),
+    }
+}
+
+pub(crate) fn fetch(
+    version: &Version,
+    base_url: &str,
+    staging: &Staging,
+    progress: &mut dyn FnMut(&str),
+) -> Result<String, SourceError> {
+    let Some(arch) = architecture() else {
+        return Err(SourceError::Next(format!(
+            "etcd publishes no Linux archive for {}",
+            std::env::consts::ARCH
+        )));
+    };
+    let name = format!("etcd-v{version}-linux-{arch}.tar.gz");
+    let base = format!("{}/v{version}", base_url.trim_end_matches('/'));
+    let sums_url = format!("{base}/SHA256SUMS");
+    let url = format!("{base}/{name}");
+    let agent = agent();
+
+    let sums = with_retries(progress, || {
+        let mut sums = String::new();
+        first_request(&agent, &sums_url, base_url)?
+            .read_to_string(&mut sums)
+            .map_err(|error| interrupted(&sums_url, &error))?;
+        Ok(sums)
+    })?;
+    let expected = listed_sum(&sums, &name)
+        .ok_or_else(|| SourceError::Next(format!("{sums_url} does not list {name}")))?;
+
+    progress(&format!("etcd {version}: downloading {url}"));
+    let archive = staging.scratch().join(&name);
+    let actual = with_retries(progress, || download(&agent, &url, &archive))?;
+    if actual != expected {
+        return Err(SourceError::Fatal(InstallError::ChecksumMismatch {
+            url,
+            sums_url,
+            expected,
+            actual,
+        }));
+    }
+    unpack(&archive, &staging.tree())?;
+    Ok(format!("release archive {url} (sha256 {actual})"))
+}
+
+fn architecture() -> Option<&'static str> {
+    match std::env::consts::ARCH {
+        "x86_64" => Some("amd64"),
+        "aarch64" => Some("arm64"),
+        _ => None,
+    }
+}
+
+fn agent() -> Agent {
+    Agent::config_builder()
+        .timeout_resolve(Some(CONNECT_TIMEOUT))
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .timeout_recv_response(Some(RESPONSE_TIMEOUT))
+        .timeout_per_read(Some(READ_TIMEOUT))
+        .timeout_global(Some(DOWNLOAD_TIMEOUT))
+        .tls_config(
+            TlsConfig::builder()
+                .root_certs(RootCerts::PlatformVerifier)
+                .build(),
+        )
+        .build()
+        .new_agent()
+}
+
+/// Retries after a delay if the server is busy or the download is interrupted.
+fn with_retries<T>(
+    progress: &mut dyn FnMut(&str),
+    mut attempt: impl FnMut() -> Result<T, SourceError>,
+) -> Result<T, SourceError> {
+    for pause in RETRY_DELAYS {
+        match attempt() {
+            Err(SourceError::Transient(reason)) => progress(&format!("{reason}; retrying")),
+            settled => return settled,
+        }
+        std::thread::sleep(pause);
+    }
+    attempt()
+}
+
+/// Sends the first request to a server, and remembers if the server is unreachable.
+fn first_request(
+    agent: &Agent,
+    url: &str,
+    base_url: &str,
+) -> Result<impl Read + use<>, SourceError> {
+    get(agent, url, MAX_CHECKSUMS_BYTES).map_err(|error| {
+        let failure = describe(url, &error);
+        if !matches!(error, ureq::Error::StatusCode(_)) {
+            let mut unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
+            unreachable_reason.insert(base_url.to_owned(), failure.to_string());
+        }
+        failure
+    })
+}
+
+fn get(agent: &Agent, url: &str, limit: u64) -> Result<impl Read + use<>, ureq::Error> {
+    let response = agent.get(url).call()?;
+    Ok(response
+        .into_body()
+        .into_with_config()
+        .limit(limit)
+        .reader())
+}
+
+fn describe(url: &str, error: &ureq::Error) -> SourceError {
+    let what = format!("could not get {url}: {error}");
+    match error {
+        ureq::Error::StatusCode(404) => {
+            SourceError::Absent(format!("{url} was not found (HTTP 404): check the version"))
+        }
+        ureq::Error::StatusCode(408 | 429 | 500..) => SourceError::Transient(what),
+        _ => SourceError::Next(what),
+    }
+}
+
+/// Downloads `url` to the file `into` and returns its SHA-256.
+fn download(agent: &Agent, url: &str, into: &Path) -> Result<String, SourceError> {
+    let body = get(agent, url, MAX_ARCHIVE_BYTES).map_err(|error| describe(url, &error))?;
+    let mut digest = Sha256::new();
+    copy(
+        body,
+        into,
+        |error| interrupted(url, &error),
+        |part| {
+            digest.update(part);
+        },
+    )?;
+    Ok(hex(&digest.finalize()))
+}
+
+/// Copies a stream into a file. A write error, such as a full disk, is not blamed on the source.
+pub(crate) fn copy(
+    mut from: impl Read,
+    into: &Path,
+    unreadable: impl Fn(io::Error) -> SourceError,
+    mut on_chunk: impl FnMut(&[u8]),
+) -> Result<(), SourceError> {
+    let mut file = File::create(into).io_context("create", into)?;
+    let mut buffer = vec![0; 64 * 1024];
+    loop {
+        let read = from.read(&mut buffer).map_err(&unreadable)?;
+        if read == 0 {
+            return Ok(());
+        }
+        on_chunk(&buffer[..read]);
+        file.write_all(&buffer[..read]).io_context("write", into)?;
+    }
+}
+
+fn interrupted(url: &str, error: &io::Error) -> SourceError {
+    SourceError::Transient(format!("the download of {url} was interrupted: {error}"))
+}
+
+fn listed_sum(sums: &str, name: &str) -> Option<String> {
+    sums.lines().find_map(|line| {
+        let (sum, listed) = line.split_once(char::is_whitespace)?;
+        (listed.trim_start().trim_start_matches('*') == name).then(|| sum.to_ascii_lowercase())
+    })
+}
+
+fn unpack(archive: &Path, tree: &Path) -> Result<(), SourceError> {
+    let unreadable = |error: io::Error| {
+        SourceError::Next(format!(
+            "{} is not a readable archive: {error}",
+            archive.display()
+        ))
+    };
+    let file = File::open(archive).io_context("open", archive)?;
+    let mut entries = tar::Archive::new(GzDecoder::new(BufReader::new(file)));
+    for entry in entries.entries().map_err(unreadable)? {
+        let mut entry = entry.map_err(unreadable)?;
+        let path = entry.path().map_err(unreadable)?.into_owned();
+        let Some(name @ ("etcd" | "etcdctl" | "etcdutl")) =
+            path.file_name().and_then(|name| name.to_str())
+        else {
+            continue;
+        };
+        if entry.header().entry_type().is_file() && path.components().count() == 2 {
+            copy(&mut entry, &tree.join(name), unreadable, |_| {})?;
+        }
+    }
+    if fs::exists(tree.join("etcd")).unwrap_or(false) {
+        Ok(())
+    } else {
+        Err(SourceError::Next(format!(
+            "{} does not contain etcd",
+            archive.display()
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_no_fault_of_the_archive() {
+        let unreadable = |error: io::Error| -> SourceError { panic!("{error}") };
+        let full = copy(&b"etcd"[..], Path::new("/dev/full"), unreadable, |_| {});
+        let error = full.unwrap_err();
+        assert!(matches!(error, SourceError::Fatal(_)), "{error}");
+        assert!(
+            error.to_string().contains("could not write /dev/full"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn sums_are_found_by_exact_name() {
+        let sums =
+            "AA11  etcd-v3.5.1-linux-amd64.tar.gz.asc\nBB22 *etcd-v3.5.1-linux-amd64.tar.gz\n";
+        let found = listed_sum(sums, "etcd-v3.5.1-linux-amd64.tar.gz");
+        assert_eq!(found.as_deref(), Some("bb22"));
+        assert_eq!(listed_sum(sums, "etcd-v3.5.1-linux-arm64.tar.gz"), None);
+    }
+}

@@ -1,0 +1,339 @@
+//! Runs external commands with limits on time and output size.
+
+use std::io::{self, Read};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+
+/// Bytes kept from the end of each output stream, which is where commands report errors.
+const TAIL_BYTES: usize = 256 * 1024;
+/// Limits on how much of stderr an error message includes.
+const TAIL_LINES: usize = 6;
+const TAIL_CHARS: usize = 900;
+/// How long to retry starting a program that is still open for writing (`ETXTBSY`).
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for an output stream to close after the command has exited.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct CommandOutput {
+    pub(crate) status: ExitStatus,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CommandError {
+    #[error("`{program}` could not be started: {source}")]
+    NotStarted { program: String, source: io::Error },
+    #[error("`{program}` timed out after {limit_s} s{}", tail(.stderr))]
+    TimedOut {
+        program: String,
+        limit_s: u64,
+        stderr: String,
+    },
+    #[error("`{program}` failed ({status}){}", tail(.stderr))]
+    Failed {
+        program: String,
+        status: ExitStatus,
+        stderr: String,
+    },
+}
+
+/// A shell script that execs its arguments and leaves a child behind. The child kills the process group when standard
+/// input closes, which happens when the parent process exits.
+const KILL_WITH_PARENT: &str = r#"exec 3<&0 </dev/null
+{ read -r _ <&3; kill -KILL 0; } >/dev/null 2>&1 &
+exec 3<&-
+exec "$@""#;
+
+/// Runs `command` in its own process group, and kills the group after `limit`. Any exit status is accepted.
+pub(crate) fn run(command: &mut Command, limit: Duration) -> Result<CommandOutput, CommandError> {
+    let program = describe(command);
+    command.stdin(Stdio::null());
+    finish(command, program, limit)
+}
+
+/// Like [`run_ok`], for long-running commands: the group is also killed if this process exits for any reason.
+pub(crate) fn run_tied_to_parent(
+    command: &Command,
+    limit: Duration,
+) -> Result<CommandOutput, CommandError> {
+    let program = describe(command);
+    let mut bound = Command::new("/bin/sh");
+    bound.args(["-c", KILL_WITH_PARENT, "sh"]);
+    bound.arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => bound.env(name, value),
+            None => bound.env_remove(name),
+        };
+    }
+    if let Some(dir) = command.get_current_dir() {
+        bound.current_dir(dir);
+    }
+    bound.stdin(Stdio::piped());
+    succeeded(finish(&mut bound, program.clone(), limit)?, program)
+}
+
+fn finish(
+    command: &mut Command,
+    program: String,
+    limit: Duration,
+) -> Result<CommandOutput, CommandError> {
+    command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .process_group(0);
+    let started = Instant::now();
+    let not_started = |source| CommandError::NotStarted {
+        program: program.clone(),
+        source,
+    };
+    let mut child = spawn(command).map_err(not_started)?;
+    let input = child.stdin.take();
+    let stdout = child.stdout.take().map(OutputCapture::of);
+    let stderr = child.stderr.take().map(OutputCapture::of);
+    let mut pause = Duration::from_millis(1);
+    let status = loop {
+        if let Some(status) = child.try_wait().map_err(not_started)? {
+            break Some(status);
+        }
+        if started.elapsed() >= limit {
+            kill_group(&mut child);
+            break None;
+        }
+        thread::sleep(pause);
+        pause = (pause * 2).min(Duration::from_millis(50));
+    };
+    drop(input);
+    let stdout = stdout.map(OutputCapture::finish).unwrap_or_default();
+    let stderr = stderr.map(OutputCapture::finish).unwrap_or_default();
+    match status {
+        Some(status) => Ok(CommandOutput {
+            status,
+            stdout,
+            stderr,
+        }),
+        None => Err(CommandError::TimedOut {
+            program,
+            limit_s: limit.as_secs(),
+            stderr,
+        }),
+    }
+}
+
+/// Like [`run`], but an exit status other than 0 is an error.
+pub(crate) fn run_ok(
+    command: &mut Command,
+    limit: Duration,
+) -> Result<CommandOutput, CommandError> {
+    succeeded(run(command, limit)?, describe(command))
+}
+
+fn succeeded(finished: CommandOutput, program: String) -> Result<CommandOutput, CommandError> {
+    if finished.status.success() {
+        return Ok(finished);
+    }
+    Err(CommandError::Failed {
+        program,
+        status: finished.status,
+        stderr: finished.stderr,
+    })
+}
+
+/// Formats the last lines of a command's output as a suffix for a message. Empty if there was no output.
+pub(crate) fn tail(output: &str) -> String {
+    let lines: Vec<&str> = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect();
+    let last = lines[lines.len().saturating_sub(TAIL_LINES)..].join(" / ");
+    let skipped = last.chars().count().saturating_sub(TAIL_CHARS);
+    let last: String = last.chars().skip(skipped).collect();
+    if last.is_empty() {
+        last
+    } else {
+        format!(": {last}")
+    }
+}
+
+fn describe(command: &Command) -> String {
+    let words: Vec<_> = std::iter::once(command.get_program())
+        .chain(command.get_args().take(3))
+        .map(|word| word.to_string_lossy())
+        .collect();
+    words.join(" ")
+}
+
+/// Starts the command, retrying on `ETXTBSY`: a program that this process just wrote may briefly still be open for
+/// writing in a child that another thread is forking.
+fn spawn(command: &mut Command) -> io::Result<Child> {
+    let started = Instant::now();
+    loop {
+        match command.spawn() {
+            Err(error)
+                if error.kind() == io::ErrorKind::ExecutableFileBusy
+                    && started.elapsed() < BUSY_TIMEOUT =>
+            {
+                thread::sleep(Duration::from_millis(20));
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn kill_group(child: &mut Child) {
+    if let Ok(group) = i32::try_from(child.id()) {
+        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
+    }
+    let _ = child.kill();
+    let _ = child.wait();
+}
+
+/// Reads a stream to its end on a thread, so that a full pipe never blocks the command and a
+/// descendant that keeps the pipe open never blocks the caller.
+struct OutputCapture {
+    captured: Arc<Mutex<Vec<u8>>>,
+    ended: Receiver<()>,
+}
+
+impl OutputCapture {
+    fn of(mut stream: impl Read + Send + 'static) -> Self {
+        let captured = Arc::new(Mutex::new(Vec::new()));
+        let (sender, ended) = mpsc::channel();
+        let sink = Arc::clone(&captured);
+        thread::spawn(move || {
+            let mut buffer = [0; 8192];
+            loop {
+                match stream.read(&mut buffer) {
+                    Ok(0) => break,
+                    Ok(read) => {
+                        let mut sink = sink.lock().unwrap_or_else(PoisonError::into_inner);
+                        sink.extend_from_slice(&buffer[..read]);
+                        if sink.len() > 2 * TAIL_BYTES {
+                            let excess = sink.len() - TAIL_BYTES;
+                            sink.drain(..excess);
+                        }
+                    }
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                    Err(_) => break,
+                }
+            }
+            let _ = sender.send(());
+        });
+        Self { captured, ended }
+    }
+
+    fn finish(self) -> String {
+        let _ = self.ended.recv_timeout(DRAIN_TIMEOUT);
+        let captured = self.captured.lock().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(&captured).into_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sh(script: &str) -> Command {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        command
+    }
+
+    #[test]
+    fn a_failure_carries_the_end_of_stderr() {
+        let error = run_ok(
+            &mut sh("echo first >&2; echo the reason >&2; exit 7"),
+            Duration::from_secs(5),
+        )
+        .unwrap_err();
+        let output = error.to_string();
+        assert!(
+            output.contains("the reason") && output.contains('7'),
+            "{output}"
+        );
+    }
+
+    #[test]
+    fn a_command_that_hangs_is_killed_with_its_children() {
+        let started = Instant::now();
+        let error = run(
+            &mut sh("sleep 60 & echo $! >&2; wait"),
+            Duration::from_millis(300),
+        )
+        .unwrap_err();
+        assert!(started.elapsed() < Duration::from_secs(2), "{error}");
+        let CommandError::TimedOut { stderr, .. } = error else {
+            panic!("{error}");
+        };
+        let grandchild = format!("/proc/{}/cmdline", stderr.trim());
+        let gone = || std::fs::read(&grandchild).unwrap_or_default().is_empty();
+        while !gone() {
+            assert!(started.elapsed() < Duration::from_secs(5), "{grandchild}");
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    #[test]
+    fn a_bound_command_ends_as_itself_and_with_its_parent() {
+        let bound = |script| run_tied_to_parent(&sh(script), Duration::from_secs(10));
+        let started = Instant::now();
+        assert_eq!(bound("cat; echo done").unwrap().stdout, "done\n");
+        let output = bound("echo the reason >&2; exit 7")
+            .unwrap_err()
+            .to_string();
+        assert!(
+            output.contains("`sh -c") && output.contains("the reason"),
+            "{output}"
+        );
+        assert!(
+            started.elapsed() < DRAIN_TIMEOUT,
+            "the watching child holds no stream open"
+        );
+
+        let mut command = Command::new("/bin/sh");
+        command.args([
+            "-c",
+            KILL_WITH_PARENT,
+            "sh",
+            "sh",
+            "-c",
+            "sleep 60 & echo $!; wait",
+        ]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.process_group(0).spawn().unwrap();
+        let mut grandchild = [0; 16];
+        let read = child
+            .stdout
+            .as_mut()
+            .unwrap()
+            .read(&mut grandchild)
+            .unwrap();
+        let grandchild = String::from_utf8_lossy(&grandchild[..read])
+            .trim()
+            .to_owned();
+        drop(child.stdin.take());
+        assert!(!child.wait().unwrap().success());
+        let path = format!("/proc/{grandchild}/cmdline");
+        while !std::fs::read(&path).unwrap_or_default().is_empty() {
+            assert!(started.elapsed() < Duration::from_secs(5), "{path}");
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    #[test]
+    fn endless_output_is_bounded() {
+        let finished = run(&mut sh("yes | head -c 5000000"), Duration::from_secs(10)).unwrap();
+        assert!(finished.status.success());
+        assert!(finished.stdout.len() <= 2 * TAIL_BYTES);
+    }
+}

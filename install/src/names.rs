@@ -1,0 +1,168 @@
+//! Parses release names: `3.7.4`, `v3.7.4`, `3.7.4+race`, and `3.7` for the newest patch of a branch.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use scenarios::bugs::NEWEST;
+use semver::{BuildMetadata, Version};
+
+use crate::{InstallError, Options, installable};
+
+/// A requested release: an exact version, or the newest patch of a branch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Wanted {
+    Release(Version),
+    /// The newest patch of `major.minor`.
+    Newest {
+        major: u64,
+        minor: u64,
+        /// The build variant, such as `race`.
+        build: BuildMetadata,
+    },
+}
+
+impl FromStr for Wanted {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (numbers, build) = text.split_once('+').unwrap_or((text, ""));
+        let branch = numbers.strip_prefix('v').unwrap_or(numbers);
+        if let Some((major, minor)) = branch.split_once('.')
+            && let (Ok(major), Ok(minor)) = (major.parse(), minor.parse())
+        {
+            let build = parse_build(build)?;
+            return Ok(Self::Newest {
+                major,
+                minor,
+                build,
+            });
+        }
+        parse_version(text).map(Self::Release)
+    }
+}
+
+impl Wanted {
+    /// Resolves this to an exact version.
+    pub fn release(&self, options: &Options) -> Result<Version, InstallError> {
+        let (major, minor, build) = match self {
+            Self::Release(version) => return Ok(version.clone()),
+            Self::Newest {
+                major,
+                minor,
+                build,
+            } => (*major, *minor, build),
+        };
+        let newest = newest(options);
+        match newest.get(&(major, minor)) {
+            Some(patch) => Ok(Version {
+                build: build.clone(),
+                ..Version::new(major, minor, *patch)
+            }),
+            None => Err(InstallError::NoBranch {
+                branch: format!("{major}.{minor}"),
+                known: newest
+                    .keys()
+                    .map(|(major, minor)| format!("{major}.{minor}"))
+                    .collect(),
+            }),
+        }
+    }
+}
+
+/// Lists every etcd release since 3.4.0, oldest first: all patch numbers up to each branch's newest known patch,
+/// whether or not a source has them.
+pub fn releases(options: &Options) -> Vec<Version> {
+    let branches = newest(options).into_iter();
+    let all = branches.flat_map(|((major, minor), newest)| {
+        (0..=newest).map(move |patch| Version::new(major, minor, patch))
+    });
+    all.collect()
+}
+
+/// The newest patch of each branch, according to the known-bug list or, if newer, the versions of etcd's Go module.
+fn newest(options: &Options) -> BTreeMap<(u64, u64), u64> {
+    let listed = installable(options)
+        .0
+        .into_iter()
+        .map(|entry| entry.version);
+    let mut newest = BTreeMap::new();
+    for version in NEWEST.iter().cloned().chain(listed) {
+        let patch = newest.entry((version.major, version.minor)).or_default();
+        *patch = version.patch.max(*patch);
+    }
+    newest
+}
+
+/// Parses a full version, with an optional `v` prefix.
+pub fn parse_version(text: &str) -> Result<Version, String> {
+    let version = Version::parse(text.strip_prefix('v').unwrap_or(text)).map_err(|error| {
+        format!("`{text}` is not a full version of three numbers like 3.5.1 ({error})")
+    })?;
+    parse_build(&version.build)?;
+    Ok(version)
+}
+
+fn parse_build(build: &str) -> Result<BuildMetadata, String> {
+    let known = build.is_empty() || BUILDS.contains(&build);
+    let read = BuildMetadata::new(build).ok().filter(|_| known);
+    read.ok_or_else(|| {
+        format!(
+            "`+{build}` is not a build variant of etcd: the variants are +{}",
+            BUILDS.join(" and +")
+        )
+    })
+}
+
+/// Strips the build variant from a version.
+pub(crate) fn plain(version: &Version) -> Version {
+    Version {
+        build: BuildMetadata::EMPTY,
+        ..version.clone()
+    }
+}
+
+/// The build variants, written as semver build metadata: `3.7.4+race`.
+pub(crate) const BUILDS: [&str; 2] = ["race", "cover"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(text: &str) -> Result<Version, String> {
+        let options = Options {
+            base_url: String::new(),
+            cache: std::path::PathBuf::new(),
+            sources: Vec::new(),
+        };
+        let wanted = text.parse::<Wanted>()?;
+        wanted.release(&options).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn releases_go_by_several_names() {
+        for (name, release) in [
+            ("3.7.4", "3.7.4"),
+            ("v3.7.4", "3.7.4"),
+            ("3.6.0-rc.1", "3.6.0-rc.1"),
+            ("v3.7.4+race", "3.7.4+race"),
+            ("3.6", "3.6.18"),
+            ("v3.6+cover", "3.6.18+cover"),
+        ] {
+            assert_eq!(wanted(name).unwrap().to_string(), release, "{name}");
+        }
+    }
+
+    #[test]
+    fn other_names_are_refused_with_what_is_allowed() {
+        for (name, refusal) in [
+            ("3", "three numbers"),
+            ("newest", "three numbers"),
+            ("3.7.4+debug", "+race and +cover"),
+            ("3.7+debug", "+race and +cover"),
+            ("2.3", "3.4, 3.5, 3.6, 3.7"),
+        ] {
+            let error = wanted(name).unwrap_err();
+            assert!(error.contains(refusal), "{name}: {error}");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Probes whether a file is an etcd binary, and of which version.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use nix::unistd::{AccessFlags, eaccess};
+use semver::Version;
+use sha2::{Digest, Sha256};
+
+use crate::command::CommandOutput;
+use crate::error::IoContext;
+use crate::failure_cause::failure_cause;
+use crate::{InstallError, command};
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs `binary --version` in an empty directory and reads the version it states.
+pub(crate) fn version_of(binary: &Path) -> Result<Version, InstallError> {
+    let path = binary.to_path_buf();
+    let metadata = match fs::metadata(binary) {
+        Ok(metadata) => metadata,
+        Err(error) if absent(&error) => return Err(InstallError::Missing { path }),
+        Err(error) => return Err(error).io_context("stat", path),
+    };
+    if !metadata.is_file() {
+        return Err(InstallError::NotAFile { path });
+    }
+    if !executable(binary) {
+        return Err(InstallError::NotExecutable { path });
+    }
+    let not_etcd = |detail| InstallError::NotEtcd {
+        path: path.clone(),
+        detail,
+    };
+    let absolute = std::path::absolute(binary).io_context("find", &path)?;
+    let finished = run_isolated(&absolute, ["--version"]).map_err(not_etcd)?;
+    if let Some(version) = stated_version(&finished.stdout) {
+        return Ok(version);
+    }
+    let output = finished.stdout.lines().chain(finished.stderr.lines());
+    let cause = failure_cause(output).join(" / ");
+    let separator = if cause.is_empty() { "" } else { ": " };
+    Err(not_etcd(format!(
+        "`--version` exited with {} and no `etcd Version:` line{separator}{cause}",
+        finished.status
+    )))
+}
+
+/// Runs a binary, named by its absolute path, in an empty directory and with a minimal environment.
+pub(crate) fn run_isolated<'a>(
+    binary: &Path,
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> Result<CommandOutput, String> {
+    let dir = tempfile::tempdir().map_err(|error| {
+        let parent = std::env::temp_dir();
+        format!("cannot create a directory in {}: {error}", parent.display())
+    })?;
+    let mut command = Command::new(binary);
+    command
+        .args(arguments)
+        .current_dir(dir.path())
+        .env_clear()
+        .env("HOME", dir.path())
+        .env("ETCD_UNSUPPORTED_ARCH", "arm64");
+    if let Some(search) = std::env::var_os("PATH") {
+        command.env("PATH", search);
+    }
+    command::run(&mut command, RESPONSE_TIMEOUT).map_err(|error| error.to_string())
+}
+
+/// Returns the `etcdctl` in the same directory as an etcd binary.
+pub(crate) fn etcdctl_beside(binary: &Path) -> Option<PathBuf> {
+    let beside = binary.with_file_name("etcdctl");
+    (beside.is_file() && executable(&beside)).then_some(beside)
+}
+
+pub(crate) fn executable(path: &Path) -> bool {
+    eaccess(path, AccessFlags::X_OK).is_ok()
+}
+
+/// Whether a binary was built with gofail, detected by the presence of the string `GOFAIL_HTTP`.
+pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
+    const VARIABLE: &[u8] = b"GOFAIL_HTTP";
+    let binary = fs::read(path).io_context("read", path)?;
+    Ok(binary.windows(VARIABLE.len()).any(|part| part == VARIABLE))
+}
+
+/// The file's SHA-256, in lower-case hexadecimal.
+pub fn sha256_of(path: &Path) -> Result<String, InstallError> {
+    let mut file = File::open(path).io_context("open", path)?;
+    let mut digest = Sha256::new();
+    let mut buffer = vec![0; 128 * 1024];
+    loop {
+        let read = file.read(&mut buffer).io_context("read", path)?;
+        if read == 0 {
+            return Ok(hex(&digest.finalize()));
+        }
+        digest.update(&buffer[..read]);
+    }
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn absent(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+    )
+}
+
+fn stated_version(output: &str) -> Option<Version> {
+    let stated = output
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("etcd Version:"))?;
+    Version::parse(stated.trim()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_read_from_etcds_output() {
+        let output = "etcd Version: 3.6.0-rc.1\nGit SHA: e8732fb5f\nGo Version: go1.16.3\n";
+        assert_eq!(stated_version(output), Version::parse("3.6.0-rc.1").ok());
+        assert_eq!(stated_version("etcdctl version: 3.5.1"), None);
+        assert_eq!(stated_version("etcd Version: unknown"), None);
+    }
+}

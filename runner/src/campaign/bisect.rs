@@ -1,0 +1,366 @@
+//! The bisection algorithm: finds the failure that distinguishes two releases, and chooses the next release to run.
+
+use checker::known::Failure;
+use checker::verdict::Guarantee;
+use semver::Version;
+use serde::Serialize;
+
+use crate::campaign::Outcome;
+use crate::campaign::odds::HitCount;
+
+/// A release is skipped after this many runs if none of them reached a verdict.
+const INCONCLUSIVE_MAX: usize = 3;
+
+pub const NO_VERDICT: &str = "no run reached a verdict";
+
+/// The acceptable probability of classifying an affected release as unaffected.
+const ERROR_MAX: f64 = 0.01;
+
+#[derive(Clone, Debug, Serialize)]
+pub struct ReleaseRuns {
+    pub version: Version,
+    /// Why the release was skipped, if it was.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed_over: Option<String>,
+    pub runs: Vec<Outcome>,
+}
+
+/// The failures that occur on one end of the range and not on the other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FailureDiff {
+    /// True if the older end fails (the bug was fixed), false if the newer end does (it was introduced).
+    pub fixed: bool,
+    /// Unrelated failures, which also occur on the unaffected end.
+    other: Vec<Failure>,
+}
+
+impl FailureDiff {
+    /// Compares the older end with the newer end. Returns `None` if they have the same failures.
+    pub fn between(ends: &[ReleaseRuns; 2]) -> Option<Self> {
+        let [old, new] = [ends[0].all(), ends[1].all()];
+        let (fixed, other) = match (are_among(&old, &new), are_among(&new, &old)) {
+            (false, _) => (true, new),
+            (true, false) => (false, old),
+            (true, true) => return None,
+        };
+        Some(Self { fixed, other })
+    }
+
+    pub fn shown_by(&self, run: &Outcome) -> bool {
+        !are_among(&run.shown, &self.other)
+    }
+
+    /// The guarantees that the distinguishing failures violated in a release's runs.
+    pub fn broken(&self, tested: &ReleaseRuns) -> Vec<&'static str> {
+        let shown = tested.all().into_iter();
+        let own = shown.filter(|failure| !are_among(std::slice::from_ref(failure), &self.other));
+        let mut broken: Vec<_> = own.filter_map(|failure| failure.guarantee).collect();
+        broken.sort_unstable();
+        broken.dedup();
+        broken.into_iter().map(Guarantee::name).collect()
+    }
+}
+
+fn are_among(some: &[Failure], all: &[Failure]) -> bool {
+    some.iter()
+        .all(|failure| all.iter().any(|other| failure.is_across_releases(other)))
+}
+
+impl ReleaseRuns {
+    pub fn new(version: &Version) -> Self {
+        Self {
+            version: version.clone(),
+            passed_over: None,
+            runs: Vec::new(),
+        }
+    }
+
+    pub fn add(&mut self, run: Outcome) {
+        self.runs.push(run);
+        let last = &self.runs[self.runs.len() - 1];
+        let gives_up =
+            self.runs.len() >= INCONCLUSIVE_MAX && !self.runs.iter().any(Outcome::is_decided);
+        if last.is_skipped() || gives_up {
+            self.passed_over = Some(last.why.clone().unwrap_or(NO_VERDICT.into()));
+        }
+    }
+
+    /// Whether another run is needed: the failure has not reproduced, and too few runs have passed to rule it out.
+    pub fn is_open(&self, sign: &FailureDiff, seen: HitCount, most: u64) -> bool {
+        let is_undecided = self.shown(sign) == 0 && seen.missed(self.held(sign)) >= ERROR_MAX;
+        is_undecided && self.passed_over.is_none() && (self.runs.len() as u64) < most
+    }
+
+    /// The number of runs that reproduced the failure.
+    pub fn shown(&self, sign: &FailureDiff) -> u64 {
+        self.runs.iter().filter(|run| sign.shown_by(run)).count() as u64
+    }
+
+    /// The number of runs that reached a verdict without reproducing the failure.
+    pub fn held(&self, sign: &FailureDiff) -> u64 {
+        let runs = self.runs.iter();
+        let held = runs.filter(|run| run.is_decided() && !sign.shown_by(run));
+        held.count() as u64
+    }
+
+    fn all(&self) -> Vec<Failure> {
+        let shown = self.runs.iter().flat_map(|run| &run.shown);
+        shown.cloned().collect()
+    }
+}
+
+/// How often the failure reproduced on affected releases.
+pub fn count(looks: &[ReleaseRuns], sign: &FailureDiff) -> HitCount {
+    let mut count = HitCount::default();
+    for tested in looks {
+        let shown = tested.shown(sign);
+        if shown > 0 {
+            count.shown += shown;
+            count.runs += shown + tested.held(sign);
+        }
+    }
+    count
+}
+
+/// The index of the end to run next. The ends alternate until they differ; after that only the unaffected end runs. Returns
+/// `None` once the difference is certain, an end is skipped, or the end has had `most` runs.
+pub fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
+    let next = match FailureDiff::between(ends) {
+        None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
+        Some(sign) => {
+            let without = usize::from(sign.fixed);
+            if count(ends, &sign).missed(ends[without].held(&sign)) < ERROR_MAX {
+                return None;
+            }
+            without
+        }
+    };
+    let can = ends.iter().all(|end| end.passed_over.is_none());
+    (can && (ends[next].runs.len() as u64) < most).then_some(next)
+}
+
+/// The order in which releases are tried, most informative first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// A known bug was introduced or fixed in this release or the next.
+    Change,
+    /// The release is installed, or an installation source lists it.
+    Listed,
+    /// No source lists the release, so it may not be installable.
+    Unlisted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Classification {
+    LikeOlder,
+    LikeNewer,
+    /// It could not be installed or run.
+    Nothing,
+}
+
+/// A binary search between the last release that behaves like the older end and the first that behaves like the newer.
+#[derive(Clone, Debug)]
+pub struct Search {
+    /// Each release with its priority, which is `None` once it has been skipped.
+    releases: Vec<(Version, Option<Priority>)>,
+    last: usize,
+    first: usize,
+}
+
+impl Search {
+    /// Starts a search over the `known` releases between two ends that were already tested.
+    pub fn new(
+        older: &Version,
+        newer: &Version,
+        known: &[Version],
+        likely: impl Fn(&Version) -> Priority,
+    ) -> Self {
+        let between = known.iter().filter(|v| *v > older && *v < newer);
+        let all = [older].into_iter().chain(between).chain([newer]);
+        let releases: Vec<_> = all.map(|v| (v.clone(), Some(likely(v)))).collect();
+        Self {
+            last: 0,
+            first: releases.len() - 1,
+            releases,
+        }
+    }
+
+    /// The next release to test: among those of the highest priority, the nearest to the middle.
+    pub fn next(&self) -> Option<usize> {
+        let middle = usize::midpoint(self.last, self.first);
+        let open = self.last + 1..self.first;
+        open.filter(|at| self.releases[*at].1.is_some())
+            .min_by_key(|at| (self.releases[*at].1, at.abs_diff(middle)))
+    }
+
+    pub fn version(&self, at: usize) -> &Version {
+        &self.releases[at].0
+    }
+
+    pub fn learn(&mut self, at: usize, found: Classification) {
+        match found {
+            Classification::LikeOlder => self.last = at,
+            Classification::LikeNewer => self.first = at,
+            Classification::Nothing => self.releases[at].1 = None,
+        }
+    }
+
+    /// The last release that behaves like the older end.
+    pub fn last(&self) -> &Version {
+        &self.releases[self.last].0
+    }
+
+    /// The first release known to behave like the newer end, preceded by the skipped releases just before it.
+    pub fn first(&self) -> Vec<&Version> {
+        let between = &self.releases[self.last + 1..=self.first];
+        between.iter().map(|(version, _)| version).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::verdict::{Exit, Verdict};
+
+    use super::*;
+
+    /// A run that violates linearizability with these kinds of finding.
+    fn run(broken: &[&str]) -> Outcome {
+        let shown = broken.iter().map(|what| Failure {
+            guarantee: Some(Guarantee::Linearizable),
+            kind: [(*what).to_owned(), String::new(), String::new()],
+            ..Failure::default()
+        });
+        Outcome {
+            verdict: Some(match broken {
+                [] => Verdict::Holds,
+                _ => Verdict::Violated,
+            }),
+            shown: shown.collect(),
+            ..Outcome::default()
+        }
+    }
+
+    fn inconclusive() -> Outcome {
+        Outcome {
+            exit: Exit::HarnessFault.code(),
+            why: Some("no port is free".into()),
+            ..Outcome::default()
+        }
+    }
+
+    fn ends(
+        older: &[Outcome],
+        newer: &[Outcome],
+    ) -> (ReleaseRuns, ReleaseRuns, Option<FailureDiff>) {
+        let mut ends = [(); 2].map(|()| ReleaseRuns::new(&Version::new(3, 5, 0)));
+        while let Some(end) = next_end(&ends, 20) {
+            let run = [older, newer][end][ends[end].runs.len()].clone();
+            ends[end].add(run);
+        }
+        let sign = FailureDiff::between(&ends);
+        let [old, new] = ends;
+        (old, new, sign)
+    }
+
+    fn often(broken: &[&str]) -> Vec<Outcome> {
+        vec![run(broken); 20]
+    }
+
+    #[test]
+    fn ends_are_distinguished_by_what_only_one_breaks() {
+        let (old, new, sign) = ends(&often(&["lost", "lease"]), &often(&["lease"]));
+        let sign = sign.unwrap();
+        assert!(sign.fixed);
+        assert_eq!((old.shown(&sign), new.shown(&sign)), (1, 0));
+        assert_eq!(new.held(&sign), 5, "enough to be sure, and no more");
+        let (.., sign) = ends(&often(&[]), &often(&["lease"]));
+        assert!(!sign.unwrap().fixed);
+        let (old, new, sign) = ends(&often(&["lease"]), &often(&["lease"]));
+        assert_eq!(sign, None);
+        assert_eq!((old.runs.len(), new.runs.len()), (20, 20));
+    }
+
+    #[test]
+    fn a_rare_bug_takes_more_runs_of_the_end_without_it() {
+        let mut older = often(&[]);
+        older[5] = run(&["lost"]);
+        let (old, new, sign) = ends(&older, &often(&[]));
+        assert_eq!(old.shown(&sign.unwrap()), 1);
+        assert_eq!((old.runs.len(), new.runs.len()), (6, 17));
+    }
+
+    #[test]
+    fn a_release_without_a_verdict_is_skipped() {
+        let (old, _, sign) = ends(&vec![inconclusive(); 20], &often(&[]));
+        assert_eq!(old.passed_over.as_deref(), Some("no port is free"));
+        assert_eq!((old.runs.len(), sign), (3, None));
+        let (.., sign) = ends(&often(&["lost"]), &often(&[]));
+        let mut tested = ReleaseRuns::new(&Version::new(3, 5, 1));
+        let mut runs = vec![inconclusive(), run(&["lost"]), run(&[])].into_iter();
+        while tested.is_open(sign.as_ref().unwrap(), HitCount::default(), 20) {
+            tested.add(runs.next().unwrap());
+        }
+        assert_eq!((tested.runs.len(), tested.passed_over), (2, None));
+    }
+
+    /// Searches for the patch `fixed` when only the `served` patches can be installed. Returns the last affected patch, the
+    /// candidates for the fix, and the number of releases tested.
+    fn find(fixed: u64, served: &[u64], listed: &[u64], guess: u64) -> (u64, Vec<u64>, usize) {
+        let release = |patch| Version::new(3, 5, patch);
+        let known = Vec::from_iter((0..=36).map(release));
+        let likely = |version: &Version| match version.patch {
+            patch if patch == guess || patch + 1 == guess => Priority::Change,
+            patch if listed.contains(&patch) => Priority::Listed,
+            _ => Priority::Unlisted,
+        };
+        let mut search = Search::new(&release(0), &release(36), &known, likely);
+        let mut looked = 0;
+        while let Some(at) = search.next() {
+            let patch = search.version(at).patch;
+            looked += usize::from(served.contains(&patch));
+            let found = if !served.contains(&patch) {
+                Classification::Nothing
+            } else if patch < fixed {
+                Classification::LikeOlder
+            } else {
+                Classification::LikeNewer
+            };
+            search.learn(at, found);
+        }
+        let first = search.first().into_iter().map(|version| version.patch);
+        (search.last().patch, first.collect(), looked)
+    }
+
+    #[test]
+    fn every_release_is_found_where_all_are_served() {
+        let all = Vec::from_iter(0..=36);
+        for fixed in 1..=36 {
+            for listed in [&all[..], &[1, 16]] {
+                let (last, first, looked) = find(fixed, &all, listed, 99);
+                assert_eq!((last, first), (fixed - 1, vec![fixed]));
+                assert!(looked <= 8, "{looked}");
+            }
+        }
+    }
+
+    #[test]
+    fn uninstallable_releases_remain_candidates() {
+        let served = [0, 5, 7, 8, 9, 10, 11, 12, 15, 16, 21, 24, 30, 36];
+        let (last, first, looked) = find(22, &served, &served, 99);
+        assert_eq!((last, first), (21, vec![22, 23, 24]));
+        assert!(looked <= 5, "{looked}");
+    }
+
+    #[test]
+    fn a_release_that_is_served_though_no_list_has_it_is_found() {
+        let (last, first, _) = find(22, &[0, 10, 21, 22, 23, 36], &[0, 10, 21, 23, 36], 99);
+        assert_eq!((last, first), (21, vec![22]));
+    }
+
+    #[test]
+    fn known_bugs_affect_only_the_search_order() {
+        let all = Vec::from_iter(0..=36);
+        assert_eq!(find(23, &all, &all, 23), (22, vec![23], 2));
+        assert_eq!(find(7, &all, &all, 23).0, 6);
+    }
+}

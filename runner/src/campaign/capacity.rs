@@ -1,0 +1,258 @@
+//! Decides how many runs `--jobs auto` starts, within the limits of the machine and of the process's cgroup.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// How long processor use is measured before one more run starts.
+pub(crate) const SAMPLE: Duration = Duration::from_millis(500);
+/// Processors that must have been idle during a sample.
+const MIN_IDLE: f64 = 0.4;
+const MAX_RUNS_PER_PROCESSOR: usize = 4;
+/// Memory that is reserved for each run: three members, their clients and the checker.
+const BYTES_PER_RUN: u64 = 512 << 20;
+/// The unit of `/proc/stat`.
+const TICKS_PER_SECOND: f64 = 100.0;
+
+pub(crate) struct Capacity {
+    /// The directory that holds `proc` and `sys`.
+    root: PathBuf,
+    /// Runs that are always allowed: one for each processor of the affinity mask and the quota.
+    processors: usize,
+    max_runs: usize,
+    /// Further runs that the processors have time for.
+    extra: usize,
+    sampled: Instant,
+    idle: IdleCounters,
+}
+
+/// Counters that grow by the processor seconds that were left unused.
+#[derive(Clone, Copy)]
+struct IdleCounters {
+    /// Idle seconds of the processors that this process may run on.
+    machine: Option<f64>,
+    /// The cgroup's quota in processors, and the processor seconds that it has used.
+    quota: Option<(f64, f64)>,
+}
+
+impl Capacity {
+    pub(crate) fn new() -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        Self::at(Path::new("/"), processors)
+    }
+
+    fn at(root: &Path, processors: usize) -> Self {
+        let by_memory = memory_limit(root).map_or(u64::MAX, |bytes| bytes / BYTES_PER_RUN);
+        let by_memory = usize::try_from(by_memory).unwrap_or(usize::MAX).max(1);
+        Self {
+            root: root.to_owned(),
+            processors,
+            max_runs: by_memory.min(MAX_RUNS_PER_PROCESSOR * processors),
+            extra: 0,
+            sampled: Instant::now(),
+            idle: IdleCounters::read(root),
+        }
+    }
+
+    pub(crate) fn has_room(&mut self, running: usize) -> bool {
+        let elapsed = self.sampled.elapsed();
+        if elapsed >= SAMPLE {
+            self.sample(running, elapsed.as_secs_f64());
+        }
+        running < self.max_runs.min(self.processors + self.extra)
+    }
+
+    fn sample(&mut self, running: usize, seconds: f64) {
+        let (before, now) = (self.idle, IdleCounters::read(&self.root));
+        (self.sampled, self.idle) = (Instant::now(), now);
+        let machine = now.machine.zip(before.machine).map(|(a, b)| a - b);
+        let quota = now
+            .quota
+            .zip(before.quota)
+            .map(|((limit, used), (_, before))| limit * seconds - (used - before));
+        // Without any measurement only `max_runs` applies.
+        let mut idle = machine.into_iter().chain(quota);
+        self.extra = if idle.any(|idle| idle < MIN_IDLE * seconds) {
+            self.extra.saturating_sub(1)
+        } else {
+            (running + 1).saturating_sub(self.processors)
+        };
+    }
+}
+
+impl IdleCounters {
+    fn read(root: &Path) -> Self {
+        Self {
+            machine: idle_seconds(root),
+            quota: quota_and_usage(root),
+        }
+    }
+}
+
+fn read(dir: &Path, file: &str) -> Option<String> {
+    std::fs::read_to_string(dir.join(file)).ok()
+}
+
+fn number(dir: &Path, file: &str) -> Option<u64> {
+    read(dir, file)?.trim().parse().ok()
+}
+
+/// The rest of the first line that starts with `key`.
+fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let value = text.lines().find_map(|line| line.strip_prefix(key));
+    value.map(str::trim)
+}
+
+/// The idle time since boot of the processors in the affinity mask: `proc_stat(5)`.
+fn idle_seconds(root: &Path) -> Option<f64> {
+    let status = read(root, "proc/self/status")?;
+    let ranges = field(&status, "Cpus_allowed_list:")?.split(',');
+    let ranges = ranges.map(|range| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        Some(first.parse::<u32>().ok()?..=last.parse().ok()?)
+    });
+    let ranges = ranges.collect::<Option<Vec<_>>>()?;
+    let stat = read(root, "proc/stat")?;
+    let ticks = stat.lines().filter_map(|line| {
+        let mut columns = line.split_whitespace();
+        let cpu: u32 = columns.next()?.strip_prefix("cpu")?.parse().ok()?;
+        let idle: f64 = columns.nth(3)?.parse().ok()?;
+        let is_allowed = ranges.iter().any(|range| range.contains(&cpu));
+        is_allowed.then_some(idle)
+    });
+    Some(ticks.reduce(|sum, idle| sum + idle)? / TICKS_PER_SECOND)
+}
+
+/// The process's cgroup and its ancestors, in the unified hierarchy and in that of a version 1 controller. In a container
+/// the path may be the host's, and only the mount point itself exists.
+fn cgroups(root: &Path, controller: &str) -> Vec<PathBuf> {
+    let listed = read(root, "proc/self/cgroup").unwrap_or_default();
+    let mut dirs = Vec::new();
+    for line in listed.lines() {
+        let mut columns = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(path)) = (columns.next(), columns.next()) else {
+            continue;
+        };
+        if controllers.is_empty() || controllers.split(',').any(|name| name == controller) {
+            let mount = root.join("sys/fs/cgroup").join(controllers);
+            let ancestors = Path::new(path.trim_start_matches('/')).ancestors();
+            dirs.extend(ancestors.map(|ancestor| mount.join(ancestor)));
+        }
+    }
+    dirs
+}
+
+fn memory_limit(root: &Path) -> Option<u64> {
+    let limit = |dir: &PathBuf| number(dir, "memory.max").or(number(dir, "memory.limit_in_bytes"));
+    cgroups(root, "memory").iter().filter_map(limit).min()
+}
+
+/// The lowest processor quota, and the processor seconds used by the cgroup that has it.
+fn quota_and_usage(root: &Path) -> Option<(f64, f64)> {
+    let version_2 = |dir: &Path| {
+        let (max, stat) = (read(dir, "cpu.max")?, read(dir, "cpu.stat")?);
+        let (quota, period) = max.trim().split_once(' ')?;
+        let used: f64 = field(&stat, "usage_usec")?.parse().ok()?;
+        Some((
+            quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?,
+            used / 1e6,
+        ))
+    };
+    let version_1 = |dir: &Path| {
+        let quota = number(dir, "cpu.cfs_quota_us")? as f64;
+        let period = number(dir, "cpu.cfs_period_us")? as f64;
+        // `cpuacct` is usually mounted together with `cpu`.
+        let separate = || {
+            number(
+                cgroups(root, "cpuacct")
+                    .iter()
+                    .find(|dir| dir.join("cpuacct.usage").exists())?,
+                "cpuacct.usage",
+            )
+        };
+        let used = number(dir, "cpuacct.usage").or_else(separate)?;
+        Some((quota / period, used as f64 / 1e9))
+    };
+    let dirs = cgroups(root, "cpu");
+    let quotas = dirs
+        .iter()
+        .filter_map(|dir| version_2(dir).or_else(|| version_1(dir)));
+    quotas.min_by(|a, b| a.0.total_cmp(&b.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(root: &Path, files: &[(&str, &str)]) {
+        for (path, text) in files {
+            let path = root.join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+    }
+
+    #[test]
+    fn this_machine_reports_idle_time() {
+        assert!(idle_seconds(Path::new("/")).is_some());
+    }
+
+    #[test]
+    fn a_memory_limit_bounds_the_runs() {
+        for (cgroup, file, limit, runs) in [
+            ("0::/pod/hunt", "pod/memory.max", "2147483648\n", 4),
+            ("0::/", "memory.max", "1000\n", 1),
+            ("0::/", "memory.max", "max\n", 64),
+            (
+                "4:memory:/on/the/host",
+                "memory/memory.limit_in_bytes",
+                "1073741824",
+                2,
+            ),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let file = format!("sys/fs/cgroup/{file}");
+            write(root.path(), &[("proc/self/cgroup", cgroup), (&file, limit)]);
+            assert_eq!(Capacity::at(root.path(), 16).max_runs, runs, "{limit}");
+        }
+    }
+
+    /// Whether a third run starts after a second in which the counters in `file` went from 0 to `after`.
+    fn grows(limits: &[(&str, &str)], file: &str, format: &str, after: &str) -> bool {
+        let root = tempfile::tempdir().unwrap();
+        write(root.path(), limits);
+        write(root.path(), &[(file, &format.replace('N', "0"))]);
+        let mut capacity = Capacity::at(root.path(), 2);
+        write(root.path(), &[(file, &format.replace('N', after))]);
+        capacity.sample(2, 1.0);
+        capacity.extra > 0
+    }
+
+    #[test]
+    fn a_used_up_quota_allows_no_further_run() {
+        let v2 = [
+            ("proc/self/cgroup", "0::/"),
+            ("sys/fs/cgroup/cpu.max", "200000 100000\n"),
+        ];
+        let stat = "sys/fs/cgroup/cpu.stat";
+        assert!(grows(&v2, stat, "usage_usec N", "500000"));
+        assert!(!grows(&v2, stat, "usage_usec N", "1900000"));
+        let v1 = [
+            ("proc/self/cgroup", "2:cpuacct:/\n1:cpu:/"),
+            ("sys/fs/cgroup/cpu/cpu.cfs_quota_us", "200000"),
+            ("sys/fs/cgroup/cpu/cpu.cfs_period_us", "100000"),
+        ];
+        let usage = "sys/fs/cgroup/cpuacct/cpuacct.usage";
+        assert!(grows(&v1, usage, "N", "500000000"));
+        assert!(!grows(&v1, usage, "N", "1900000000"));
+    }
+
+    #[test]
+    fn only_processors_in_the_affinity_mask_count_as_idle() {
+        let stat = "cpu  0 0 0 N\ncpu0 0 0 0 0\ncpu1 0 0 0 0\ncpu2 0 0 0 N\n";
+        for (mask, expected) in [("0-1", false), ("0,2", true)] {
+            let status = format!("Cpus_allowed_list:\t{mask}\n");
+            let limits = [("proc/self/status", status.as_str())];
+            assert_eq!(grows(&limits, "proc/stat", stat, "100"), expected);
+        }
+    }
+}

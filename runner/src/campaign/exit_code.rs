@@ -1,0 +1,42 @@
+//! Maps errors to exit codes.
+
+use std::io::ErrorKind;
+
+use checker::history::ReadError;
+use checker::verdict::Exit;
+use failpoints::ports::PortError;
+use install::InstallError;
+
+use crate::cluster::MemberEnded;
+use crate::run::Interrupted;
+use crate::system::output::BadDestination;
+use crate::system::usage::Usage;
+
+/// Returns 64 for an error that the user can fix, 2 for an interruption, and 70 for anything else.
+pub fn exit_of(error: &anyhow::Error) -> Exit {
+    let user = error.chain().any(|cause| {
+        cause.is::<Usage>()
+            || cause.is::<BadDestination>()
+            || cause.is::<scenarios::Error>()
+            || cause.is::<failpoints::symbol::SymbolError>()
+            || matches!(cause.downcast_ref(), Some(MemberEnded::FlagRefused { .. }))
+            || cause
+                .downcast_ref::<InstallError>()
+                .is_some_and(InstallError::is_usage)
+            || matches!(
+                cause.downcast_ref(),
+                Some(PortError::InUse { .. } | PortError::Ephemeral { .. })
+            )
+            || match cause.downcast_ref::<ReadError>() {
+                Some(ReadError::Io { kind, .. }) => *kind == ErrorKind::InvalidInput,
+                other => other.is_some(),
+            }
+    });
+    if user {
+        Exit::Usage
+    } else if error.chain().any(|cause| cause.is::<Interrupted>()) {
+        Exit::Inconclusive
+    } else {
+        Exit::HarnessFault
+    }
+}

@@ -1,0 +1,574 @@
+//! Runs scenarios against stores in parallel, and passes each outcome to the caller as soon as its run finishes.
+
+pub mod bisect;
+pub(crate) mod capacity;
+pub mod coverage;
+pub mod exit_code;
+pub mod journal;
+pub mod odds;
+pub mod planting;
+pub mod selftest;
+pub mod shard;
+pub mod suite;
+pub mod upload;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use checker::judge::Shown;
+use checker::verdict::{Exit, Guarantee, Judgement, Verdict};
+use reports::Story;
+use scenarios::bugs::{self, Bug, Planting};
+use scenarios::plan::{Action, Expectation, ExpectedVerdict, Plan};
+use scenarios::stores::{Feature, Without};
+use scenarios::{Comparison, Overrides, Scenario};
+use serde::{Deserialize, Serialize};
+
+use crate::campaign::capacity::{Capacity, SAMPLE};
+use crate::campaign::exit_code::exit_of;
+use crate::campaign::planting::plant;
+use crate::cluster::launcher::launcher;
+use crate::cluster::{Program, Unfit, check_faults};
+use crate::run::progress::Progress;
+use crate::run::{Interrupted, RunOptions, RunSummary, capabilities, run as run_plan};
+use crate::subject::{self, Subject};
+use crate::system::console::{causes, errln};
+use crate::system::signals;
+use crate::system::usage::usage;
+
+/// One run to make: a scenario, a store, and the seed that generates the plan.
+#[derive(Clone, Debug)]
+pub struct Cell<'a> {
+    pub scenario: &'a Scenario,
+    pub subject: &'a Subject,
+    pub seed: u64,
+    pub out: &'a Path,
+    /// The ID of a known bug to plant in the store.
+    pub bug: Option<&'a str>,
+    pub overrides: Overrides,
+}
+
+impl<'a> Cell<'a> {
+    pub fn new(scenario: &'a Scenario, subject: &'a Subject, seed: u64, out: &'a Path) -> Self {
+        Self {
+            scenario,
+            subject,
+            seed,
+            out,
+            bug: None,
+            overrides: Overrides::default(),
+        }
+    }
+
+    pub fn run(&self) -> anyhow::Result<Outcome> {
+        self.prepare()?.run(&Progress::new("", true))
+    }
+
+    /// Generates the plan. Installs the releases that its steps swap members to, which may take minutes.
+    pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
+        let mut plan = self.plan()?;
+        plan.build = crate::BUILD.into();
+        plan.store = self.subject.pin.clone();
+        let start = match plan.bind_releases(&self.subject.pin) {
+            Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),
+            Ok(spec) => resolve_release(&spec, self.subject)?,
+            Err(why) => {
+                let program = self.subject.program.clone();
+                let mut ready = PreparedRun::new(plan, program, BTreeMap::new(), self.out)?;
+                ready.missing.insert(0, why);
+                return Ok(ready);
+            }
+        };
+        plan.store = start.pin;
+        let (swaps, lacking) = pin_swaps(&mut plan, Some(self.subject))?;
+        let planting = self.bug.map(|bug| plant(&mut plan, bug)).transpose()?;
+        let mut without = start.without;
+        without.merge(&lacking);
+        let mut missing = without.fit(&mut plan);
+        missing.extend(plan.leap());
+        missing.extend(subject::unknown_flags(&plan));
+        let programs = || std::iter::once(&start.program).chain(swaps.values());
+        missing.extend(self.fit_flags(&mut plan, programs())?);
+        subject::enable_assertions(&mut plan, programs());
+        plan.avoid_known_bugs();
+        match check_faults(&plan, &start.program.binary) {
+            Ok(()) => {}
+            Err(Unfit::Store(why)) => missing.push(why),
+            Err(Unfit::Step(step, why)) => {
+                return Err(scenarios::refuse_step(self.scenario, &plan, step, why).into());
+            }
+        }
+        let mut ready = PreparedRun::new(plan, start.program, swaps, self.out)?;
+        ready.missing.splice(..0, missing);
+        ready.already_present = planting == Some(Planting::AlreadyPresent);
+        Ok(ready)
+    }
+
+    /// Returns a reason to skip the run for each flag that the plan needs and a binary rejects. If the user wrote the
+    /// flag, that is a usage error.
+    fn fit_flags<'p>(
+        &self,
+        plan: &mut Plan,
+        programs: impl IntoIterator<Item = &'p Program>,
+    ) -> anyhow::Result<Vec<String>> {
+        let is_stated = |field: &str| {
+            let prefix = format!("cluster.{field}");
+            let mut paths = self.overrides.set.iter().map(|(path, _)| path);
+            self.scenario.states_cluster_field(field) || paths.any(|path| path.starts_with(&prefix))
+        };
+        let mut reasons = Vec::new();
+        for missing in subject::fit_flags(plan, programs, is_stated) {
+            let mut library = scenarios::library().iter();
+            let in_own_file = plan.cluster.flags.contains(&missing.flag)
+                && Path::new(&self.scenario.file).is_file()
+                && library.all(|scenario| scenario.text != self.scenario.text);
+            if in_own_file || self.overrides.etcd_args.contains(&missing.flag) {
+                return Err(usage(missing.message));
+            }
+            reasons.push(missing.message);
+        }
+        Ok(reasons)
+    }
+
+    /// Generates the unpinned plan. If the store cannot form a cluster, uses one member when the scenario allows it.
+    fn plan(&self) -> Result<Plan, scenarios::Error> {
+        let overrides = &self.overrides;
+        if self.subject.without.lacks(Feature::Clusters) && overrides.members.is_none() {
+            let alone = Overrides {
+                members: Some(1),
+                ..overrides.clone()
+            };
+            if let Ok(plan) = scenarios::plan(self.scenario, self.seed, &alone) {
+                return Ok(plan);
+            }
+        }
+        scenarios::plan(self.scenario, self.seed, overrides)
+    }
+}
+
+/// Finds or installs the release that an upgrade starts from. It is run without the features that `tested` lacks.
+fn resolve_release(spec: &str, tested: &Subject) -> anyhow::Result<Subject> {
+    let found = subject::resolve(spec, &tested.pin.without, &mut |line| errln!("{line}"));
+    found.with_context(|| format!("the upgrade to {} starts from {spec}", tested.pin.spec))
+}
+
+/// Finds, installs and pins the binaries that steps swap members to, and returns the features that any of them lacks.
+/// `resolved` is a store that need not be looked up again.
+pub fn pin_swaps(
+    plan: &mut Plan,
+    resolved: Option<&Subject>,
+) -> anyhow::Result<(BTreeMap<String, Program>, Without)> {
+    let mut programs = BTreeMap::new();
+    let mut lacking = Without::default();
+    plan.swaps.clear();
+    for step in &plan.steps {
+        if let Action::Swap { store, .. } = &step.action
+            && !programs.contains_key(store)
+        {
+            let found = match resolved {
+                Some(subject) if subject.pin.spec == *store => subject.clone(),
+                _ => resolve(store, &[])?,
+            };
+            plan.swaps.push(found.pin);
+            programs.insert(store.clone(), found.program);
+            lacking.merge(&found.without);
+        }
+    }
+    Ok((programs, lacking))
+}
+
+/// A plan together with the programs and options needed to run it.
+#[derive(Clone, Debug)]
+pub struct PreparedRun {
+    pub plan: Plan,
+    pub options: RunOptions,
+    /// Requirements that the store or the machine does not meet. If there are any, the run is skipped.
+    pub missing: Vec<String>,
+    /// Whether the store already has the bug that was to be planted.
+    pub already_present: bool,
+}
+
+impl PreparedRun {
+    /// `plan` must be pinned to these programs, and `out` must exist.
+    pub fn new(
+        plan: Plan,
+        program: Program,
+        swaps: BTreeMap<String, Program>,
+        out: &Path,
+    ) -> anyhow::Result<Self> {
+        let launcher = launcher();
+        Ok(Self {
+            missing: capabilities::missing(&plan, &launcher),
+            already_present: false,
+            plan,
+            options: RunOptions {
+                program,
+                swaps,
+                launcher,
+                out: std::fs::canonicalize(out)?,
+                keep_data: false,
+                typed: true,
+                private: false,
+                first_port: None,
+            },
+        })
+    }
+
+    /// Runs the plan. A harness failure is returned as an outcome; an interruption by a signal is returned as an error.
+    pub fn run(&self, progress: &Progress) -> anyhow::Result<Outcome> {
+        if !self.missing.is_empty() {
+            let missing = self.missing.join("; ");
+            return Ok(Outcome::without(&self.plan, Exit::NothingRan, missing));
+        }
+        let result = runtime()?.block_on(run_plan(&self.plan, &self.options, progress));
+        progress.finish();
+        match result {
+            Ok(summary) => Ok(Outcome::judged(&self.plan, summary)),
+            Err(error) if exit_of(&error) == Exit::Inconclusive => Err(error),
+            Err(error) => Ok(Outcome {
+                as_expected: Some(false),
+                ..Outcome::without(&self.plan, exit_of(&error), causes(&error))
+            }),
+        }
+    }
+}
+
+/// The result of a finished run. Every run counts: a failed run is never retried and replaced.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Outcome {
+    pub scenario: String,
+    pub store: String,
+    pub version: String,
+    pub seed: String,
+    /// `None` if the run was skipped or interrupted, or the harness failed.
+    pub verdict: Option<Verdict>,
+    /// The first guarantee that was violated.
+    pub guarantee: Option<Guarantee>,
+    pub broken: Vec<Guarantee>,
+    pub exit: u8,
+    /// Whether the result matches `--expect` or, without that flag, the known-bug list.
+    pub as_expected: Option<bool>,
+    /// The known bugs that reproduced, for example `etcd #22209`.
+    pub known: Vec<String>,
+    /// The number of violations that no known bug explains.
+    pub new: u64,
+    pub sentence: String,
+    pub ops: u64,
+    pub faults: u64,
+    pub faults_failed: u64,
+    /// How many times the scenario's steps were executed.
+    pub rounds: u64,
+    pub time_to_verdict_ms: u64,
+    /// The run directory, until it is removed.
+    pub dir: Option<PathBuf>,
+    /// Why there is no verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// The run's failures, used to compare it with other runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shown: Vec<Shown>,
+    /// What the known-bug list expects of the release, if the run differs from it.
+    #[serde(skip)]
+    pub expected: Option<Expectation>,
+    /// The known bugs that the scenario should have reproduced on this store, but did not.
+    #[serde(skip)]
+    pub missing_bugs: Vec<&'static Bug>,
+    #[serde(skip)]
+    pub story: Option<Story>,
+}
+
+impl Outcome {
+    pub fn of(plan: &Plan) -> Self {
+        Self {
+            scenario: plan.scenario.clone(),
+            store: plan.tested_store().spec.clone(),
+            version: plan.tested_store().version.clone(),
+            seed: plan.seed.clone(),
+            ..Self::default()
+        }
+    }
+
+    pub fn without(plan: &Plan, exit: Exit, why: String) -> Self {
+        Self {
+            exit: exit.code(),
+            why: Some(why),
+            ..Self::of(plan)
+        }
+    }
+
+    /// Fills in only the fields that a judgement provides.
+    pub fn of_judgement(plan: &Plan, judgement: &Judgement) -> Self {
+        let known = judgement.known.iter();
+        Self {
+            verdict: Some(judgement.verdict),
+            guarantee: judgement.guarantee,
+            broken: judgement.broken().collect(),
+            exit: judgement.exit,
+            known: known.map(|known| known.issue.clone()).collect(),
+            new: judgement.new,
+            shown: Shown::of(judgement),
+            ..Self::of(plan)
+        }
+    }
+
+    fn judged(plan: &Plan, summary: RunSummary) -> Self {
+        let missing_bugs = missing_bugs(plan, &summary.judgement);
+        let as_expected = match plan.compare(&summary.judgement) {
+            Comparison::AsExpected => Some(missing_bugs.is_empty()),
+            Comparison::NotAsExpected => Some(false),
+            Comparison::Undecided | Comparison::Unstated => None,
+        };
+        let expected = plan.expected().filter(|_| as_expected == Some(false));
+        let millis = u64::try_from(summary.time_to_verdict.as_millis());
+        let story = &summary.story;
+        // A pass also says what the run left out.
+        let sentence = if story.verdict == Verdict::Holds && !story.about.is_empty() {
+            format!("{} {}", story.sentence, story.about)
+        } else {
+            story.sentence.clone()
+        };
+        Self {
+            as_expected,
+            expected: expected.cloned(),
+            missing_bugs,
+            sentence,
+            ops: summary.operations,
+            faults: summary.faults.done,
+            faults_failed: summary.faults.failed,
+            rounds: summary.faults.rounds,
+            time_to_verdict_ms: millis.unwrap_or(u64::MAX),
+            dir: Some(summary.dir),
+            story: Some(summary.story),
+            ..Self::of_judgement(plan, &summary.judgement)
+        }
+    }
+
+    pub fn exit(&self) -> Exit {
+        Exit::of(self.exit)
+    }
+
+    /// Whether the store or the machine lacks something that the scenario needs, whatever the seed.
+    pub fn is_skipped(&self) -> bool {
+        self.verdict.is_none() && self.exit() == Exit::NothingRan
+    }
+
+    pub fn is_decided(&self) -> bool {
+        matches!(self.verdict, Some(Verdict::Holds | Verdict::Violated))
+    }
+
+    /// The verdict, or why there is none, in a word or two.
+    pub fn verdict_name(&self) -> &'static str {
+        match (self.verdict, self.exit()) {
+            (Some(verdict), _) => verdict.name(),
+            (None, Exit::NothingRan) => "skipped",
+            (None, Exit::Inconclusive) => "inconclusive",
+            (None, _) => "harness fault",
+        }
+    }
+
+    /// Drops the large fields, for callers that keep many outcomes.
+    pub fn in_brief(self) -> Self {
+        Self {
+            expected: None,
+            story: None,
+            shown: Vec::new(),
+            ..self
+        }
+    }
+
+    pub fn remove(&mut self) -> std::io::Result<()> {
+        self.dir.take().map_or(Ok(()), std::fs::remove_dir_all)
+    }
+}
+
+/// The bugs that a plan expects and its run did not reproduce. Each is matched by name: another bug that violates the
+/// same guarantee does not stand in for it.
+fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
+    let expectation = plan.expected();
+    if expectation.is_none_or(|row| row.verdict != ExpectedVerdict::Violated) {
+        return Vec::new();
+    }
+    let mut expected = match &plan.planted {
+        // A planted bug is reported as a new violation.
+        Some(_) if judgement.new > 0 => Vec::new(),
+        Some(planted) => Vec::from_iter(bugs::find(&planted.issue)),
+        None => {
+            let of_release = bugs::of(plan).into_iter().map(|(bug, _)| bug);
+            Vec::from_iter(of_release.filter(|bug| bug.scenarios.contains(&plan.scenario)))
+        }
+    };
+    expected.retain(|bug| {
+        judgement
+            .known
+            .iter()
+            .all(|known| known.issue != bug.name())
+    });
+    expected
+}
+
+/// The median of these run times, or 0 if there are none.
+pub fn median(times: impl IntoIterator<Item = u64>) -> u64 {
+    let mut times = Vec::from_iter(times);
+    times.sort_unstable();
+    times.get(times.len() / 2).copied().unwrap_or(0)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Jobs {
+    These(usize),
+    /// As many as the CPUs can sustain, and at least one per CPU. With more, starved members would hold needless elections
+    /// and miss the timing that a scenario depends on.
+    AsFit,
+}
+
+const JOBS_MAX: usize = 64;
+
+impl FromStr for Jobs {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            _ if text == "auto" => Ok(Self::AsFit),
+            Ok(jobs @ 1..=JOBS_MAX) => Ok(Self::These(jobs)),
+            _ => Err(format!("expected auto, or a number from 1 to {JOBS_MAX}")),
+        }
+    }
+}
+
+/// Calls `execute` on each cell in order, `jobs` at a time. `done` receives each result as soon as it is ready, and may
+/// return a follow-up cell, which runs before the remaining cells. Results are not retained.
+///
+/// After the first error or a signal, no new run starts, and runs in progress finish and are passed to `done`. For a signal
+/// the error is [`Interrupted`], and interrupted runs are not passed to `done`.
+pub fn run<T: Send, R: Send>(
+    jobs: Jobs,
+    out: &Path,
+    cells: impl IntoIterator<Item = T>,
+    execute: impl Fn(&mut T) -> anyhow::Result<R> + Sync,
+    mut done: impl FnMut(T, R) -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<()> {
+    let (sender, results) = mpsc::channel();
+    let (mut cells, mut next) = (cells.into_iter(), VecDeque::new());
+    let (mut capacity, mut under_way, mut end) = (Capacity::new(), 0, Ok(()));
+    let mut has_room = |running| match jobs {
+        Jobs::These(jobs) => running < jobs,
+        Jobs::AsFit => running < JOBS_MAX && capacity.has_room(running),
+    };
+    thread::scope(|scope| {
+        loop {
+            while end.is_ok() && has_room(under_way) {
+                if let Some(signal) = signals::received() {
+                    let dir = out.to_owned();
+                    end = Err(Interrupted { signal, dir }.into());
+                    break;
+                }
+                let Some(mut cell) = next.pop_front().or_else(|| cells.next()) else {
+                    break;
+                };
+                let (sender, execute) = (sender.clone(), &execute);
+                scope.spawn(move || {
+                    let result = catch_unwind(AssertUnwindSafe(|| execute(&mut cell)));
+                    sender.send((cell, result))
+                });
+                under_way += 1;
+            }
+            if under_way == 0 {
+                return;
+            }
+            let Ok((cell, result)) = results.recv_timeout(SAMPLE) else {
+                continue;
+            };
+            under_way -= 1;
+            let result = result.unwrap_or_else(|panic| resume_unwind(panic));
+            match result.and_then(|result| done(cell, result)) {
+                Ok(further) => next.extend(further),
+                Err(error) => end = std::mem::replace(&mut end, Ok(())).and(Err(error)),
+            }
+        }
+    });
+    end
+}
+
+/// Creates the `--out` directory if needed, and returns its canonical path.
+pub fn create_output_dir(out: &Path) -> anyhow::Result<PathBuf> {
+    std::fs::create_dir_all(out)
+        .and_then(|()| std::fs::canonicalize(out))
+        .map_err(|error| usage(format!("--out {}: {error}", out.display())))
+}
+
+/// Cleans up after deleted runs: removes dangling `latest` links and empty scenario directories.
+pub fn tidy(out: &Path, scenarios: &[Scenario]) {
+    for link in ["latest", "latest-violated"] {
+        let link = out.join(link);
+        if !link.exists() && crate::run::run_dir::is_run_link(&link) {
+            let _ = std::fs::remove_file(link);
+        }
+    }
+    for scenario in scenarios {
+        // Fails, as intended, if the directory still contains a run.
+        let _ = std::fs::remove_dir(out.join(&scenario.name));
+    }
+}
+
+pub fn random_seed() -> u64 {
+    use std::hash::{BuildHasher as _, RandomState};
+    RandomState::new().hash_one(std::process::id())
+}
+
+/// Finds, installs and pins the store that `--store` names.
+pub fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
+    subject::resolve(spec, without, &mut |line| errln!("{line}")).map_err(|error| {
+        if error.is_usage() {
+            usage(format!("--store: {error}"))
+        } else {
+            error.into()
+        }
+    })
+}
+
+/// The async runtime for one run.
+pub fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+    Ok(crate::run::runtime(2)?)
+}
+
+/// The `--time` flag for this duration.
+pub fn typed_time(time: Duration) -> String {
+    format!("--time={}", humantime::format_duration(time)).replace(' ', "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_cell_runs_with_any_number_of_jobs() {
+        let out = Path::new(".");
+        for jobs in [Jobs::These(1), Jobs::These(3), Jobs::AsFit] {
+            let mut seen = Vec::new();
+            let done = |number, result| {
+                seen.push(result);
+                Ok((number < 10).then_some(number + 10))
+            };
+            run(jobs, out, 0..5, |number| Ok(*number), done).unwrap();
+            seen.sort_unstable();
+            assert_eq!(seen, [0, 1, 2, 3, 4, 10, 11, 12, 13, 14], "{jobs:?}");
+        }
+        let failed = run(
+            Jobs::These(2),
+            out,
+            0..,
+            |number| Ok(*number),
+            |_, number| {
+                anyhow::ensure!(number < 10, "ten");
+                Ok(None)
+            },
+        );
+        assert_eq!(failed.unwrap_err().to_string(), "ten");
+    }
+}

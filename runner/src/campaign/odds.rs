@@ -1,0 +1,108 @@
+//! Statistics for repeated runs: reproduction rates, and the number of runs needed for a confident decision.
+
+use std::fmt;
+
+/// The confidence level of each decision.
+pub const SURE: f64 = 0.95;
+
+/// The number of runs, and how many of them reproduced the failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HitCount {
+    pub shown: u64,
+    pub runs: u64,
+}
+
+impl HitCount {
+    /// The 95 % Wilson confidence interval of the reproduction rate, in percent.
+    pub fn interval(self) -> (f64, f64) {
+        if self.runs == 0 {
+            return (0.0, 100.0);
+        }
+        let (n, z) = (self.runs as f64, 1.96_f64);
+        let rate = self.shown as f64 / n;
+        let middle = rate + z * z / (2.0 * n);
+        let spread = z * (rate * (1.0 - rate) / n + z * z / (4.0 * n * n)).sqrt();
+        let bound = |value: f64| 100.0 * (value / (1.0 + z * z / n)).clamp(0.0, 1.0);
+        (bound(middle - spread), bound(middle + spread))
+    }
+
+    /// The probability that `held` runs of an affected store all pass. Uses Laplace smoothing, so that three of three is
+    /// not taken as a rate of 100 %.
+    pub fn missed(self, held: u64) -> f64 {
+        let shows = (self.shown + 1) as f64 / (self.runs + 2) as f64;
+        (1.0 - shows).powf(held as f64)
+    }
+}
+
+impl fmt::Display for HitCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (low, high) = self.interval();
+        let Self { shown, runs } = self;
+        write!(f, "{shown} of {runs} runs ({low:.0} to {high:.0} %)")
+    }
+}
+
+/// The original reproduction rate, which later counts are compared with.
+#[derive(Clone, Copy, Debug)]
+pub struct Rate(f64);
+
+impl Rate {
+    pub fn of(count: HitCount) -> Self {
+        // Cap the rate, so that a single miss never decides the test.
+        Self((count.shown as f64 / count.runs.max(1) as f64).min(0.95))
+    }
+
+    /// Wald's sequential test: whether the failure still reproduces at nearly this rate, or clearly less often. Returns
+    /// `None` if more runs are needed.
+    pub fn is_sustained(self, seen: HitCount) -> Option<bool> {
+        let (sustained, lost) = (0.9 * self.0, 0.6 * self.0);
+        let missed = (seen.runs - seen.shown) as f64;
+        let evidence = seen.shown as f64 * (sustained / lost).ln()
+            + missed * ((1.0 - sustained) / (1.0 - lost)).ln();
+        let enough = (SURE / (1.0 - SURE)).ln();
+        (evidence.abs() >= enough).then_some(evidence > 0.0)
+    }
+
+    /// The number of runs after which a test that is still inconclusive counts as "not sustained".
+    pub fn runs_max(self) -> u64 {
+        (20.0 / self.0).ceil() as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn intervals_are_wilsons() {
+        let rounded = |shown, runs| {
+            let (low, high) = HitCount { shown, runs }.interval();
+            (low.round() as u32, high.round() as u32)
+        };
+        assert_eq!(rounded(10, 10), (72, 100));
+        assert_eq!(rounded(0, 10), (0, 28));
+        assert_eq!(rounded(5, 10), (24, 76));
+        assert_eq!(rounded(0, 0), (0, 100));
+    }
+
+    #[test]
+    fn a_clear_case_takes_few_runs_and_a_rare_one_many() {
+        let sustained = |rate: f64, shown, runs| Rate(rate).is_sustained(HitCount { shown, runs });
+        assert_eq!(sustained(0.95, 7, 7), None);
+        assert_eq!(sustained(0.95, 8, 8), Some(true));
+        assert_eq!(sustained(0.95, 0, 2), None);
+        assert_eq!(sustained(0.95, 0, 3), Some(false));
+        assert_eq!(sustained(0.95, 14, 20), None);
+        assert_eq!(sustained(0.2, 0, 40), None);
+        assert_eq!(sustained(0.2, 0, 42), Some(false));
+    }
+
+    #[test]
+    fn a_rare_failure_needs_many_passes_to_rule_out() {
+        let needed = |shown, runs| (0..).find(|held| HitCount { shown, runs }.missed(*held) < 0.01);
+        assert_eq!(needed(3, 3), Some(3));
+        assert_eq!(needed(10, 10), Some(2));
+        assert_eq!(needed(1, 3), Some(10));
+        assert_eq!(needed(1, 20), Some(49));
+    }
+}

@@ -1,0 +1,45 @@
+//! Resolves the bugs that can be planted in a store.
+
+use scenarios::bugs::{self, Planting};
+use scenarios::plan::{Plan, PlantedBy, StoreKind};
+use store::bugs::Bug;
+
+use crate::system::usage::usage;
+
+pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
+    match plan.store.kind {
+        StoreKind::Etcd => Ok(bugs::plant(plan, id)?),
+        StoreKind::Embedded => {
+            let bug: Bug = id
+                .parse()
+                .map_err(|error| usage(format!("--bug {id}: {error}")))?;
+            let flag = format!("--bug={bug}");
+            bugs::note(plan, row(bug), PlantedBy::Flag { flag });
+            Ok(Planting::Planted)
+        }
+        StoreKind::Command => Err(usage(format!(
+            "--bug {id}: nothing can be planted in a store that a command starts; allowed: none"
+        ))),
+    }
+}
+
+/// The known-bug list's entry for a bug switch of the embedded store.
+pub(crate) fn row(bug: Bug) -> &'static bugs::Bug {
+    match bugs::find(bug.id()) {
+        Some(row) => row,
+        None => unreachable!("a test checks that every switch is listed: {bug}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_switch_has_a_row_with_a_scenario_that_shows_it() {
+        for bug in Bug::ALL {
+            let row = bugs::find(bug.id()).unwrap_or_else(|| panic!("{bug} has no row"));
+            assert!(!row.switched_on().is_empty(), "{bug}");
+        }
+    }
+}

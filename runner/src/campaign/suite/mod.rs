@@ -1,0 +1,401 @@
+//! Executes a suite's runs in parallel, and records the result of each.
+
+pub(crate) mod split;
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use checker::verdict::Exit;
+use indicatif::{ProgressBar, ProgressStyle};
+use reports::quoted;
+use reports::suite::{self, Control, Outcome as Rating, Run, Store, Suite};
+use scenarios::plan::StoreKind;
+use scenarios::{Overrides, Scenario, bugs};
+
+use crate::campaign::exit_code::exit_of;
+use crate::campaign::shard::Shard;
+use crate::campaign::upload::Uploader;
+use crate::campaign::{Cell, Jobs, Outcome, PreparedRun, run, tidy, typed_time};
+use crate::run::Interrupted;
+use crate::run::progress::{Progress, spinner};
+use crate::subject::{self, EMBEDDED, Subject};
+use crate::system::console::{causes, errln};
+
+/// The positive control: a bug that is planted to verify that gauntlet detects it, and the scenario to plant it in.
+const CONTROL: (&str, &str) = ("14685", "defrag-crash");
+const CONTROL_RUNS: u64 = 2;
+/// Extra runs, one at a time, for a scenario that was inconclusive or did not reproduce its expected bug.
+const FURTHER_RUNS: u64 = 2;
+
+/// The interval between progress lines when the output is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// One in this many runs is a long run, starting with the second.
+const LONG_EVERY: u64 = 10;
+
+/// The settings of a suite, apart from its scenarios and stores.
+pub struct SuiteOptions<'a> {
+    /// Runs of each scenario on each store, if there is no time limit.
+    pub runs: u64,
+    pub jobs: Jobs,
+    pub shard: Option<Shard>,
+    /// The ID of a known bug to plant in the stores.
+    pub bug: Option<&'a str>,
+    /// The traffic duration of long runs, if the suite has them.
+    pub long_ms: Option<u64>,
+}
+
+/// A suite in progress.
+pub struct Work<'a> {
+    pub options: SuiteOptions<'a>,
+    pub subjects: &'a [Subject],
+    pub scenarios: &'a [Scenario],
+    /// With `--for`, the time after which no extra run starts.
+    pub until: Option<Instant>,
+    pub first_seed: u64,
+    pub out: &'a Path,
+    pub suite: Suite,
+    pub board: ProgressDisplay,
+    pub uploader: &'a mut Uploader,
+}
+
+struct Planned<'a> {
+    cell: Cell<'a>,
+    /// The index of the cell's store.
+    store: usize,
+    /// The traffic duration of a long run, if the scenario's faults can repeat.
+    long_ms: Option<u64>,
+}
+
+/// A run to execute, with the index of its planned cell, or `None` for the positive control.
+type Next<'a> = (Option<usize>, Cell<'a>);
+
+impl<'a> Work<'a> {
+    pub fn run(&mut self) -> anyhow::Result<()> {
+        let planned = self.planned()?;
+        let embedded = subject::resolve(EMBEDDED, &[], &mut |_| {})?;
+        let scenario = scenarios::find(CONTROL.1)?;
+        let runs = match self.until {
+            Some(_) => 1,
+            None => self.options.runs,
+        };
+        self.suite.cells = planned.iter().map(Planned::unrun).collect();
+        self.suite.control = Control {
+            bug: bugs::named(CONTROL.0),
+            scenario: CONTROL.1.into(),
+            ..Control::default()
+        };
+        self.board.all = runs * planned.len() as u64;
+
+        let (out, until, first_seed) = (self.out, self.until, self.first_seed);
+        let control = |number: u64| {
+            let mut cell = Cell::new(&scenario, &embedded, 1 + number, out);
+            cell.bug = Some(CONTROL.0);
+            (None, cell)
+        };
+        let usual = |number: u64, index: usize| {
+            let mut cell = planned[index].cell.clone();
+            cell.seed = first_seed.wrapping_add(number);
+            (Some(index), cell)
+        };
+        let has_time = |time_ms: &u64| {
+            let over = Instant::now() + Duration::from_millis(*time_ms);
+            until.is_none_or(|until| over < until)
+        };
+        let next = |number: u64, index: usize| {
+            let long_ms = planned[index].long_ms;
+            let long_ms = long_ms.filter(|_| number % LONG_EVERY == 1);
+            let mut next = usual(number, index);
+            next.1.overrides.time_ms = long_ms.filter(has_time);
+            next
+        };
+        let of_all = |number| (0..planned.len()).map(move |index| next(number, index));
+        // There is nothing to repeat if the shard is empty or every scenario is skipped.
+        let can_repeat = std::cell::Cell::new(!planned.is_empty());
+        let in_time = || can_repeat.get() && until.is_some_and(|until| Instant::now() < until);
+        let further = (runs..).take_while(|_| in_time()).flat_map(of_all);
+        let further = further.take_while(|_| in_time());
+        let all = std::iter::once(control(0)).chain((0..runs).flat_map(of_all));
+        self.execute(self.options.jobs, all.chain(further), &can_repeat)?;
+
+        for number in 1..=FURTHER_RUNS {
+            if self.suite.ended.is_some() {
+                break;
+            }
+            let again = !self.suite.control.caught && number < CONTROL_RUNS;
+            let mut runs = Vec::from_iter(again.then(|| control(number)));
+            for (index, cell) in self.suite.cells.iter().enumerate() {
+                if let Rating::Undecided | Rating::Absent = cell.outcome {
+                    runs.push(usual(cell.runs.len() as u64, index));
+                }
+            }
+            self.board.all = self.board.finished + runs.len() as u64;
+            self.execute(Jobs::These(1), runs, &can_repeat)?;
+        }
+        self.board.bar.finish_and_clear();
+        tidy(self.out, self.scenarios);
+        Ok(())
+    }
+
+    /// The cells of this shard, the longest first.
+    fn planned(&self) -> anyhow::Result<Vec<Planned<'a>>> {
+        let mut planned = Vec::new();
+        let mut rejected = None;
+        for (scenario, store) in split::order(self.scenarios, self.subjects.len())? {
+            let mut cell = Cell::new(scenario, &self.subjects[store], self.first_seed, self.out);
+            if self.options.bug.is_some() {
+                cell.bug = self.options.bug;
+                let ready = cell.prepare();
+                let reproduces =
+                    |ready: &PreparedRun| !ready.already_present && !ready.plan.expect.is_empty();
+                if !ready.as_ref().is_ok_and(reproduces) {
+                    cell.bug = None;
+                }
+                rejected = ready.err().or(rejected);
+            }
+            let long_ms = self.long(scenario)?;
+            planned.push(Planned {
+                cell,
+                store,
+                long_ms,
+            });
+        }
+        if let Some(error) = rejected
+            && planned.iter().all(|planned| planned.cell.bug.is_none())
+        {
+            return Err(error);
+        }
+        Ok(split::take(planned, self.options.shard))
+    }
+
+    /// The traffic duration of a scenario's long run, or `None` if the suite has no long runs or the faults cannot repeat.
+    fn long(&self, scenario: &Scenario) -> Result<Option<u64>, scenarios::Error> {
+        let Some(long_ms) = self.options.long_ms else {
+            return Ok(None);
+        };
+        let overrides = Overrides {
+            time_ms: Some(long_ms),
+            ..Overrides::default()
+        };
+        let plan = scenarios::plan(scenario, self.first_seed, &overrides)?;
+        Ok((!plan.rounds.is_empty()).then_some(long_ms))
+    }
+
+    /// Executes these runs and records their outcomes. Clears `can_repeat` once every cell has been skipped.
+    fn execute<'c>(
+        &mut self,
+        jobs: Jobs,
+        runs: impl IntoIterator<Item = Next<'c>>,
+        can_repeat: &std::cell::Cell<bool>,
+    ) -> anyhow::Result<()> {
+        let execute = |(_, cell): &mut Next<'_>| outcome_of(cell);
+        let end = run(jobs, self.out, runs, execute, |(index, cell), outcome| {
+            match index {
+                Some(index) => self.record(index, cell.subject, outcome)?,
+                None => record_control(outcome, &mut self.suite.control)?,
+            }
+            self.uploader.retry_if_due();
+            let mut runs = self.suite.cells.iter().map(|cell| &cell.runs);
+            can_repeat.set(runs.any(|runs| runs.is_empty() || !runs.iter().all(is_skipped)));
+            Ok(None)
+        });
+        match end {
+            Err(error) if error.is::<Interrupted>() => self.suite.ended = Some(error.to_string()),
+            end => end?,
+        }
+        Ok(())
+    }
+
+    /// Adds a run to its cell. Keeps the run directory only for a new violation, a harness failure or an inconclusive run.
+    fn record(&mut self, index: usize, subject: &Subject, mut outcome: Outcome) -> io::Result<()> {
+        let cell = &mut self.suite.cells[index];
+        let mut run = to_result(&outcome, subject);
+        for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
+            if !cell.bugs.iter().any(|listed| listed.name == bug.name) {
+                cell.bugs.push(bug.clone());
+            }
+        }
+        let keep = [Rating::New, Rating::Failed, Rating::Undecided].contains(&run.outcome);
+        if let (true, Some(dir)) = (keep, &outcome.dir) {
+            let within = dir.strip_prefix(self.out).unwrap_or(dir);
+            run.dir = Some(within.display().to_string());
+            if run.outcome.is_surprise() {
+                self.uploader.send(dir, &cell.scenario);
+            }
+        } else {
+            outcome.remove()?;
+        }
+        if is_final_surprise(run.outcome) {
+            self.board.surprise(&cell.scenario, subject, &run);
+        }
+        if !(is_skipped(&run) && cell.runs.iter().any(is_skipped)) {
+            cell.runs.push(run);
+        }
+        cell.outcome = suite::Cell::outcome_of(&cell.runs);
+        self.board.show(&self.suite.cells, subject, index);
+        Ok(())
+    }
+}
+
+fn is_skipped(run: &Run) -> bool {
+    run.outcome == Rating::NotRun
+}
+
+/// Whether an outcome fails the suite whatever follows. An expected bug may still reproduce in a later run.
+fn is_final_surprise(outcome: Rating) -> bool {
+    matches!(outcome, Rating::New | Rating::Failed)
+}
+
+impl Planned<'_> {
+    fn unrun(&self) -> suite::Cell {
+        suite::Cell {
+            scenario: self.cell.scenario.name.clone(),
+            title: self.cell.scenario.title.clone(),
+            store: self.store,
+            outcome: Rating::NotRun,
+            bugs: Vec::new(),
+            runs: Vec::new(),
+        }
+    }
+}
+
+/// Runs a cell. Every error except an interruption by a signal becomes an outcome.
+fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
+    let outcome = cell.prepare().and_then(|mut ready| {
+        if let Some(time_ms) = cell.overrides.time_ms {
+            let time = typed_time(Duration::from_millis(time_ms));
+            ready.plan.typed = vec![ready.plan.scenario.clone(), time];
+        }
+        ready.run(&Progress::new("", true))
+    });
+    match outcome {
+        Err(error) if !error.is::<Interrupted>() => Ok(Outcome {
+            scenario: cell.scenario.name.clone(),
+            seed: cell.seed.to_string(),
+            exit: exit_of(&error).code(),
+            why: Some(causes(&error)),
+            ..Outcome::default()
+        }),
+        result => result,
+    }
+}
+
+/// Records whether the planted bug was detected, and deletes the run directory.
+fn record_control(mut outcome: Outcome, control: &mut Control) -> std::io::Result<()> {
+    control.runs += 1;
+    control.caught |= outcome.exit() == Exit::Violated;
+    let why = outcome.why.take().unwrap_or(outcome.sentence.clone());
+    control.why = Some(why).filter(|_| !control.caught);
+    outcome.remove()
+}
+
+pub fn store(subject: &Subject) -> Store {
+    let pin = &subject.pin;
+    let (name, short) = match pin.kind {
+        StoreKind::Etcd if pin.spec.contains('/') => {
+            let file = pin.spec.rsplit('/').next().unwrap_or(&pin.spec);
+            (format!("etcd {} ({})", pin.version, pin.spec), file.into())
+        }
+        StoreKind::Etcd => (format!("etcd {}", pin.version), pin.version.clone()),
+        StoreKind::Embedded => ("the embedded store".into(), pin.spec.clone()),
+        StoreKind::Command => (pin.called(), pin.program().unwrap_or(pin.spec.clone())),
+    };
+    let spec = pin.spec.clone();
+    Store { spec, name, short }
+}
+
+fn to_result(outcome: &Outcome, subject: &Subject) -> Run {
+    let missing = &outcome.missing_bugs;
+    let result = match outcome.exit() {
+        Exit::Holds | Exit::Known if !missing.is_empty() => Rating::Absent,
+        Exit::Holds => Rating::Passed,
+        Exit::Known => Rating::Known,
+        Exit::Violated | Exit::Liveness => Rating::New,
+        Exit::Inconclusive => Rating::Undecided,
+        Exit::NothingRan => Rating::NotRun,
+        _ => Rating::Failed,
+    };
+    let command = match &outcome.story {
+        Some(story) => story.command.clone(),
+        None => {
+            let (scenario, store) = (quoted(&outcome.scenario), quoted(&subject.pin.spec));
+            let seed = &outcome.seed;
+            Some(format!(
+                "gauntlet run {scenario} --store {store} --seed {seed}"
+            ))
+        }
+    };
+    let missing = if result == Rating::Absent {
+        &missing[..]
+    } else {
+        &[]
+    };
+    let summary = if missing.is_empty() {
+        outcome.why.clone().unwrap_or(outcome.sentence.clone())
+    } else {
+        let bugs = Vec::from_iter(missing.iter().map(|bug| format!("{bug}: {}", bug.title)));
+        format!("An expected bug did not reproduce: {}.", bugs.join("; "))
+    };
+    Run {
+        seed: outcome.seed.clone(),
+        outcome: result,
+        exit: outcome.exit,
+        summary,
+        broken: outcome.broken.iter().map(ToString::to_string).collect(),
+        missing: missing.iter().map(|bug| bug.id.clone()).collect(),
+        time_to_verdict_ms: outcome.time_to_verdict_ms,
+        command,
+        dir: None,
+        story: outcome.story.clone().filter(|_| result == Rating::New),
+    }
+}
+
+/// Live output: a progress line, and each unexpected result as soon as it occurs.
+pub struct ProgressDisplay {
+    bar: ProgressBar,
+    /// The expected total number of runs.
+    all: u64,
+    finished: u64,
+    last: Instant,
+}
+
+impl ProgressDisplay {
+    pub fn new() -> Self {
+        Self {
+            bar: spinner(ProgressStyle::with_template("{spinner} {elapsed}  {msg}")),
+            all: 0,
+            finished: 0,
+            last: Instant::now(),
+        }
+    }
+
+    fn show(&mut self, cells: &[suite::Cell], subject: &Subject, index: usize) {
+        self.finished += 1;
+        self.all = self.all.max(self.finished);
+        let surprises = cells.iter().filter(|cell| is_final_surprise(cell.outcome));
+        let surprises = match surprises.count() {
+            0 => String::new(),
+            1 => "   1 surprise".to_owned(),
+            many => format!("   {many} surprises"),
+        };
+        let (finished, all, scenario) = (self.finished, self.all, &cells[index].scenario);
+        let store = store(subject).name;
+        let line = format!("{finished} of {all}  {scenario} on {store}{surprises}");
+        if !self.bar.is_hidden() {
+            self.bar.set_message(line);
+        } else if self.last.elapsed() >= LOG_INTERVAL {
+            self.last = Instant::now();
+            errln!("{line}");
+        }
+    }
+
+    fn surprise(&self, scenario: &str, subject: &Subject, run: &Run) {
+        let store = store(subject).name;
+        self.bar.suspend(|| {
+            errln!("✕ {scenario} on {store}: {}", run.summary);
+            if let Some(command) = &run.command {
+                errln!("  {command}");
+            }
+        });
+    }
+}

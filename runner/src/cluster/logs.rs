@@ -1,0 +1,348 @@
+//! Reads members' logs: fatal lines, and the last lines before an exit.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use checker::history::LogLine;
+use install::failure_cause::{UsageText, failure_cause};
+
+use crate::cluster::log_time;
+
+/// Longer lines are truncated to this many bytes.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// A process reports a rejected flag within this many lines of its log.
+const FLAG_ERROR_LINES: usize = 20;
+
+/// Maximum number of fatal lines kept per process, and per member.
+const FATAL_LINES_MAX: usize = 20;
+const ALL_FATAL_LINES_MAX: usize = 200;
+
+/// The first line of a report by Go's race detector.
+const RACE: &str = "WARNING: DATA RACE";
+
+/// Follows a growing log file from a given offset.
+pub struct LogTail {
+    file: File,
+    /// The incomplete last line.
+    partial: Vec<u8>,
+}
+
+impl LogTail {
+    pub fn open(path: &Path, from: u64) -> std::io::Result<Self> {
+        let mut file = File::open(path)?;
+        file.seek(SeekFrom::Start(from))?;
+        Ok(Self {
+            file,
+            partial: Vec::new(),
+        })
+    }
+
+    /// Calls `look` for each line that was completed since the last call.
+    pub fn each_line(&mut self, mut look: impl FnMut(&str)) -> anyhow::Result<()> {
+        let mut chunk = [0; 16 << 10];
+        loop {
+            let read = self.file.read(&mut chunk)?;
+            if read == 0 {
+                return Ok(());
+            }
+            for part in chunk[..read].split_inclusive(|byte| *byte == b'\n') {
+                let room = LINE_BYTES_MAX.saturating_sub(self.partial.len());
+                self.partial
+                    .extend_from_slice(&part[..part.len().min(room)]);
+                if part.ends_with(b"\n") {
+                    look(&String::from_utf8_lossy(&self.partial));
+                    self.partial.clear();
+                }
+            }
+        }
+    }
+
+    /// Whether any new line contains `text`.
+    pub fn finds(&mut self, text: &str) -> anyhow::Result<bool> {
+        let mut found = false;
+        self.each_line(|line| found |= line.contains(text))?;
+        Ok(found)
+    }
+}
+
+/// Whether a log line reports a fatal error, a panic or a data race. Recognises both of etcd's loggers and the Go
+/// runtime: `"level":"fatal"`, `F | …`, `panic: …`, `fatal error: …`.
+pub(super) fn is_fatal(line: &str) -> bool {
+    line.starts_with("panic:")
+        || line.starts_with("fatal error:")
+        || line.starts_with(RACE)
+        || line.contains(r#""level":"fatal""#)
+        || line.contains(r#""level":"panic""#)
+        || line.contains(r#""level":"dpanic""#)
+        || line
+            .get(20..)
+            .is_some_and(|rest| rest.contains(" F | ") || rest.contains(" C | "))
+}
+
+/// The part of a log that one process wrote.
+pub(super) struct LogSegment {
+    /// The byte offset at which it starts. It ends where the next process's part starts.
+    pub(super) from: u64,
+    pub(super) pid: u32,
+    pub(super) started: u64,
+    pub(super) ended: u64,
+}
+
+/// Returns the fatal lines of a member's log, given the run's start time. A line without a timestamp is bounded by
+/// the timestamps before and after it.
+pub(super) fn fatal_lines(
+    path: &Path,
+    member: &str,
+    started_unix_ns: u64,
+    segments: &[LogSegment],
+) -> std::io::Result<Vec<LogLine>> {
+    let mut found: Vec<LogLine> = Vec::new();
+    let mut segments = segments.iter().peekable();
+    let Some(mut segment) = segments.next() else {
+        return Ok(found);
+    };
+    let (mut segment_start, mut untimed) = (0, 0);
+    let (mut before, mut zone) = (segment.started, None);
+    let mut at = 0;
+    for line in BufReader::new(File::open(path)?).split(b'\n') {
+        let line = line?;
+        while let Some(next) = segments.next_if(|next| next.from <= at) {
+            segment = next;
+            (segment_start, untimed) = (found.len(), found.len());
+            (before, zone) = (segment.started, None);
+        }
+        at += line.len() as u64 + 1;
+        let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned();
+        let then = log_time::of(&line).map(|stamp| {
+            let start = started_unix_ns + segment.started;
+            let zone = if stamp.local {
+                *zone.get_or_insert_with(|| zone_of(stamp.unix_ns, start))
+            } else {
+                0
+            };
+            let then = stamp
+                .unix_ns
+                .saturating_add_signed(-zone)
+                .saturating_sub(started_unix_ns);
+            then.clamp(segment.started, segment.ended.max(segment.started))
+        });
+        if let Some(then) = then {
+            let later = found[untimed..].iter_mut();
+            later
+                .filter(|fatal| fatal.since.is_some())
+                .for_each(|fatal| fatal.at = then);
+            (before, untimed) = (then, found.len());
+        }
+        if is_fatal(&line) && found.len() < segment_start + FATAL_LINES_MAX {
+            found.push(LogLine {
+                at: then.unwrap_or(segment.ended),
+                since: then.is_none().then_some(before),
+                pid: Some(segment.pid),
+                member: member.to_owned(),
+                line,
+            });
+        }
+        if found.len() == ALL_FATAL_LINES_MAX {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Estimates the local time zone's offset, rounded to 15 minutes, from a timestamp `local` logged just after `start`.
+fn zone_of(local: u64, start: u64) -> i64 {
+    const QUARTER_NS: i64 = 900_000_000_000;
+    let ahead = i64::try_from(i128::from(local) - i128::from(start)).unwrap_or(0);
+    (ahead + QUARTER_NS / 2).div_euclid(QUARTER_NS) * QUARTER_NS
+}
+
+/// At most `max` lines from the end of a process's log, which starts at `from`. They start at the last fatal line, if
+/// there is one, and include no usage text.
+pub(super) fn final_lines(path: &Path, from: u64, max: usize) -> Vec<String> {
+    let read = || -> std::io::Result<Vec<String>> {
+        let mut log = File::open(path)?;
+        log.seek(SeekFrom::Start(from))?;
+        let (mut fatal, mut last) = (Vec::new(), VecDeque::new());
+        let mut in_fatal_block = false;
+        let mut usage = UsageText::default();
+        for line in BufReader::new(log).split(b'\n') {
+            let line = line?;
+            let line = String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]);
+            let is_last = is_fatal(&line) && !line.starts_with(RACE);
+            if is_last && !in_fatal_block {
+                fatal.clear();
+            }
+            in_fatal_block = is_last;
+            if (is_last || !fatal.is_empty()) && fatal.len() < max {
+                fatal.push(line.clone().into_owned());
+            }
+            if !usage.contains(&line) {
+                last.push_back(line.into_owned());
+            }
+            if last.len() > max {
+                last.pop_front();
+            }
+        }
+        Ok(if fatal.is_empty() { last.into() } else { fatal })
+    };
+    read().unwrap_or_default()
+}
+
+/// The lines that say why a process exited. Its log starts at `from`.
+pub(super) fn exit_cause(path: &Path, from: u64) -> Vec<String> {
+    let read = || -> std::io::Result<Vec<String>> {
+        let mut log = File::open(path)?;
+        log.seek(SeekFrom::Start(from))?;
+        let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
+        Ok(failure_cause(lines.map(|line| {
+            String::from_utf8_lossy(&line[..line.len().min(LINE_BYTES_MAX)]).into_owned()
+        })))
+    };
+    read().unwrap_or_default()
+}
+
+/// Returns the error message if the process whose log starts at `from` exited because of one of `flags`. etcd prints
+/// it either first, or last through its logger.
+pub(super) fn rejected_flag(path: &Path, from: u64, flags: &[String]) -> Option<String> {
+    let mut log = File::open(path).ok()?;
+    log.seek(SeekFrom::Start(from)).ok()?;
+    let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
+    let rejected = lines.take(FLAG_ERROR_LINES).find_map(|line| {
+        let line = String::from_utf8_lossy(&line).into_owned();
+        if line.starts_with("flag provided but") || line.starts_with("invalid value ") {
+            return Some(line);
+        }
+        let (_, why) = line.split_once(r#""msg":"failed to verify flags","error":""#)?;
+        Some(why.trim_end_matches("\"}").replace("\\\"", "\""))
+    })?;
+    let mut names = flags
+        .iter()
+        .filter_map(|flag| flag.split('=').next())
+        .map(|name| name.trim_start_matches('-'));
+    names
+        .any(|name| rejected.contains(name))
+        .then_some(rejected)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn a_tail_shows_each_line_once_and_only_when_it_is_whole() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        log.write_all(b"old\n").unwrap();
+        let mut tail = LogTail::open(log.path(), 4).unwrap();
+        assert!(!tail.finds("old").unwrap());
+        log.write_all(b"a new li").unwrap();
+        assert!(!tail.finds("new").unwrap());
+        log.write_all(b"ne\n").unwrap();
+        assert!(tail.finds("new line").unwrap());
+        assert!(!tail.finds("new line").unwrap());
+    }
+
+    #[test]
+    fn fatal_lines_of_each_logger_are_distinguished_from_mentions() {
+        assert!(is_fatal(
+            r#"{"level":"fatal","ts":"…","msg":"discovery failed"}"#
+        ));
+        assert!(is_fatal(
+            r#"{"level":"panic","msg":"tocommit(8) is out of range"}"#
+        ));
+        assert!(is_fatal("panic: runtime error: index out of range"));
+        assert!(is_fatal("WARNING: DATA RACE"));
+        assert!(is_fatal(
+            "2026-11-22 13:00:00.000000 C | raft: tocommit is out of range"
+        ));
+        assert!(!is_fatal(
+            r#"{"level":"warn","msg":"health check failed: panic"}"#
+        ));
+        assert!(!is_fatal("2026-11-22 13:00:00.000000 W | etcdserver: slow"));
+    }
+
+    #[test]
+    fn a_refused_flag_is_the_users_only_where_the_user_gave_it() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        log.write_all(b"of before\nflag provided but not defined: -foo\nUsage:\n")
+            .unwrap();
+        let rejected = |from, flags: &[&str]| {
+            let flags: Vec<_> = flags.iter().map(|flag| (*flag).to_owned()).collect();
+            rejected_flag(log.path(), from, &flags)
+        };
+        let refusal = "flag provided but not defined: -foo";
+        assert_eq!(
+            rejected(10, &["--bar", "--foo=1"]).as_deref(),
+            Some(refusal)
+        );
+        assert_eq!(rejected(10, &["--bar"]), None);
+        assert_eq!(rejected(46, &["--foo=1"]), None);
+        log.write_all(
+            br#"{"level":"warn","msg":"failed to verify flags","error":"unknown mode \"x\" of foo"}"#,
+        )
+        .unwrap();
+        let refused = rejected_flag(log.path(), 46, &["--foo=x".into()]);
+        assert_eq!(refused.as_deref(), Some(r#"unknown mode "x" of foo"#));
+    }
+
+    #[test]
+    fn a_fatal_line_has_the_time_that_it_says_or_the_bounds_that_are_known() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let first = "1970-01-01 02:00:11.000000 I | one\n\
+                     1970-01-01 02:00:12.000000 C | two\n\
+                     panic: three\n";
+        let second = "{\"level\":\"info\",\"ts\":\"1970-01-01T00:00:21.000Z\"}\n\
+                      panic: four\n\
+                      {\"level\":\"fatal\",\"ts\":\"1970-01-01T00:00:23.000Z\"}\n";
+        std::fs::write(&path, [first, second].concat()).unwrap();
+        let segment = |from: &str, pid, started: u64, ended: u64| LogSegment {
+            from: from.len() as u64,
+            pid,
+            started: started * 1_000_000_000,
+            ended: ended * 1_000_000_000,
+        };
+        // The run began 10 s after the epoch, and the log's local time is UTC+2.
+        let segments = [segment("", 1, 0, 5), segment(first, 2, 10, 15)];
+        let found = fatal_lines(&path, "m1", 10_000_000_000, &segments).unwrap();
+        let seconds = |ns| ns / 1_000_000_000;
+        let found: Vec<_> = found
+            .iter()
+            .map(|line| (line.pid.unwrap(), line.since.map(seconds), seconds(line.at)))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                (1, None, 2),
+                (1, Some(2), 5),
+                (2, Some(11), 13),
+                (2, None, 13)
+            ]
+        );
+    }
+
+    #[test]
+    fn the_last_lines_of_an_exit_leave_out_a_usage_text() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        log.write_all(b"no licence file\nUsage:\n  etcd\n\n  etcd gateway\n")
+            .unwrap();
+        assert_eq!(final_lines(log.path(), 0, 2), ["no licence file"]);
+    }
+
+    #[test]
+    fn the_last_lines_start_with_the_cause() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        let panic = "panic: runtime error: index out of range\n\ngoroutine 1 [running]:\n";
+        let text = format!("panic: of before\nfine\n{{\"level\":\"panic\"}}\n{panic}a\nb\nc\nd\n");
+        log.write_all(text.as_bytes()).unwrap();
+        let words = final_lines(log.path(), 17, 4);
+        assert_eq!(words[0], r#"{"level":"panic"}"#);
+        assert_eq!(words[1], "panic: runtime error: index out of range");
+        assert_eq!(words.len(), 4);
+        assert_eq!(final_lines(log.path(), text.len() as u64 - 4, 1), ["d"]);
+    }
+}

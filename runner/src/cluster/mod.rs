@@ -1,0 +1,478 @@
+//! A cluster of real processes on loopback, with control over each member.
+//!
+//! Members are named `m1`, `m2`, and so on. Each has a client port and a peer port. If the plan cuts links, each also
+//! has a peer proxy, whose address it advertises. Ports are reserved outside the kernel's ephemeral range for the
+//! whole run, so that an outgoing connection cannot take the port of a member that is down.
+
+mod disks;
+mod ends;
+mod exhaustion;
+mod flags;
+mod flip_bit;
+mod functions;
+pub mod launcher;
+mod links;
+pub(crate) mod log_time;
+mod logs;
+mod member;
+mod membership;
+mod points;
+mod processes;
+mod releases;
+mod removal;
+pub mod sparse;
+mod starved;
+mod template;
+mod tls;
+mod tracing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use checker::history::How;
+use client::recorder::Recorder;
+use client::rpc::{Endpoint, Tls};
+use failpoints::netns::{Namespaces, addresses_of};
+use failpoints::network::{Observer, PeerProxies};
+use failpoints::ports::{PortError, PortLease};
+use failpoints::process::{Handle, Spawner};
+use failpoints::trace::ReleasedBy;
+use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
+use tokio::sync::{Mutex, watch};
+
+pub use self::functions::{Unfit, check_faults};
+pub use self::logs::LogTail;
+pub use self::member::Life;
+use self::member::Member;
+pub use self::processes::MemberEnded;
+pub use self::template::{Program, Template, TemplateError};
+pub use self::tracing::{Armed, Happenings, tracer_killed};
+
+/// The configuration of a cluster.
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub program: Program,
+    /// The store's identity, as recorded in the plan.
+    pub store: StorePin,
+    /// Other stores that members may be swapped to, by their names in the plan.
+    pub swaps: BTreeMap<String, Program>,
+    /// The executable through which members are started: gauntlet itself.
+    pub launcher: PathBuf,
+    /// The plan's cluster settings.
+    pub plan: ClusterPlan,
+    /// The bug to plant in every member.
+    pub planted: Option<Planted>,
+    /// Whether members serve failpoints, either the embedded store's or gofail's.
+    pub failpoints: bool,
+    /// Whether auth will be on.
+    pub auth: bool,
+    /// The users that get client certificates. Empty if members do not require them.
+    pub users: Vec<String>,
+    /// The run directory; members live under `members/`.
+    pub dir: PathBuf,
+    /// The first port of a consecutive range to use. If `None`, free ports are chosen.
+    pub first_port: Option<u16>,
+}
+
+/// A running cluster. Clones share it.
+#[derive(Clone)]
+pub struct Cluster {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    options: Options,
+    token: String,
+    tls: Option<tls::MemberFiles>,
+    spawner: Spawner,
+    proxies: Option<PeerProxies>,
+    namespaces: Option<Namespaces>,
+    recorder: Recorder,
+    tracing: tracing::Tracing,
+    /// The function that is skipped in every member to plant a bug.
+    skip: Option<tracing::Skip>,
+    members: Mutex<BTreeMap<String, Member>>,
+    broken_links: std::sync::Mutex<Vec<links::LinkFault>>,
+    /// Declared after `members`, so that members are dropped before their disks.
+    disks: Option<disks::Disks>,
+    ports: std::sync::Mutex<Ports>,
+    /// Tasks that wait for removed members to exit.
+    removals: std::sync::Mutex<tokio::task::JoinSet<anyhow::Result<()>>>,
+    /// Names of the members that have been started, and not removed.
+    present: watch::Sender<Vec<String>>,
+}
+
+impl Drop for Inner {
+    /// Dropping a cluster kills its members. Record that, so that it is not mistaken for a crash.
+    fn drop(&mut self) {
+        for member in self.members.get_mut().values() {
+            if let Some(running) = &member.running {
+                running.injected.record(How::Killed, "the end of the run");
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// Starts the plan's members, all at once. They are not ready yet.
+    pub async fn start(options: Options, recorder: Recorder) -> anyhow::Result<Self> {
+        let tls = if options.plan.tls {
+            Some(tls::make(
+                &options.dir.join("tls"),
+                &addresses(&options.plan),
+                &options.users,
+            )?)
+        } else {
+            None
+        };
+        let plan = &options.plan;
+        let proxies = (plan.peer_proxies || plan.client_proxies).then(PeerProxies::new);
+        let mut members = BTreeMap::new();
+        let mut ports = Ports {
+            next: options.first_port,
+        };
+        for number in 1..=options.plan.members {
+            let name = format!("m{number}");
+            let member = new_member(&options, &name, &mut ports)?;
+            members.insert(name, member);
+        }
+        let namespaces = match options.plan.network {
+            Network::Proxies => None,
+            Network::Namespaces => Some(Namespaces::start(&options.launcher).await?),
+        };
+        if let Some(namespaces) = &namespaces {
+            for (name, member) in &mut members {
+                assign_namespace(namespaces, name, member).await?;
+            }
+        }
+        let initial_cluster = members
+            .iter()
+            .map(|(name, m)| format!("{name}={}", m.peer_url(tls.is_some())))
+            .collect::<Vec<_>>()
+            .join(",");
+        for member in members.values_mut() {
+            member.initial_cluster.clone_from(&initial_cluster);
+        }
+        if let Some(proxies) = &proxies {
+            for (name, member) in &members {
+                add_proxy(proxies, name, member).await?;
+            }
+        }
+        let disks = match options.plan.disk {
+            Some(plan) => {
+                let started = disks::Disks::start(&options.launcher, plan).await;
+                Some(started.context("the plan puts members' data on simulated disks")?)
+            }
+            None => None,
+        };
+        if let Some(disks) = &disks {
+            for (name, member) in &members {
+                disks.mount(name, &member.data_dir()).await?;
+            }
+        }
+        let names: Vec<_> = members.keys().cloned().collect();
+        let token = format!("gauntlet-{}", std::process::id());
+        let tracing = tracing::Tracing::new(&options.launcher);
+        let skip = options.planted.as_ref().and_then(tracing::Skip::of);
+        if let Some(skip) = &skip {
+            let prepared = tracing.prepare(skip, &options.program.binary).await;
+            prepared.with_context(|| format!("cannot plant #{}", skip.issue))?;
+        }
+        let cluster = Self {
+            inner: Arc::new(Inner {
+                options,
+                token,
+                tls,
+                spawner: Spawner::new()?,
+                proxies,
+                namespaces,
+                recorder,
+                tracing,
+                skip,
+                members: Mutex::new(members),
+                broken_links: std::sync::Mutex::default(),
+                disks,
+                ports: std::sync::Mutex::new(ports),
+                removals: std::sync::Mutex::default(),
+                present: watch::Sender::new(Vec::new()),
+            }),
+        };
+        for name in &names {
+            cluster.spawn(name, None).await?;
+        }
+        Ok(cluster)
+    }
+
+    /// Subscribes to the names of the members that have been started and not removed.
+    pub fn present(&self) -> watch::Receiver<Vec<String>> {
+        self.inner.present.subscribe()
+    }
+
+    /// A member's direct endpoint, which the harness uses to bypass all proxies.
+    pub async fn endpoint(&self, name: &str) -> anyhow::Result<Endpoint> {
+        let members = self.inner.members.lock().await;
+        Ok(self.endpoint_at(&find(&members, name)?.client))
+    }
+
+    /// The endpoint for clients: the member's client proxy, if the plan has one.
+    pub async fn client_endpoint(&self, name: &str) -> anyhow::Result<Endpoint> {
+        let members = self.inner.members.lock().await;
+        let member = find(&members, name)?;
+        Ok(self.endpoint_at(member.client_proxy.as_ref().unwrap_or(&member.client)))
+    }
+
+    /// Shows the traffic of the client proxies to `observer` before it is forwarded.
+    pub(crate) fn observe_clients(&self, observer: Arc<dyn Observer>) {
+        if let Some(proxies) = &self.inner.proxies {
+            proxies.observe_clients(observer);
+        }
+    }
+
+    fn endpoint_at(&self, port: &PortLease) -> Endpoint {
+        Endpoint {
+            address: format!("127.0.0.1:{}", port.port()),
+            tls: self.inner.tls.as_ref().map(|tls| Tls {
+                ca_pem: tls.ca_pem.clone(),
+                identities: Arc::clone(&tls.identities),
+            }),
+        }
+    }
+
+    /// The names of the matching members, in order.
+    async fn names_where(&self, which: impl Fn(&Member) -> bool) -> Vec<String> {
+        let members = self.inner.members.lock().await;
+        let found = members.iter().filter(|(_, member)| which(member));
+        found.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Applies a function to the member with this name, if it exists.
+    async fn of<T>(&self, name: &str, what: impl Fn(&Member) -> T) -> Option<T> {
+        self.inner.members.lock().await.get(name).map(what)
+    }
+
+    /// The members that have not been removed, in name order.
+    pub async fn names(&self) -> Vec<String> {
+        self.names_where(Member::is_present).await
+    }
+
+    pub async fn voters(&self) -> Vec<String> {
+        self.names_where(Member::is_voter).await
+    }
+
+    /// Whether a majority of the voters is running.
+    pub async fn has_quorum(&self) -> bool {
+        let running = self.names_where(|m| m.is_voter() && m.is_running()).await;
+        2 * running.len() > self.voters().await.len()
+    }
+
+    /// The voters that the plan has left able to serve: running, not paused and not partitioned.
+    pub async fn serving(&self) -> Vec<String> {
+        let serves = |m: &Member| {
+            let up = m.is_running() && m.life == Life::Up && !m.paused;
+            up && !m.learner && !m.is_cut_off()
+        };
+        self.names_where(serves).await
+    }
+
+    /// Whether the member's process is running.
+    pub async fn is_running(&self, name: &str) -> bool {
+        self.of(name, Member::is_running).await == Some(true)
+    }
+
+    /// Whether the plan has paused the member.
+    pub async fn is_paused(&self, name: &str) -> bool {
+        self.of(name, |member| member.paused).await == Some(true)
+    }
+
+    /// Whether link faults separate the member from the majority.
+    pub async fn is_cut_off(&self, name: &str) -> bool {
+        self.of(name, Member::is_cut_off).await == Some(true)
+    }
+
+    /// The member's process, if it has one.
+    pub async fn process(&self, name: &str) -> Option<Handle> {
+        let process = |member: &Member| Some(member.running.as_ref()?.process.handle());
+        self.of(name, process).await?
+    }
+
+    /// Whether a process in the member's process group listens on its client port.
+    pub(crate) async fn owns_client_port(&self, name: &str) -> bool {
+        let port = self.of(name, |member| member.client.port()).await;
+        match (self.process(name).await, port) {
+            (Some(process), Some(port)) => process.listens_on(port),
+            _ => false,
+        }
+    }
+
+    /// Notes that the member has served a request, for which it needed its disk and its peers.
+    pub(crate) async fn mark_served(&self, name: &str) {
+        if let Some(member) = self.inner.members.lock().await.get_mut(name) {
+            member.has_served = true;
+        }
+    }
+
+    /// The member's ID, or 0 if it is not known yet.
+    pub async fn id(&self, name: &str) -> u64 {
+        self.of(name, |member| member.id).await.unwrap_or(0)
+    }
+
+    /// The member's advertised peer port, or 0 if there is no such member.
+    pub async fn peer_port(&self, name: &str) -> u16 {
+        let port = self.of(name, |member| member.advertised_peer_port()).await;
+        port.unwrap_or(0)
+    }
+
+    /// The name of the member with this id, unless it has been removed.
+    pub async fn name_of(&self, id: u64) -> Option<String> {
+        let named = self
+            .names_where(|m| m.id == id && id != 0 && m.is_present())
+            .await;
+        named.into_iter().next()
+    }
+}
+
+struct Ports {
+    next: Option<u16>,
+}
+
+impl Ports {
+    fn lease(&mut self) -> Result<PortLease, PortError> {
+        match self.next {
+            None => failpoints::ports::lease(),
+            Some(port) => {
+                self.next = port.checked_add(1);
+                failpoints::ports::claim(port)
+            }
+        }
+    }
+
+    fn lease_if(&mut self, wanted: bool) -> Result<Option<PortLease>, PortError> {
+        wanted.then(|| self.lease()).transpose()
+    }
+}
+
+fn new_member(options: &Options, name: &str, ports: &mut Ports) -> anyhow::Result<Member> {
+    let dir = options.dir.join("members").join(name);
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    Ok(Member {
+        client: ports.lease()?,
+        peer: ports.lease()?,
+        proxy: ports.lease_if(options.plan.peer_proxies)?,
+        client_proxy: ports.lease_if(options.plan.client_proxies)?,
+        address: Ipv4Addr::LOCALHOST,
+        namespace: None,
+        dir: absolute(&dir)?,
+        program: options.program.clone(),
+        gofail: ports.lease_if(options.failpoints)?,
+        id: 0,
+        learner: false,
+        life: Life::Down,
+        paused: false,
+        cut: false,
+        severed: false,
+        failing: Vec::new(),
+        flipped: BTreeSet::new(),
+        damaged: false,
+        cut_short: false,
+        has_served: false,
+        slow_fsyncs: Vec::new(),
+        unknown_to_some: false,
+        processes: Vec::new(),
+        initial_cluster: String::new(),
+        existing: false,
+        running: None,
+    })
+}
+
+/// Maximum number of members, including later additions, with both network namespaces and TLS.
+const MAX_NAMESPACED_MEMBERS: u8 = 20;
+
+/// The addresses that the member certificate must cover.
+fn addresses(plan: &ClusterPlan) -> Vec<String> {
+    match plan.network {
+        Network::Proxies => Vec::new(),
+        Network::Namespaces => addresses_of(MAX_NAMESPACED_MEMBERS)
+            .map(|address| address.to_string())
+            .collect(),
+    }
+}
+
+/// Creates a member's network namespace.
+async fn assign_namespace(
+    namespaces: &Namespaces,
+    name: &str,
+    member: &mut Member,
+) -> anyhow::Result<()> {
+    let points = member.gofail.as_ref().map(PortLease::port);
+    let ports: Vec<_> = [member.client.port()].into_iter().chain(points).collect();
+    let home = namespaces
+        .add(name, &ports)
+        .await
+        .with_context(|| format!("cannot create a network namespace for {name}"))?;
+    member.address = home.address;
+    member.namespace = Some(home.namespace);
+    Ok(())
+}
+
+async fn add_proxy(proxies: &PeerProxies, name: &str, member: &Member) -> anyhow::Result<()> {
+    if let Some(proxy) = &member.proxy {
+        proxies
+            .add(name, proxy.port(), member.peer.port())
+            .await
+            .with_context(|| format!("cannot start the peer proxy of {name}"))?;
+    }
+    if let Some(client_proxy) = &member.client_proxy {
+        proxies
+            .add_clients(name, client_proxy.port(), member.client.port())
+            .await
+            .with_context(|| format!("cannot start the client proxy of {name}"))?;
+    }
+    Ok(())
+}
+
+fn absolute(path: &Path) -> anyhow::Result<PathBuf> {
+    std::path::absolute(path)
+        .with_context(|| format!("cannot resolve the absolute path of {}", path.display()))
+}
+
+fn find<'a>(members: &'a BTreeMap<String, Member>, name: &str) -> anyhow::Result<&'a Member> {
+    members
+        .get(name)
+        .ok_or_else(|| anyhow!("there is no member {name}"))
+}
+
+fn find_mut<'a>(
+    members: &'a mut BTreeMap<String, Member>,
+    name: &str,
+) -> anyhow::Result<&'a mut Member> {
+    members
+        .get_mut(name)
+        .ok_or_else(|| anyhow!("there is no member {name}"))
+}
+
+/// An event of an armed fault.
+#[derive(Clone, Debug)]
+pub enum Happening {
+    Hit {
+        /// The number of the last hit, counted from 1 in this process.
+        number: u64,
+        /// The number of hits that triggered the fault since the last event.
+        times: u64,
+        /// The thread ID and the system call's path argument, if known.
+        at: Option<(i32, Option<String>)>,
+    },
+    /// A held thread resumed.
+    Released {
+        /// How long it was held.
+        held: Duration,
+        /// Whether other threads of the process ran in the meantime.
+        advanced: bool,
+        why: ReleasedBy,
+    },
+    /// The tracer process was killed.
+    TracerKilled,
+}

@@ -1,0 +1,396 @@
+//! Starts, signals and waits for members' processes, and diagnoses their exits.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use checker::history::{How, ObservationRecord, ProcessEvent, ProcessEventKind};
+use failpoints::process::{Handle, SpawnSpec};
+use scenarios::plan::{Planted, PlantedBy};
+
+use super::ends::InjectedFaults;
+use super::flags::Flags;
+use super::flip_bit::tear_at_sector;
+use super::member::{Life, Member, Running};
+use super::{Cluster, LogTail, find, find_mut, logs, points};
+
+/// How long a member may take to exit after SIGTERM, in addition to four election timeouts. etcd waits for open
+/// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
+const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
+
+/// How many times that limit a member gets while the machine starves it.
+const STARVED_LIMITS_MAX: u32 = 4;
+
+/// An unexpected exit of a member.
+#[derive(Debug, thiserror::Error)]
+pub enum MemberEnded {
+    /// It rejected a flag from the scenario or the user.
+    #[error("{member} rejected a flag: {why}")]
+    FlagRefused { member: String, why: String },
+    /// It is a new member, and contacted a member that does not know about it yet.
+    #[error(
+        "{member} could not join: it exited after contacting a member that does not know about it"
+    )]
+    Unheard { member: String },
+    #[error("{member} exited unexpectedly ({status}):\n    {lines}")]
+    ByItself {
+        member: String,
+        status: String,
+        /// The lines of its log that name the cause.
+        lines: String,
+    },
+}
+
+/// The flag that enables a planted bug, if it uses one.
+fn flag_of(planted: &Planted) -> Option<&str> {
+    match &planted.by {
+        PlantedBy::Flag { flag } => Some(flag),
+        PlantedBy::Skip { .. } => None,
+    }
+}
+
+/// Creates a data directory with mode 0700, unless it exists.
+pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
+    use std::os::unix::fs::DirBuilderExt as _;
+    let made = std::fs::DirBuilder::new().mode(0o700).create(data);
+    match made {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
+        made => made.with_context(|| format!("cannot create {}", data.display())),
+    }
+}
+
+impl Cluster {
+    /// Starts a member. `flag` is an extra flag for this start only.
+    pub async fn spawn(&self, name: &str, flag: Option<&str>) -> anyhow::Result<()> {
+        let inner = &self.inner;
+        let mut members = inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        let data_dir = member.data_dir();
+        make_private(&data_dir)?;
+        if std::mem::take(&mut member.cut_short) {
+            let data = match &inner.disks {
+                Some(disks) => disks.of(name).await?.outside(),
+                None => data_dir.clone(),
+            };
+            tokio::task::spawn_blocking(move || tear_at_sector(&data)).await??;
+        }
+        if let Some(tls) = &inner.tls {
+            tls.show(&member.dir)?;
+        }
+        let planted = inner.options.planted.as_ref().and_then(flag_of);
+        let flags = Flags {
+            name,
+            data_dir: &data_dir,
+            client_port: member.client.port(),
+            advertised_client_port: member
+                .client_proxy
+                .as_ref()
+                .unwrap_or(&member.client)
+                .port(),
+            address: member.address,
+            peer_port: member.peer.port(),
+            initial_cluster: &member.initial_cluster,
+            advertised_peer_port: member.advertised_peer_port(),
+            existing: member.existing,
+            token: &inner.token,
+            tls: inner.tls.as_ref(),
+            auth: inner.options.auth,
+            plan: &inner.options.plan,
+            further: planted.into_iter().chain(flag).collect(),
+        };
+        let binary = &member.program.binary;
+        let mut spec = SpawnSpec::new(&inner.options.launcher, binary, member.log());
+        let arguments = member.program.arguments.fill(&flags);
+        spec.args = arguments.into_iter().map(Into::into).collect();
+        let env = inner.options.plan.env.iter();
+        spec.envs = env
+            .filter_map(|variable| variable.split_once('='))
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
+        spec.envs.extend(points::environment(member));
+        let log_from = std::fs::metadata(member.log()).map_or(0, |log| log.len());
+        spec.cwd = Some(member.dir.clone());
+        spec.namespaces.extend(member.namespace.clone());
+        let disks = inner.disks.iter().map(|disks| disks.namespace());
+        spec.namespaces.extend(disks);
+        ::tracing::debug!(member = name, binary = %binary.display(), args = ?spec.args, "starting a member");
+        let started = Instant::now();
+        let process = inner
+            .spawner
+            .spawn(spec)
+            .await
+            .with_context(|| format!("cannot start member {name}"))?;
+        let pid = process.pid().unsigned_abs();
+        if let (Some(proxies), true) = (&inner.proxies, inner.options.plan.peer_proxies) {
+            proxies.register(name, process.pid())?;
+        }
+        let injected = Arc::new(InjectedFaults::new(pid, started, inner.recorder.clone()));
+        member.begin(&injected);
+        let handle = process.handle();
+        if let Some(skip) = &inner.skip {
+            // Pause it right after it starts, so that the bug is present from the beginning.
+            handle.pause()?;
+            let start = Instant::now();
+            let planting = inner
+                .tracing
+                .plant(skip, name, &handle, &member.program.binary, &inner.recorder)
+                .await;
+            planting.with_context(|| format!("cannot plant #{} in {name}", skip.issue))?;
+            handle.resume()?;
+            let took = start.elapsed().as_millis();
+            let note = format!(
+                "#{} planted in {name}, which was stopped for {took} ms",
+                skip.issue
+            );
+            inner.recorder.note(note).await?;
+        }
+        member.running = Some(Running {
+            process,
+            binary: member.program.binary.clone(),
+            log_from,
+            injected: injected.clone(),
+        });
+        member.processes.push((log_from, injected.clone()));
+        member.life = Life::Up;
+        member.paused = false;
+        let log = member.log();
+        drop(members);
+
+        let start = ObservationRecord::Process(ProcessEvent {
+            at: inner.recorder.clock().now(),
+            member: name.to_owned(),
+            pid,
+            event: ProcessEventKind::Started,
+            planned: true,
+            causes: Vec::new(),
+            last_lines: Vec::new(),
+        });
+        inner.recorder.observe(start).await?;
+        inner.present.send_if_modified(|present| {
+            let new = !present.iter().any(|known| known == name);
+            if new {
+                present.push(name.to_owned());
+            }
+            new
+        });
+        let tracers = inner.tracing.tracers.clone();
+        tokio::spawn(injected.watch(name.to_owned(), handle, tracers, (log, log_from)));
+        Ok(())
+    }
+
+    /// Sends SIGKILL, waits for the exit, and returns the former pid.
+    pub async fn kill(&self, name: &str) -> anyhow::Result<i32> {
+        let handle = self.plan_end(name, How::Killed, "kill").await?;
+        handle.kill()?;
+        handle.exit().await;
+        Ok(handle.pid())
+    }
+
+    /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
+    /// Fails if the member does not exit in time; it is then killed.
+    pub async fn terminate(&self, name: &str) -> anyhow::Result<i32> {
+        let handle = self.plan_end(name, How::Stopped, "terminate").await?;
+        handle.terminate()?;
+        if self.is_paused(name).await {
+            self.resume(name).await?;
+        }
+        let election = Duration::from_millis(self.inner.options.plan.election_ms);
+        let (start, limit) = (Instant::now(), TERMINATE_LIMIT + 4 * election);
+        for _ in 0..STARVED_LIMITS_MAX {
+            let waits = self.waits().await;
+            if tokio::time::timeout(limit, handle.exit()).await.is_ok() {
+                return Ok(handle.pid());
+            }
+            if !waits.starved().iter().any(|starved| starved == name) {
+                break;
+            }
+        }
+        let seconds = start.elapsed().as_secs();
+        handle.kill()?;
+        handle.exit().await;
+        bail!("{name} did not exit within {seconds} s of SIGTERM, and was killed")
+    }
+
+    /// Records that the plan is about to stop a running member.
+    pub(super) async fn plan_end(&self, name: &str, how: How, by: &str) -> anyhow::Result<Handle> {
+        let mut members = self.inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        let Some(running) = &member.running else {
+            bail!("{name} is not running")
+        };
+        running.injected.record(how, by);
+        let handle = running.process.handle();
+        if member.life != Life::Removed {
+            member.life = Life::Down;
+        }
+        Ok(handle)
+    }
+
+    /// Sends SIGSTOP.
+    pub async fn pause(&self, name: &str) -> anyhow::Result<()> {
+        self.set_paused(name, true).await
+    }
+
+    /// Sends SIGCONT.
+    pub async fn resume(&self, name: &str) -> anyhow::Result<()> {
+        self.set_paused(name, false).await
+    }
+
+    async fn set_paused(&self, name: &str, paused: bool) -> anyhow::Result<()> {
+        let mut members = self.inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        let Some(running) = &member.running else {
+            bail!("{name} is not running")
+        };
+        // The process counts pauses, but healing resumes it only once.
+        if paused && !member.paused {
+            running.process.pause()?;
+        } else if !paused {
+            running.process.resume()?;
+        }
+        member.paused = paused;
+        Ok(())
+    }
+
+    /// Restarts a stopped member with its existing data. `flag` is an extra flag for this start only.
+    pub async fn restart(&self, name: &str, flag: Option<&str>) -> anyhow::Result<()> {
+        if self.is_running(name).await {
+            bail!("{name} is running");
+        }
+        {
+            let mut members = self.inner.members.lock().await;
+            if find_mut(&mut members, name)?.life == Life::Removed {
+                bail!("{name} has been removed from the cluster and cannot be restarted");
+            }
+        }
+        self.spawn(name, flag).await
+    }
+
+    /// Follows a member's log from the start of its current process.
+    pub async fn log_tail(&self, name: &str) -> anyhow::Result<LogTail> {
+        let mut members = self.inner.members.lock().await;
+        let member = find_mut(&mut members, name)?;
+        let from = member
+            .running
+            .as_ref()
+            .map_or(0, |running| running.log_from);
+        let log = member.log();
+        LogTail::open(&log, from).with_context(|| format!("cannot read {}", log.display()))
+    }
+
+    /// The members that the plan left paused, and those it left down, in name order.
+    pub async fn broken(&self) -> (Vec<String>, Vec<String>) {
+        let members = self.inner.members.lock().await;
+        let up = |m: &Member| m.life == Life::Up && m.running.is_some();
+        let paused = members.iter().filter(|(_, m)| m.paused && up(m));
+        let mut down = Vec::new();
+        for (name, member) in &*members {
+            let ended = match (&member.running, member.life) {
+                (_, Life::Down) => true,
+                (Some(running), Life::Up) => {
+                    !running.runs_on().await && running.ended_by_plan().await
+                }
+                _ => false,
+            };
+            down.extend(ended.then(|| name.clone()));
+        }
+        (paused.map(|(name, _)| name.clone()).collect(), down)
+    }
+
+    /// Records the fatal lines of every member's log.
+    pub async fn record_fatal_lines(&self) -> anyhow::Result<()> {
+        let logs: Vec<_> = {
+            let members = self.inner.members.lock().await;
+            let logs = members.iter();
+            logs.map(|(name, m)| (name.clone(), m.log(), m.processes.clone()))
+                .collect()
+        };
+        let clock = self.inner.recorder.clock();
+        for (member, log, processes) in logs {
+            let segments: Vec<_> = processes
+                .iter()
+                .map(|(from, injected)| logs::LogSegment {
+                    from: *from,
+                    pid: injected.pid,
+                    started: clock.at(injected.started),
+                    ended: injected.ended_at().unwrap_or_else(|| clock.now()),
+                })
+                .collect();
+            let found = logs::fatal_lines(&log, &member, clock.wall_start(), &segments);
+            for line in found.unwrap_or_default() {
+                let line = ObservationRecord::FatalLog(line);
+                self.inner.recorder.observe(line).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for removed members to exit, then kills every process.
+    pub async fn stop(&self) -> anyhow::Result<()> {
+        self.wait_for_removals().await?;
+        let names: Vec<_> = self.inner.members.lock().await.keys().cloned().collect();
+        let mut ends = Vec::new();
+        {
+            let members = self.inner.members.lock().await;
+            for name in &names {
+                let running = members.get(name).and_then(|m| m.running.as_ref());
+                if let Some(running) = running.filter(|r| r.ended().is_none()) {
+                    running.injected.record(How::Killed, "the end of the run");
+                    // Use SIGKILL: the final state has been read by now, and a graceful stop of three members adds a
+                    // second to each run.
+                    running.process.kill()?;
+                    ends.push(running.process.handle());
+                }
+            }
+        }
+        for end in ends {
+            end.exit().await;
+        }
+        self.heal_disks().await
+    }
+
+    /// Whether the member's process keeps running. If a fatal fault is pending, first waits for it to take effect.
+    pub async fn runs_on(&self, name: &str) -> anyhow::Result<bool> {
+        let (injected, process) = {
+            let members = self.inner.members.lock().await;
+            let Some(running) = &find(&members, name)?.running else {
+                return Ok(false);
+            };
+            (running.injected.clone(), running.process.handle())
+        };
+        Ok(injected.runs_on(&process).await)
+    }
+
+    /// Describes the member's exit if it was unexpected. Returns `None` while it is running.
+    pub async fn unexpected_end(&self, name: &str) -> Option<MemberEnded> {
+        let members = self.inner.members.lock().await;
+        let member = members.get(name)?;
+        let running = member.running.as_ref()?;
+        let status = running.ended()?;
+        if member.life != Life::Up {
+            return None;
+        }
+        let end = running.end().await?;
+        let log = member.log();
+        let member = name.to_owned();
+        match end.excuse().map(|cause| cause.how) {
+            Some(How::Unheard) => return Some(MemberEnded::Unheard { member }),
+            Some(_) => return None,
+            None => {}
+        }
+        let given = &self.inner.options.plan.flags;
+        if let Some(why) = logs::rejected_flag(&log, running.log_from, given) {
+            return Some(MemberEnded::FlagRefused { member, why });
+        }
+        let mut cause = logs::exit_cause(&log, running.log_from);
+        if cause.is_empty() {
+            cause.push(format!("no error message in {}", log.display()));
+        }
+        Some(MemberEnded::ByItself {
+            member,
+            status: status.to_string(),
+            lines: cause.join("\n    "),
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Follows a removed member until it exits, and records it if it does not.
+//!
+//! etcd learns of its removal by applying it, or from a peer that rejects its connection. It then logs
+//! [`LEARNED`], stops its raft loop and exits without waiting for clients (`EtcdServer.run` in
+//! server/etcdserver/server.go).
+
+use std::sync::{Arc, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use checker::history::{ExitObstacle, How, NoExit, ObservationRecord};
+use failpoints::process::Handle;
+use tokio::time::timeout;
+
+use super::ends::InjectedFaults;
+use super::starved::Waits;
+use super::{Cluster, Inner, LogTail, find};
+use crate::cluster::sparse::make_sparse;
+
+const LEARNED: &str = "data-dir used by this member must be removed";
+
+/// How long a member may take to learn of its removal. etcd takes up to a second.
+const LEARN_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long it may take to exit after that. etcd takes milliseconds.
+const EXIT_LIMIT: Duration = Duration::from_secs(10);
+
+const POLL: Duration = Duration::from_millis(250);
+
+/// The process of a removed member.
+struct Removal {
+    /// Weak, so that dropping the cluster still kills every member at once.
+    cluster: Weak<Inner>,
+    member: String,
+    process: Handle,
+    injected: Arc<InjectedFaults>,
+    log: LogTail,
+    waits: Waits,
+    removed_at: u64,
+    /// An obstacle that existed at the time of the removal.
+    obstacle: Option<ExitObstacle>,
+    has_slow_fsync: bool,
+}
+
+impl Cluster {
+    /// Records that the cluster has removed a member, whose clients then stop. Its exit is awaited in the background.
+    pub(crate) async fn follow_removal(&self, name: &str) -> anyhow::Result<()> {
+        if !self.is_running(name).await {
+            return self.removed(name).await;
+        }
+        let (log, waits) = (self.log_tail(name).await?, self.waits().await);
+        let members = self.inner.members.lock().await;
+        let member = find(&members, name)?;
+        let removal = member.running.as_ref().map(|running| Removal {
+            cluster: Arc::downgrade(&self.inner),
+            member: name.to_owned(),
+            process: running.process.handle(),
+            injected: running.injected.clone(),
+            log,
+            waits,
+            removed_at: self.inner.recorder.clock().now(),
+            obstacle: (member.paused.then_some(ExitObstacle::Paused))
+                .or(member.is_cut_off().then_some(ExitObstacle::Network)),
+            has_slow_fsync: !member.slow_fsyncs.is_empty(),
+        });
+        drop(members);
+        let data = self.mark_removed(name).await?;
+        if let Some(removal) = removal {
+            let mut removals = self
+                .inner
+                .removals
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            removals.spawn(async move {
+                if removal.follow().await? {
+                    // Only saves space, so nothing waits for it.
+                    drop(tokio::task::spawn_blocking(move || make_sparse(&data)));
+                }
+                Ok(())
+            });
+        }
+        Ok(())
+    }
+
+    /// Waits until every removed member has exited, or has been recorded as not exiting.
+    pub(crate) async fn wait_for_removals(&self) -> anyhow::Result<()> {
+        let mut removals = {
+            let removals = self.inner.removals.lock();
+            std::mem::take(&mut *removals.unwrap_or_else(PoisonError::into_inner))
+        };
+        while let Some(followed) = removals.join_next().await {
+            followed??;
+        }
+        Ok(())
+    }
+}
+
+impl Removal {
+    fn cluster(&self) -> Option<Cluster> {
+        self.cluster.upgrade().map(|inner| Cluster { inner })
+    }
+
+    /// Waits for the exit; records and kills a member that stays. Returns whether the process is gone.
+    async fn follow(mut self) -> anyhow::Result<bool> {
+        let obstacle = match self.obstacle {
+            Some(obstacle) => Some(obstacle),
+            None => self.wait().await?,
+        };
+        if let (true, Some(inner)) = (self.process.is_running(), self.cluster.upgrade()) {
+            let no_exit = ObservationRecord::NoExit(NoExit {
+                at: inner.recorder.clock().now(),
+                member: self.member,
+                removed_at: self.removed_at,
+                obstacle,
+            });
+            self.injected.record(How::Killed, "member_remove");
+            // It may have exited in the meantime.
+            let _ = self.process.kill();
+            inner.recorder.observe(no_exit).await?;
+        }
+        // Even SIGKILL waits for a stalled fsync.
+        Ok(timeout(POLL, self.process.exit()).await.is_ok())
+    }
+
+    /// Waits until the process exits or its time is up. Returns what kept it from exiting, if that is known.
+    async fn wait(&mut self) -> anyhow::Result<Option<ExitObstacle>> {
+        let learn_limit = if self.has_slow_fsync {
+            EXIT_LIMIT
+        } else {
+            LEARN_LIMIT
+        };
+        let mut deadline = Instant::now() + learn_limit;
+        let (mut has_learned, mut had_network_fault) = (false, false);
+        let (mut disk_operations, mut last_io) = (0, Instant::now());
+        while Instant::now() < deadline {
+            if timeout(POLL, self.process.exit()).await.is_ok() {
+                return Ok(None);
+            }
+            if !has_learned && self.log.finds(LEARNED)? {
+                has_learned = true;
+                deadline = Instant::now() + EXIT_LIMIT;
+            }
+            let Some(cluster) = self.cluster() else {
+                return Ok(None);
+            };
+            // A shutdown waits for requests to peers, which then run into their timeouts.
+            had_network_fault |= cluster.has_unreachable_member().await?;
+            let operations = cluster.count_disk_operations(&self.member).await?;
+            if operations != disk_operations || self.process.waits_for_io() {
+                (disk_operations, last_io) = (operations, Instant::now());
+            }
+        }
+        let Some(cluster) = self.cluster() else {
+            return Ok(None);
+        };
+        let is_stuck = cluster
+            .is_stuck_in_fsync(&self.member, EXIT_LIMIT / 2)
+            .await?;
+        Ok(if !has_learned {
+            Some(ExitObstacle::Unaware)
+        } else if is_stuck {
+            // It would be stuck on any machine.
+            Some(ExitObstacle::SlowFsync)
+        } else if self.injected.has_armed_fault() {
+            Some(ExitObstacle::ArmedFault)
+        } else if had_network_fault {
+            Some(ExitObstacle::Network)
+        } else if self.waits.starved().contains(&self.member) {
+            Some(ExitObstacle::Machine)
+        } else if self.has_slow_fsync {
+            Some(ExitObstacle::SlowFsync)
+        } else {
+            // It is still working its way through a slow disk.
+            (last_io.elapsed() < EXIT_LIMIT / 2).then_some(ExitObstacle::Machine)
+        })
+    }
+}

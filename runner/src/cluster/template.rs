@@ -1,0 +1,327 @@
+//! The command that starts a store, with placeholders for what the harness chooses.
+
+use std::path::PathBuf;
+
+use install::{FlagSet, Spelling};
+use semver::Version;
+
+use super::flags::{Flags, PLACEHOLDERS};
+
+/// The placeholder for all the flags that etcd would be passed.
+const ETCD_FLAGS: &str = "{etcd_flags}";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Program {
+    /// The absolute path of the executable.
+    pub binary: PathBuf,
+    /// The template of its command-line arguments.
+    pub arguments: Template,
+    /// The etcd version that it reports or imitates. Empty if unknown.
+    pub version: String,
+}
+
+/// A command's arguments. A name in braces is a placeholder that is filled in for each member. `{{` and `}}` are
+/// literal braces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Template(Vec<Word>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Word {
+    /// An argument that the user wrote.
+    Own(Vec<Piece>),
+    /// An etcd flag, omitted if its value is empty.
+    Flag(Vec<Piece>),
+    /// The plan's flags as the store spells them, followed by the flags for this start only.
+    PlanFlags(FlagSet),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Piece {
+    Text(String),
+    Placeholder(&'static str),
+}
+
+/// Why a command is not a valid template.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    /// It uses an unknown placeholder.
+    #[error("unknown placeholder {{{name}}}; allowed: {}", allowed())]
+    Unknown { name: String },
+    /// It lacks a required placeholder.
+    #[error("the command has no {0}: it is required, because each member has its own")]
+    Missing(&'static str),
+    /// Braces or quotes do not match.
+    #[error("{0}")]
+    Syntax(String),
+}
+
+fn allowed() -> String {
+    let places: Vec<_> = PLACEHOLDERS
+        .iter()
+        .map(|name| format!("{{{name}}}"))
+        .chain([ETCD_FLAGS.to_owned()])
+        .collect();
+    places.join(", ")
+}
+
+impl Template {
+    /// Splits a command as a shell would, and returns its program and arguments. `{etcd_flags}` expands to the flags
+    /// of `release`.
+    pub fn parse(command: &str, release: &Version) -> Result<(String, Self), TemplateError> {
+        Self::with_flags(command, &FlagSet::of_release(release))
+    }
+
+    /// Like [`Template::parse`], for a store with these flags.
+    pub fn with_flags(command: &str, flags: &FlagSet) -> Result<(String, Self), TemplateError> {
+        let words = shlex::split(command)
+            .ok_or_else(|| TemplateError::Syntax("the command has an unclosed quote".into()))?;
+        let (program, words) = words
+            .split_first()
+            .ok_or_else(|| TemplateError::Syntax("the command is empty".into()))?;
+        let mut template = Self(Vec::new());
+        for word in words {
+            if word == ETCD_FLAGS {
+                for flag in flags.harness_flags() {
+                    template.0.push(Word::Flag(pieces(flag)?));
+                }
+                template.0.push(Word::PlanFlags(flags.clone()));
+            } else {
+                template.0.push(Word::Own(pieces(word)?));
+            }
+        }
+        if !template.uses("data_dir") {
+            return Err(TemplateError::Missing("{data_dir}"));
+        }
+        if !template.uses("client_url") && !template.uses("client_port") {
+            return Err(TemplateError::Missing("{client_url} or {client_port}"));
+        }
+        Ok((program.clone(), template))
+    }
+
+    /// Whether the template uses this placeholder.
+    pub fn uses(&self, place: &str) -> bool {
+        self.0.iter().any(|word| match word {
+            Word::Own(pieces) | Word::Flag(pieces) => pieces
+                .iter()
+                .any(|piece| matches!(piece, Piece::Placeholder(name) if *name == place)),
+            Word::PlanFlags(_) => false,
+        })
+    }
+
+    /// Whether arbitrary etcd flags can be passed to a member.
+    pub fn takes_etcd_flags(&self) -> bool {
+        self.flag_set().is_some()
+    }
+
+    /// The store's flags, if it accepts etcd's flags.
+    pub fn flag_set(&self) -> Option<&FlagSet> {
+        self.0.iter().find_map(|word| match word {
+            Word::PlanFlags(flags) => Some(flags),
+            Word::Own(_) | Word::Flag(_) => None,
+        })
+    }
+
+    pub fn fill(&self, member: &Flags<'_>) -> Vec<String> {
+        let fill = |pieces: &[Piece]| {
+            let filled = pieces.iter().map(|piece| match piece {
+                Piece::Text(text) => text.clone(),
+                Piece::Placeholder(name) => member.place(name),
+            });
+            filled.collect::<String>()
+        };
+        let mut args = Vec::new();
+        for word in &self.0 {
+            match word {
+                Word::Own(pieces) => args.push(fill(pieces)),
+                Word::Flag(pieces) => {
+                    let flag = fill(pieces);
+                    args.extend((!flag.ends_with('=')).then_some(flag));
+                }
+                Word::PlanFlags(flags) => {
+                    for flag in &member.plan.flags {
+                        match flags.spell(flag) {
+                            Spelling::Accepted(spelling) => args.push(spelling),
+                            Spelling::TooNew => {}
+                            // The member must fail with its own error, not run without the flag.
+                            Spelling::Rejected(_) => args.push(flag.clone()),
+                        }
+                    }
+                    args.extend(member.further.iter().map(ToString::to_string));
+                }
+            }
+        }
+        args
+    }
+}
+
+fn pieces(word: &str) -> Result<Vec<Piece>, TemplateError> {
+    let mut pieces = Vec::new();
+    let mut text = String::new();
+    let mut rest = word;
+    while let Some(at) = rest.find(['{', '}']) {
+        text.push_str(&rest[..at]);
+        let brace = &rest[at..=at];
+        rest = &rest[at + 1..];
+        if let Some(after) = rest.strip_prefix(brace) {
+            text.push_str(brace);
+            rest = after;
+            continue;
+        }
+        let (name, after) = match rest.split_once('}') {
+            Some(parts) if brace == "{" => parts,
+            _ => {
+                let what = format!(
+                    "unmatched {brace} in {word:?}; write {brace}{brace} for a literal brace"
+                );
+                return Err(TemplateError::Syntax(what));
+            }
+        };
+        if word.contains(ETCD_FLAGS) {
+            let what = format!("{ETCD_FLAGS} must be a separate argument, not part of {word:?}");
+            return Err(TemplateError::Syntax(what));
+        }
+        let known = PLACEHOLDERS.iter().find(|known| **known == name);
+        let Some(known) = known else {
+            return Err(TemplateError::Unknown { name: name.into() });
+        };
+        if !text.is_empty() {
+            pieces.push(Piece::Text(std::mem::take(&mut text)));
+        }
+        pieces.push(Piece::Placeholder(known));
+        rest = after;
+    }
+    text.push_str(rest);
+    if !text.is_empty() || pieces.is_empty() {
+        pieces.push(Piece::Text(text));
+    }
+    Ok(pieces)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use scenarios::plan::ClusterPlan;
+
+    use super::*;
+    use crate::cluster::tls::MemberFiles;
+
+    fn filled_by(command: &str, release: &str, tls: Option<&MemberFiles>) -> Vec<String> {
+        let plan = ClusterPlan {
+            members: 1,
+            tls: false,
+            peer_proxies: true,
+            client_proxies: false,
+            network: scenarios::plan::Network::Proxies,
+            disk: None,
+            heartbeat_ms: 50,
+            election_ms: 500,
+            snapshot_count: 100,
+            flags: vec!["--compaction-batch-limit=1".into()],
+            env: Vec::new(),
+        };
+        let (_, template) = Template::parse(command, &release.parse().unwrap()).unwrap();
+        template.fill(&Flags {
+            name: "m1",
+            data_dir: Path::new("d"),
+            client_port: 1,
+            advertised_client_port: 1,
+            address: std::net::Ipv4Addr::LOCALHOST,
+            peer_port: 2,
+            initial_cluster: "m1=http://127.0.0.1:3",
+            advertised_peer_port: 3,
+            existing: false,
+            token: "t",
+            tls,
+            auth: false,
+            plan: &plan,
+            further: Vec::new(),
+        })
+    }
+
+    fn filled(command: &str) -> Vec<String> {
+        filled_by(command, "3.5.16", None)
+    }
+
+    #[test]
+    fn places_are_filled_and_words_stay_words() {
+        let release = Version::new(3, 5, 16);
+        let command = "/opt/foo --data {data_dir} {client_url}";
+        let (program, _) = Template::parse(command, &release).unwrap();
+        assert_eq!(program, "/opt/foo");
+        assert_eq!(
+            filled("foo --data '{data_dir}/a b' --at={client_host}:{client_port} \"{{x}}\" ''"),
+            ["--data", "d/a b", "--at=127.0.0.1:1", "{x}", ""]
+        );
+        assert_eq!(
+            filled(
+                "foo {name} {data_dir} {client_url} {peer_url} {advertised_peer_url} {initial_cluster}"
+            ),
+            [
+                "m1",
+                "d",
+                "http://127.0.0.1:1",
+                "http://127.0.0.1:2",
+                "http://127.0.0.1:3",
+                "m1=http://127.0.0.1:3"
+            ]
+        );
+    }
+
+    #[test]
+    fn every_place_can_be_filled_and_is_explained() {
+        let text = include_str!("../../../docs/stores.md");
+        for name in PLACEHOLDERS {
+            let args = filled(&format!("foo {{data_dir}} {{client_port}} {{{name}}}"));
+            let off = name.ends_with("_file") || ["tls", "bcrypt_cost"].contains(name);
+            assert_eq!(args[2].is_empty(), off, "{name}: {args:?}");
+            assert!(text.contains(&format!("`{{{name}}}`")), "{name}");
+        }
+        assert!(text.contains(ETCD_FLAGS));
+    }
+
+    #[test]
+    fn an_etcd_gets_the_flags_of_its_release() {
+        let args = filled("etcd {etcd_flags}");
+        let has = |args: &[String], flag: &str| args.iter().any(|arg| arg.starts_with(flag));
+        // The proxy is advertised, and the member listens behind it.
+        assert!(has(&args, "--listen-peer-urls=http://127.0.0.1:2"));
+        assert!(has(
+            &args,
+            "--initial-advertise-peer-urls=http://127.0.0.1:3"
+        ));
+        assert!(has(&args, "--max-snapshots"));
+        assert!(!has(&args, "--bcrypt-cost") && !has(&args, "--cert-file"));
+        // The user's flags come last, so they take precedence.
+        assert_eq!(
+            args.last().unwrap(),
+            "--experimental-compaction-batch-limit=1"
+        );
+        let files = MemberFiles {
+            cert: "c".into(),
+            key: "k".into(),
+            ca: "a".into(),
+            ca_pem: String::new(),
+            identities: Arc::default(),
+        };
+        let args = filled_by("etcd {etcd_flags}", "3.8.0", Some(&files));
+        assert!(!has(&args, "--trusted-ca-file"));
+        assert!(has(&args, "--peer-cert-file=c") && has(&args, "--peer-client-cert-auth=true"));
+        assert_eq!(args.last().unwrap(), "--compaction-batch-limit=1");
+    }
+
+    #[test]
+    fn what_is_wrong_is_named() {
+        let release = Version::new(3, 5, 16);
+        let refusal = |command: &str| Template::parse(command, &release).unwrap_err().to_string();
+        assert!(refusal("foo {data}").contains("{data}; allowed: {name}, {data_dir}"));
+        assert!(refusal("foo {client_url}").contains("no {data_dir}"));
+        assert!(refusal("foo {data_dir}").contains("no {client_url} or {client_port}"));
+        assert!(refusal("foo {data_dir").contains("unmatched"));
+        assert!(refusal("foo data_dir}").contains("unmatched"));
+        assert!(refusal("foo 'x").contains("quote"));
+        assert!(refusal("").contains("empty"));
+        assert!(refusal("foo --all={etcd_flags}").contains("separate argument"));
+    }
+}

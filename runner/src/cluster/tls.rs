@@ -1,0 +1,119 @@
+//! Generates a run's certificates: a private CA, and one certificate shared by all members.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use client::rpc::Identities;
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+
+/// Files of the run's certificates.
+#[derive(Clone, Debug)]
+pub(super) struct MemberFiles {
+    pub(super) ca: PathBuf,
+    pub(super) cert: PathBuf,
+    pub(super) key: PathBuf,
+    pub(super) ca_pem: String,
+    /// Client certificates, if members require them.
+    pub(super) identities: Arc<Identities>,
+}
+
+/// The file names by which a scenario's flags refer to the CA certificate and the members' keys, relative to a
+/// member's working directory. The Ed25519 and RSA pairs are only for signing auth tokens.
+const AUTHORITY: &str = "authority";
+const KEYS: [&str; 6] = [
+    "key",
+    "public-key",
+    "ed25519-key",
+    "ed25519-public-key",
+    "rsa-key",
+    "rsa-public-key",
+];
+
+/// A fixed, publicly known key pair, because gauntlet cannot generate RSA keys.
+const RSA: [&str; 2] = [
+    include_str!("known-to-all/rsa-key"),
+    include_str!("known-to-all/rsa-public-key"),
+];
+
+impl MemberFiles {
+    /// Links the files into a member's directory, unless they are already there.
+    pub(super) fn show(&self, member: &Path) -> anyhow::Result<()> {
+        let keys = KEYS.map(|name| (name, self.key.with_file_name(name)));
+        for (name, file) in [(AUTHORITY, self.ca.clone())].into_iter().chain(keys) {
+            let link = member.join(name);
+            if !link.exists() {
+                std::os::unix::fs::symlink(&file, &link)
+                    .with_context(|| format!("cannot create {}", link.display()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Generates a CA and a certificate for `localhost`, `127.0.0.1` and `addresses`, and writes them to `dir`. The
+/// certificate is valid for both server and client use, since peers are both. Each of `users` gets a client
+/// certificate with the user's name.
+pub(super) fn make(
+    dir: &Path,
+    addresses: &[String],
+    users: &[String],
+) -> anyhow::Result<MemberFiles> {
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    let mut authority = CertificateParams::new(Vec::<String>::new())?;
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority
+        .distinguished_name
+        .push(DnType::CommonName, "gauntlet run authority");
+    authority.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let authority_key = KeyPair::generate()?;
+    let ca = authority.self_signed(&authority_key)?;
+    let issuer = Issuer::from_params(&authority, &authority_key);
+
+    let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+    names.extend_from_slice(addresses);
+    let mut member = CertificateParams::new(names)?;
+    member
+        .distinguished_name
+        .push(DnType::CommonName, "gauntlet member");
+    member.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
+    let member_key = KeyPair::generate()?;
+    let cert = member.signed_by(&member_key, &issuer)?;
+
+    let mut identities = Identities::new();
+    for user in users {
+        let mut client = CertificateParams::new(Vec::<String>::new())?;
+        client
+            .distinguished_name
+            .push(DnType::CommonName, user.as_str());
+        client.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        let key = KeyPair::generate()?;
+        let cert = client.signed_by(&key, &issuer)?;
+        identities.insert(user.clone(), (cert.pem(), key.serialize_pem()));
+    }
+
+    let write = |name: &str, text: &str| -> anyhow::Result<PathBuf> {
+        let path = dir.join(name);
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(path)
+    };
+    let token_key = KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
+    let pairs = [&member_key, &token_key].map(|key| [key.serialize_pem(), key.public_key_pem()]);
+    let pairs = pairs.as_flattened().iter().map(String::as_str);
+    for (name, key) in KEYS.iter().zip(pairs.chain(RSA)) {
+        write(name, key)?;
+    }
+    Ok(MemberFiles {
+        ca: write("ca.pem", &ca.pem())?,
+        cert: write("member.pem", &cert.pem())?,
+        key: dir.join(KEYS[0]),
+        ca_pem: ca.pem(),
+        identities: Arc::new(identities),
+    })
+}

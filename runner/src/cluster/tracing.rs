@@ -1,0 +1,410 @@
+//! Arms faults inside members' processes: resolves functions to addresses and manages one tracer per process.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail};
+use client::recorder::Recorder;
+use failpoints::gofail::Gofail;
+use failpoints::process::Handle;
+use failpoints::symbol::{self, ResultUse, Symbols};
+use failpoints::trace::{self, ArmId, Event, Tracer, Tracers};
+use scenarios::plan::{Act, Arm, Binding, Edge, Place, Planted, PlantedBy, Returns};
+use tokio::sync::{Mutex, broadcast, mpsc};
+
+use super::ends::InjectedFaults;
+use super::functions::{self, first};
+use super::points::Point;
+use super::{Cluster, Happening, ends, find_mut, points};
+
+/// The members' tracers, and the state for planting bugs.
+pub(super) struct Tracing {
+    pub(super) tracers: Arc<Tracers>,
+    /// Skips that were already verified, since examining all callers of a function is slow.
+    can_skip: Mutex<HashSet<(PathBuf, u64, Returns)>>,
+    planted_hits: Arc<AtomicU64>,
+}
+
+/// A function that is skipped in every process from startup, to reintroduce a bug.
+#[derive(Clone, Debug)]
+pub(super) struct Skip {
+    pub(super) issue: String,
+    /// Candidate function names. The first that the binary contains is used.
+    pub(super) function: Vec<String>,
+    /// Skip only the calls made from within this function.
+    pub(super) called_from: Option<String>,
+    pub(super) returns: Returns,
+}
+
+impl Skip {
+    /// The function to skip for a planted bug, if any.
+    pub(super) fn of(planted: &Planted) -> Option<Self> {
+        match &planted.by {
+            PlantedBy::Flag { .. } => None,
+            PlantedBy::Skip {
+                skip,
+                called_from,
+                returns,
+            } => Some(Self {
+                issue: planted.issue.clone(),
+                function: skip.clone(),
+                called_from: called_from.clone(),
+                returns: *returns,
+            }),
+        }
+    }
+}
+
+/// A fault armed in one process.
+pub struct Armed {
+    pub member: String,
+    pub process: Handle,
+    /// How long it took to attach to the process and arm the fault.
+    pub took: Duration,
+    by: ArmedBy,
+}
+
+enum ArmedBy {
+    Tracer { id: ArmId, tracer: Arc<Tracer> },
+    Point(Point),
+}
+
+/// The events of one armed fault. The subscription starts before the fault is armed.
+pub struct Happenings(EventSource);
+
+enum EventSource {
+    Tracer(ArmId, broadcast::Receiver<Event>),
+    Point(mpsc::Receiver<Happening>),
+}
+
+impl Happenings {
+    /// The next event, or `None` once the process has exited.
+    pub async fn next(&mut self) -> Option<Happening> {
+        let (id, events) = match &mut self.0 {
+            EventSource::Point(hits_seen) => return hits_seen.recv().await,
+            EventSource::Tracer(id, events) => (*id, events),
+        };
+        loop {
+            match events.recv().await {
+                Ok(Event::Hit {
+                    arm,
+                    tid,
+                    number,
+                    acted: true,
+                    path,
+                    ..
+                }) if arm == id => {
+                    return Some(Happening::Hit {
+                        number,
+                        times: 1,
+                        at: Some((tid, path)),
+                    });
+                }
+                Ok(Event::Released {
+                    arm,
+                    held_ns,
+                    advanced,
+                    why,
+                    ..
+                }) if arm == id => {
+                    return Some(Happening::Released {
+                        held: Duration::from_nanos(held_ns),
+                        advanced,
+                        why,
+                    });
+                }
+                Ok(Event::TracerEnded) => return Some(Happening::TracerKilled),
+                Ok(Event::Ended { .. } | Event::Exec)
+                | Err(broadcast::error::RecvError::Closed) => return None,
+                Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
+            }
+        }
+    }
+}
+
+impl Armed {
+    /// Disarms the fault. Succeeds if the process has already exited.
+    pub async fn disarm(&self) -> anyhow::Result<()> {
+        match &self.by {
+            ArmedBy::Tracer { id, tracer } => self.ended_or(tracer.disarm(*id).await),
+            ArmedBy::Point(point) => point.clear().await,
+        }
+    }
+
+    /// Releases the threads that the fault holds.
+    pub async fn release(&self) -> anyhow::Result<()> {
+        match &self.by {
+            ArmedBy::Tracer { id, tracer } => self.ended_or(tracer.release(*id).await),
+            ArmedBy::Point(_) => bail!("a failpoint sleep cannot be released early"),
+        }
+    }
+
+    fn ended_or(&self, done: Result<(), trace::TraceError>) -> anyhow::Result<()> {
+        match done {
+            Err(_) if !self.process.is_running() => Ok(()),
+            done => Ok(done?),
+        }
+    }
+}
+
+impl Tracing {
+    pub(super) fn new(launcher: &Path) -> Self {
+        Self {
+            tracers: Arc::new(Tracers::new(launcher)),
+            can_skip: Mutex::default(),
+            planted_hits: Arc::default(),
+        }
+    }
+
+    /// Checks that the bug can be planted in a binary. This runs before any member starts, because the bug must be
+    /// present from startup.
+    pub(super) async fn prepare(&self, skip: &Skip, binary: &Path) -> anyhow::Result<()> {
+        let symbols = symbols(binary).await?;
+        if let Some(from) = &skip.called_from {
+            symbols.find(from)?;
+        }
+        let function = first(&symbols, &skip.function)?;
+        self.check_skip(&symbols, function, skip.returns).await
+    }
+
+    async fn check_skip(
+        &self,
+        symbols: &Symbols,
+        function: symbol::Function<'_>,
+        returns: Returns,
+    ) -> anyhow::Result<()> {
+        let mut known = self.can_skip.lock().await;
+        let key = (symbols.path().to_owned(), function.entry, returns);
+        if !known.contains(&key) {
+            tokio::task::block_in_place(|| can_skip(symbols, function, returns))?;
+            known.insert(key);
+        }
+        Ok(())
+    }
+
+    /// Plants the bug in a member's process.
+    pub(super) async fn plant(
+        &self,
+        skip: &Skip,
+        member: &str,
+        process: &Handle,
+        binary: &Path,
+        recorder: &Recorder,
+    ) -> anyhow::Result<()> {
+        let place = Place::Symbol {
+            symbol: skip.function.clone(),
+            edge: Edge::Entry,
+        };
+        let act = Act::Skip {
+            returns: skip.returns,
+        };
+        let from = skip.called_from.as_deref();
+        let arm = self
+            .arm(&skip.issue, &place, from, &act, process, binary)
+            .await?;
+        let tracer = self.tracers.of(process).await?;
+        let mut events = tracer.events();
+        tracer.arm(arm).await?;
+        let hits = Arc::clone(&self.planted_hits);
+        let (member, recorder) = (member.to_owned(), recorder.clone());
+        tokio::spawn(async move {
+            loop {
+                match events.recv().await {
+                    Ok(Event::Hit { acted: true, .. }) => {
+                        hits.fetch_add(1, Ordering::Relaxed);
+                    }
+                    Ok(Event::TracerEnded) => return recorder.fail(tracer_killed(&member)),
+                    Ok(Event::Ended { .. } | Event::Exec)
+                    | Err(broadcast::error::RecvError::Closed) => return,
+                    Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
+                }
+            }
+        });
+        Ok(())
+    }
+
+    /// Resolves a fault for a process. The result triggers on every hit unless the caller changes that.
+    async fn arm(
+        &self,
+        name: &str,
+        place: &Place,
+        called_from: Option<&str>,
+        act: &Act,
+        process: &Handle,
+        binary: &Path,
+    ) -> anyhow::Result<trace::Arm> {
+        Ok(match place {
+            Place::Symbol { symbol, edge } => {
+                let symbols = symbols(binary).await?;
+                let function = first(&symbols, symbol)?;
+                if let Act::Skip { returns } = act {
+                    self.check_skip(&symbols, function, *returns).await?;
+                }
+                let bias = symbols.bias_in(process.pid())?;
+                let addresses = symbols.addresses(function, *edge)?;
+                let point = trace::Point::Code {
+                    addresses: addresses
+                        .into_iter()
+                        .map(|address| address + bias)
+                        .collect(),
+                    entry: *edge == Edge::Entry,
+                };
+                let mut arm = trace::Arm::new(name, point, act.clone());
+                arm.go = true;
+                if let Some(pattern) = called_from {
+                    let caller = symbols.find(pattern)?;
+                    arm.called_from.push(caller.entry + bias..caller.end + bias);
+                }
+                arm
+            }
+            Place::Syscall { call, path, edge } => {
+                let point = trace::Point::Syscall {
+                    calls: call.clone(),
+                    path: path.clone(),
+                    at: *edge,
+                };
+                trace::Arm::new(name, point, act.clone())
+            }
+        })
+    }
+}
+
+/// The error message for a run whose tracer was killed.
+pub fn tracer_killed(member: &str) -> String {
+    format!(
+        "the tracer of {member} was killed while a fault was armed: the fault is gone, and leftover breakpoints may crash {member}"
+    )
+}
+
+async fn symbols(binary: &Path) -> anyhow::Result<Arc<Symbols>> {
+    let binary = binary.to_owned();
+    Ok(tokio::task::spawn_blocking(move || functions::of(&binary)).await??)
+}
+
+/// Checks that a function can be skipped with these return values. Before 1.17, Go returns results on the stack,
+/// where a skip cannot set them.
+fn can_skip(
+    symbols: &Symbols,
+    function: symbol::Function<'_>,
+    returns: Returns,
+) -> anyhow::Result<()> {
+    match returns {
+        Returns::Nothing => match symbols.results_read(function)? {
+            ResultUse::Used { at } => bail!(
+                "{} has results that its callers read (after the call at {:#x}): say what it returns, with returns = \"zero\" or \"one\"",
+                function.name,
+                at.first().copied().unwrap_or_default()
+            ),
+            ResultUse::Unused { .. } | ResultUse::Unknown => Ok(()),
+        },
+        Returns::Zero | Returns::One => {
+            let old = matches!(
+                symbols.layout(),
+                symbol::Layout::Go12 | symbol::Layout::Go116
+            );
+            if old {
+                bail!(
+                    "{} was built with a Go version that returns results on the stack, so only functions without results can be skipped",
+                    symbols.path().display()
+                );
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn arm_point(
+    name: &str,
+    arm: &Arm,
+    point: &str,
+    points: Option<Gofail>,
+    process: &Handle,
+    injected: Arc<InjectedFaults>,
+) -> anyhow::Result<(Armed, Happenings)> {
+    let points = points.with_context(|| format!("{name} serves no failpoints"))?;
+    let start = Instant::now();
+    let (set, hits_seen) = Point::set(points, point, arm, process, injected).await?;
+    let armed = Armed {
+        member: name.to_owned(),
+        process: process.clone(),
+        took: start.elapsed(),
+        by: ArmedBy::Point(set),
+    };
+    Ok((armed, Happenings(EventSource::Point(hits_seen))))
+}
+
+impl Cluster {
+    /// Arms a fault in a member's process. Also returns its events, subscribed to before the fault is armed.
+    pub async fn arm(&self, name: &str, arm: &Arm) -> anyhow::Result<(Armed, Happenings)> {
+        let (process, binary, points, injected, paused) = {
+            let mut members = self.inner.members.lock().await;
+            let member = find_mut(&mut members, name)?;
+            let Some(running) = member.running.as_ref().filter(|r| r.ended().is_none()) else {
+                bail!("{name} is not running");
+            };
+            let (process, binary) = (running.process.handle(), running.binary.clone());
+            let injected = running.injected.clone();
+            injected.note_armed_fault();
+            member.cut_short |= matches!(arm.act, Act::Short { .. });
+            let points = points::endpoint_of(member);
+            (process, binary, points, injected, member.paused)
+        };
+        match arm.binding(&self.inner.options.store) {
+            Ok(Binding::Place(place)) => {
+                let _injecting = injected.injecting().await;
+                let armed = self
+                    .arm_process(name, arm, place, &process, &binary)
+                    .await?;
+                if let (Some(how), ArmedBy::Tracer { id, tracer }) =
+                    (ends::how(&arm.act), &armed.0.by)
+                {
+                    injected.armed(how, &arm.fault, *id, tracer);
+                }
+                Ok(armed)
+            }
+            Ok(Binding::Point(_)) if paused => {
+                bail!("{name} is paused, so a failpoint cannot be set: resume it first")
+            }
+            Ok(Binding::Point(point)) => {
+                arm_point(name, arm, point, points, &process, injected).await
+            }
+            Err(why) => Err(anyhow!(why)),
+        }
+    }
+
+    async fn arm_process(
+        &self,
+        name: &str,
+        arm: &Arm,
+        place: &Place,
+        process: &Handle,
+        binary: &Path,
+    ) -> anyhow::Result<(Armed, Happenings)> {
+        let tracing = &self.inner.tracing;
+        let from = arm.called_from.as_deref();
+        let mut resolved = tracing
+            .arm(&arm.fault, place, from, &arm.act, process, binary)
+            .await?;
+        (resolved.hit, resolved.times) = (arm.hit, arm.times);
+        let tracer = tracing.tracers.of(process).await?;
+        let events = tracer.events();
+        let start = Instant::now();
+        let id = tracer.arm(resolved).await?;
+        let armed = Armed {
+            member: name.to_owned(),
+            process: process.clone(),
+            took: start.elapsed(),
+            by: ArmedBy::Tracer { id, tracer },
+        };
+        Ok((armed, Happenings(EventSource::Tracer(id, events))))
+    }
+
+    /// How often the planted bug's function has been skipped. `None` if no function is skipped.
+    pub fn planted_hits(&self) -> Option<u64> {
+        let hits = self.inner.tracing.planted_hits.load(Ordering::Relaxed);
+        self.inner.skip.as_ref().map(|_| hits)
+    }
+}

@@ -1,0 +1,33 @@
+//! Runs scenarios: from a plan to a run directory, and from there to a verdict.
+//!
+//! Each module uses only those before it:
+//!
+//! * [`system`] is the terminal, signals and output files;
+//! * [`cluster`] starts and stops members, and [`subject`] finds the store that they run;
+//! * [`workload`] sends requests, and [`nemesis`] injects faults;
+//! * [`run`] takes one plan through all of its phases, and writes the verdict and the report;
+//! * [`tap`] records a run whose clients are the user's programs;
+//! * [`campaign`] schedules many runs, for the commands that repeat or compare them.
+//!
+//! Nothing here depends on the command line.
+#![forbid(unsafe_code)]
+// These macros panic on a closed pipe: use `system::console`.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod campaign;
+pub mod cluster;
+pub mod nemesis;
+pub mod run;
+pub mod subject;
+pub mod system;
+pub mod tap;
+pub mod workload;
+
+/// This build's version, with its commit: `0.2.0 (d33d18f12 2026-12-23)`.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("GAUNTLET_COMMIT"));
+/// This build's name, as written into every file.
+pub const BUILD: &str = concat!(
+    "gauntlet ",
+    env!("CARGO_PKG_VERSION"),
+    env!("GAUNTLET_COMMIT")
+);

@@ -1,0 +1,298 @@
+//! Arms faults in a process, follows their hits, and disarms them.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use checker::history::FaultPhase;
+use client::recorder::Recorder;
+use failpoints::process::Handle;
+use failpoints::trace::ReleasedBy;
+use scenarios::plan::{Act, Arm};
+use tokio::sync::{Mutex, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use super::Nemesis;
+use crate::cluster::{Armed, Happening, Happenings, tracer_killed};
+
+/// Maximum number of hits recorded per armed fault. Further hits are only counted.
+const HITS_RECORDED_MAX: u64 = 20;
+
+/// How long a killed member may take to exit.
+const KILL_LIMIT: Duration = Duration::from_secs(10);
+
+/// The faults that steps have armed, by name.
+#[derive(Clone)]
+pub(super) struct Faults {
+    table: Arc<Mutex<BTreeMap<String, Fault>>>,
+    /// Counts the hits of all faults, to wake waiting steps.
+    hits: watch::Sender<u64>,
+}
+
+impl Default for Faults {
+    fn default() -> Self {
+        Self {
+            table: Arc::default(),
+            hits: watch::Sender::new(0),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Fault {
+    step: usize,
+    /// Whether any step that arms it requires a hit.
+    needed: bool,
+    armed: Vec<WatchedFault>,
+    /// Hits that triggered the fault in the whole run.
+    acted: u64,
+    /// Hits that triggered the fault since it was last armed.
+    acted_since: u64,
+    /// Completed holds, and how many of them let other threads of the process run.
+    holds: u64,
+    advanced: u64,
+    /// Processes that it has killed.
+    killed: Vec<Handle>,
+}
+
+/// A fault armed in one process, and the task that records its events.
+struct WatchedFault {
+    armed: Arc<Armed>,
+    stop: oneshot::Sender<()>,
+    watcher: JoinHandle<()>,
+}
+
+impl Nemesis {
+    pub async fn arm(&self, step: usize, arm: &Arm, targets: &[String]) -> anyhow::Result<String> {
+        let before = {
+            let mut table = self.faults.table.lock().await;
+            let fault = table.entry(arm.fault.clone()).or_default();
+            fault.step = step;
+            fault.needed |= !arm.optional && arm.act != Act::Report;
+            fault.acted_since = 0;
+            fault.killed.clear();
+            std::mem::take(&mut fault.armed)
+        };
+        self.disarm_and_drain(before).await?;
+        let mut took = Duration::ZERO;
+        let cluster = self.admin.cluster();
+        for target in targets {
+            if arm.optional && !cluster.is_running(target).await {
+                continue;
+            }
+            let (armed, happenings) = cluster.arm(target, arm).await?;
+            took = took.max(armed.took);
+            let armed = Arc::new(armed);
+            let watcher = FaultWatcher {
+                step,
+                fault: arm.fault.clone(),
+                kills: arm.act.kills(),
+                armed: armed.clone(),
+                faults: self.faults.clone(),
+                recorder: self.admin.recorder().clone(),
+            };
+            let (stop, stopped) = oneshot::channel();
+            let watched = WatchedFault {
+                armed,
+                stop,
+                watcher: tokio::spawn(watcher.watch(happenings, stopped)),
+            };
+            let mut table = self.faults.table.lock().await;
+            if let Some(fault) = table.get_mut(&arm.fault) {
+                fault.armed.push(watched);
+            }
+        }
+        Ok(format!("armed within {} us", took.as_micros()))
+    }
+
+    pub(super) async fn disarm(&self, name: &str) -> anyhow::Result<String> {
+        let (armed, acted) = {
+            let mut table = self.faults.table.lock().await;
+            let fault = table
+                .get_mut(name)
+                .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
+            (std::mem::take(&mut fault.armed), fault.acted_since)
+        };
+        self.disarm_and_drain(armed).await?;
+        Ok(format!("it acted on {acted} hits"))
+    }
+
+    /// Disarms the faults and waits until all their events are recorded.
+    async fn disarm_and_drain(&self, armed: Vec<WatchedFault>) -> anyhow::Result<()> {
+        for watched in armed {
+            let disarmed = watched.armed.disarm().await;
+            drop(watched.stop);
+            watched.watcher.await?;
+            disarmed?;
+        }
+        Ok(())
+    }
+
+    pub async fn release(&self, name: &str) -> anyhow::Result<String> {
+        let armed = {
+            let table = self.faults.table.lock().await;
+            let fault = table
+                .get(name)
+                .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
+            fault
+                .armed
+                .iter()
+                .map(|watched| watched.armed.clone())
+                .collect::<Vec<_>>()
+        };
+        for fault in armed {
+            fault.release().await?;
+        }
+        Ok(String::new())
+    }
+
+    /// Waits until a fault has been triggered since it was last armed and, if it kills, until the process has exited.
+    pub(super) async fn wait_hit(&self, name: &str) -> anyhow::Result<()> {
+        let mut hits = self.faults.hits.subscribe();
+        loop {
+            let killed = {
+                let table = self.faults.table.lock().await;
+                let fault = table
+                    .get(name)
+                    .ok_or_else(|| anyhow!("{name:?} was not armed"))?;
+                (fault.acted_since > 0).then(|| fault.killed.clone())
+            };
+            if let Some(killed) = killed {
+                for process in killed {
+                    if tokio::time::timeout(KILL_LIMIT, process.exit())
+                        .await
+                        .is_err()
+                    {
+                        bail!("the process survived the kill by {name:?}");
+                    }
+                }
+                return Ok(());
+            }
+            hits.changed().await?;
+        }
+    }
+
+    /// Disarms every fault, and records the planned faults that had no effect.
+    pub async fn disarm_all(&self) -> anyhow::Result<()> {
+        // Healing its disk would let a removed member exit that is stuck on it.
+        if self.has_disk_faults().await {
+            self.admin.cluster().wait_for_removals().await?;
+        }
+        self.clear_all_faults().await?;
+        self.verify_deferred().await?;
+        let table = self.faults.table.lock().await;
+        for (name, fault) in &*table {
+            if fault.needed && fault.acted == 0 && !self.has_given_up() {
+                let why =
+                    format!("the fault {name:?} was never hit: the run says nothing about it");
+                self.admin
+                    .recorder()
+                    .fault(fault.step, "arm", &[], FaultPhase::Skipped, why)
+                    .await?;
+            }
+        }
+        drop(table);
+        self.report_idle_disk_faults().await
+    }
+
+    /// Disarms all faults, in processes and on disks.
+    pub(super) async fn clear_all_faults(&self) -> anyhow::Result<()> {
+        let names: Vec<_> = self.faults.table.lock().await.keys().cloned().collect();
+        for name in &names {
+            self.disarm(name).await?;
+        }
+        self.heal_all_disks().await
+    }
+}
+
+/// Records the events of one armed fault in one process.
+struct FaultWatcher {
+    step: usize,
+    fault: String,
+    kills: bool,
+    armed: Arc<Armed>,
+    faults: Faults,
+    recorder: Recorder,
+}
+
+impl FaultWatcher {
+    /// Runs until the process exits, or the fault is disarmed and all its events are recorded.
+    async fn watch(self, mut happenings: Happenings, mut stopped: oneshot::Receiver<()>) {
+        let mut recorded = 0;
+        loop {
+            let happening = tokio::select! {
+                biased;
+                happening = happenings.next() => happening,
+                _ = &mut stopped => return,
+            };
+            let detail_text = match happening {
+                None => return,
+                Some(Happening::TracerKilled) => {
+                    let why = tracer_killed(&self.armed.member);
+                    return self.recorder.fail(why);
+                }
+                Some(Happening::Hit { number, times, at }) => {
+                    self.count(times).await;
+                    recorded += 1;
+                    (recorded <= HITS_RECORDED_MAX).then(|| {
+                        let mut detail = format!("{}: hit {number}", self.fault);
+                        if let Some((thread, path)) = at {
+                            let _ = write!(detail, ", thread {thread}");
+                            let _ = path.map(|path| write!(detail, ", {path}"));
+                        }
+                        detail
+                    })
+                }
+                Some(Happening::Released {
+                    held,
+                    advanced,
+                    why,
+                }) => {
+                    // After a process has exited, its CPU time can no longer show whether it ran.
+                    let unknown = !advanced && why == ReleasedBy::Death;
+                    if !unknown {
+                        self.count_hold(advanced).await;
+                    }
+                    let others = match (advanced, unknown) {
+                        (true, _) => "while others ran",
+                        (false, true) => "until its process ended",
+                        (false, false) => "while nothing else of the process ran",
+                    };
+                    let (fault, held) = (&self.fault, held.as_millis());
+                    Some(format!("{fault}: held for {held} ms {others}"))
+                }
+            };
+            if let Some(detail) = detail_text {
+                let members = [self.armed.member.clone()];
+                let record =
+                    self.recorder
+                        .fault(self.step, "hit", &members, FaultPhase::End, detail);
+                if record.await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    async fn count_hold(&self, advanced: bool) {
+        if let Some(fault) = self.faults.table.lock().await.get_mut(&self.fault) {
+            fault.holds += 1;
+            fault.advanced += u64::from(advanced);
+        }
+    }
+
+    async fn count(&self, times: u64) {
+        let mut table = self.faults.table.lock().await;
+        if let Some(fault) = table.get_mut(&self.fault) {
+            fault.acted += times;
+            fault.acted_since += times;
+            if self.kills {
+                fault.killed.push(self.armed.process.clone());
+            }
+        }
+        drop(table);
+        self.faults.hits.send_modify(|hits| *hits += 1);
+    }
+}

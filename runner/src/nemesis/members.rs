@@ -1,0 +1,300 @@
+//! Steps on members and their processes.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use api::errors::{is_member_not_found, is_member_not_learner};
+use checker::history::{ClusterRequest, Purpose, Request, Response};
+use futures_util::future::{join_all, try_join_all};
+
+use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
+use crate::cluster::MemberEnded;
+use crate::workload::wind_down;
+
+/// How long to wait for each member to apply a MemberAdd before the new member is started.
+const PROPAGATION_LIMIT: Duration = Duration::from_secs(3);
+
+/// Delay before restarting a new member that exited because a peer did not know about it yet.
+const JOIN_PAUSE: Duration = Duration::from_millis(500);
+
+impl Nemesis {
+    pub async fn kill(&self, member: &str) -> anyhow::Result<String> {
+        let pid = self.admin.cluster().kill(member).await?;
+        self.verify_down(member, "after SIGKILL").await?;
+        Ok(format!("{member} had pid {pid}"))
+    }
+
+    pub(super) async fn terminate(&self, member: &str) -> anyhow::Result<String> {
+        let pid = self.admin.cluster().terminate(member).await?;
+        self.verify_down(member, "after SIGTERM").await?;
+        Ok(format!("{member} had pid {pid}"))
+    }
+
+    pub async fn pause(&self, member: &str) -> anyhow::Result<String> {
+        self.admin.cluster().pause(member).await?;
+        self.verify_paused(member).await?;
+        Ok(String::new())
+    }
+
+    /// Starts a member that is down. Fails if another process serves its port, since the new one then cannot.
+    async fn start(&self, member: &str, flag: Option<&str>) -> anyhow::Result<()> {
+        self.verify_down(member, "before it is started").await?;
+        self.admin.cluster().restart(member, flag).await
+    }
+
+    pub async fn restart(
+        &self,
+        member: &str,
+        flag: Option<&str>,
+        wait_ready: bool,
+    ) -> anyhow::Result<String> {
+        // A member need not exit after a disk fault or an armed fault. Those faults are verified on their own.
+        let runs = self.admin.cluster().runs_on(member).await?;
+        if !runs {
+            self.start(member, flag).await?;
+        }
+        let waited = if wait_ready {
+            self.serves_again(member).await?
+        } else {
+            String::new()
+        };
+        Ok(if runs {
+            format!("{member} had not ended: there was nothing to start")
+        } else {
+            waited
+        })
+    }
+
+    /// Waits until a restarted member serves, unless it is partitioned.
+    async fn serves_again(&self, member: &str) -> anyhow::Result<String> {
+        if self.admin.cluster().is_cut_off(member).await {
+            return Ok(format!("{member} is cut off, and was not waited for"));
+        }
+        self.admin.wait_ready(member, RESTART_LIMIT).await?;
+        Ok(String::new())
+    }
+
+    /// Undoes every fault, and waits until all members serve and have caught up.
+    pub async fn heal(&self) -> anyhow::Result<String> {
+        self.clear_all_faults().await?;
+        wind_down::heal(&self.admin).await?;
+        self.clients.open().await;
+        let names = self.admin.cluster().names().await;
+        let whole = names.iter().map(async |member| {
+            self.admin.wait_ready(member, RESTART_LIMIT).await?;
+            self.wait_caught_up(member, RESTART_LIMIT).await
+        });
+        try_join_all(whole).await?;
+        Ok(String::new())
+    }
+
+    pub(super) async fn wait_caught_up(
+        &self,
+        member: &str,
+        limit: Duration,
+    ) -> anyhow::Result<String> {
+        if self.admin.cluster().is_paused(member).await {
+            bail!("{member} is paused and cannot catch up: resume it first");
+        }
+        let caught_up = self.admin.wait_caught_up(Purpose::Nemesis, member, limit);
+        if !caught_up.await? {
+            bail!("{member} had not caught up after {} ms", limit.as_millis());
+        }
+        Ok(String::new())
+    }
+
+    pub(super) async fn member_add(&self, name: &str, learner: bool) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        let url = cluster.prepare(name, learner).await?;
+        let call = ClusterRequest::Add {
+            peer_urls: vec![url.clone()],
+            learner,
+        };
+        let response = self
+            .admin
+            .insist_or_find_done(
+                Purpose::Nemesis,
+                Request::Cluster(call),
+                STEP_LIMIT,
+                None,
+                |_, message| message.contains("Peer URLs already exists"),
+            )
+            .await;
+        let response = match response {
+            Ok(Some(response)) => response,
+            Ok(None) => {
+                let list = Request::Cluster(ClusterRequest::List { linearizable: true });
+                self.admin
+                    .insist(Purpose::Nemesis, list, STEP_LIMIT)
+                    .await?
+            }
+            Err(error) => {
+                cluster.forget(name).await;
+                return Err(error.context(format!("the cluster did not add {name}")));
+            }
+        };
+        let Response::Cluster { members, .. } = response else {
+            bail!("unexpected response to a membership request: {response:?}");
+        };
+        let unknown_to_some = !self.wait_for_member_add().await?;
+        cluster.join(name, &url, &members, unknown_to_some).await?;
+        let starts = self.wait_joined(name).await?;
+        let role = if learner { "learner" } else { "voter" };
+        Ok(match starts {
+            1 => format!("{name} joined as a {role}"),
+            _ => format!(
+                "{name} joined as a {role}, started {starts} times: it had asked a member that did not know of it"
+            ),
+        })
+    }
+
+    /// Waits for all running members to apply a MemberAdd, and returns whether they did. A partitioned member may
+    /// not. The new member fetches the member list from any peer, and exits with "member count is unequal" if it is
+    /// not in that list.
+    async fn wait_for_member_add(&self) -> anyhow::Result<bool> {
+        let cluster = self.admin.cluster();
+        let mut running = Vec::new();
+        for member in cluster.names().await {
+            if cluster.is_running(&member).await {
+                running.push(member);
+            }
+        }
+        if running.len() < 2 {
+            return Ok(true);
+        }
+        let caught_up = running.iter().map(|member| {
+            self.admin
+                .wait_caught_up(Purpose::Nemesis, member, PROPAGATION_LIMIT)
+        });
+        let caught_up = try_join_all(caught_up).await?;
+        Ok(caught_up.into_iter().all(|done| done))
+    }
+
+    /// Waits until a new member serves. Like an operator, restarts it if it exited because a peer did not know about
+    /// it yet. Returns the number of starts.
+    async fn wait_joined(&self, name: &str) -> anyhow::Result<u32> {
+        let cluster = self.admin.cluster();
+        let start = Instant::now();
+        let mut starts = 1;
+        while let Err(error) = self.admin.wait_ready(name, RESTART_LIMIT).await {
+            let ended = error.downcast_ref::<MemberEnded>();
+            let unknown_to_some = matches!(ended, Some(MemberEnded::Unheard { .. }));
+            if !unknown_to_some || start.elapsed() > RESTART_LIMIT {
+                return Err(error);
+            }
+            tokio::time::sleep(JOIN_PAUSE).await;
+            cluster.restart(name, None).await?;
+            starts += 1;
+        }
+        cluster.wait_until_known(name).await?;
+        Ok(starts)
+    }
+
+    pub(super) async fn member_promote(&self, name: &str) -> anyhow::Result<String> {
+        let id = self.admin.cluster().id(name).await;
+        if id == 0 {
+            bail!("the id of {name} is not known");
+        }
+        let request = Request::Cluster(ClusterRequest::Promote { id });
+        self.admin
+            .insist_or_find_done(
+                Purpose::Nemesis,
+                request,
+                STEP_LIMIT,
+                Some(name),
+                is_member_not_learner,
+            )
+            .await?;
+        self.admin.cluster().promoted(name).await?;
+        Ok(String::new())
+    }
+
+    /// Adds a second peer URL for the member, with another host name for the same port.
+    pub(super) async fn member_update(&self, name: &str) -> anyhow::Result<String> {
+        let id = self.admin.cluster().id(name).await;
+        let list = Request::Cluster(ClusterRequest::List { linearizable: true });
+        let response = self.admin.insist(Purpose::Nemesis, list, STEP_LIMIT);
+        let Response::Cluster { members, .. } = response.await? else {
+            bail!("unexpected response to MemberList");
+        };
+        let Some(member) = members.into_iter().find(|member| member.id == id) else {
+            bail!("{name} is not in the member list");
+        };
+        let mut peer_urls = member.peer_urls;
+        let second = peer_urls
+            .first()
+            .map(|url| url.replace("127.0.0.1", "localhost"));
+        peer_urls.extend(second.filter(|url| !peer_urls.contains(url)));
+        let urls = peer_urls.join(", ");
+        let update = Request::Cluster(ClusterRequest::Update { id, peer_urls });
+        self.admin
+            .insist(Purpose::Nemesis, update, STEP_LIMIT)
+            .await?;
+        Ok(format!("{name} is at {urls}"))
+    }
+
+    pub(super) async fn member_remove(&self, target: &str) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        let id = cluster.id(target).await;
+        if id == 0 {
+            bail!("the id of {target} is not known");
+        }
+        cluster.expect_end(target).await?;
+        let request = Request::Cluster(ClusterRequest::Remove { id });
+        self.admin
+            .insist_or_find_done(
+                Purpose::Nemesis,
+                request,
+                STEP_LIMIT,
+                Some(target),
+                is_member_not_found,
+            )
+            .await?;
+        cluster.follow_removal(target).await?;
+        Ok(String::new())
+    }
+
+    /// Kills all members at the same time, and returns those that were running.
+    pub(super) async fn kill_all(&self) -> anyhow::Result<Vec<String>> {
+        let cluster = self.admin.cluster();
+        let mut running = Vec::new();
+        for member in cluster.names().await {
+            if cluster.is_running(&member).await {
+                running.push(member);
+            }
+        }
+        let killed = join_all(running.iter().map(|member| self.kill(member))).await;
+        killed.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        Ok(running)
+    }
+
+    /// Kills all members at once with SIGKILL, and restarts them.
+    pub(super) async fn power_cycle(&self, down: Duration) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        self.kill_all().await?;
+        tokio::time::sleep(down).await;
+        // This includes members that were already down.
+        let members = cluster.names().await;
+        for member in &members {
+            self.start(member, None).await?;
+        }
+        for member in &members {
+            self.serves_again(member).await?;
+        }
+        Ok(format!(
+            "{} were down for {} ms",
+            members.join(", "),
+            down.as_millis()
+        ))
+    }
+
+    /// Stops each member in turn with SIGTERM and restarts it.
+    pub(super) async fn rolling_restart(&self, members: &[String]) -> anyhow::Result<String> {
+        for member in members {
+            self.terminate(member).await?;
+            self.start(member, None).await?;
+            self.serves_again(member).await?;
+        }
+        Ok(format!("restarted {}", members.join(", ")))
+    }
+}

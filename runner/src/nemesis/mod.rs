@@ -1,0 +1,202 @@
+//! The nemesis: runs the plan's steps and records the outcome of each.
+
+mod accounts;
+mod act;
+mod armed;
+mod disk;
+mod events;
+mod inspect;
+mod members;
+mod network;
+mod releases;
+mod requests;
+mod targets;
+mod verify;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use checker::history::FaultPhase;
+use client::recorder::RecorderGone;
+use scenarios::plan::{Act, Action, Plan, Step, StepPhase};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use crate::workload::admin::Admin;
+pub use crate::workload::setup::account;
+use crate::workload::traffic::Gate;
+
+/// How long a step may retry an administrative request.
+const STEP_LIMIT: Duration = Duration::from_secs(20);
+
+/// How long a restarted member may take to serve.
+const RESTART_LIMIT: Duration = Duration::from_secs(20);
+
+/// The nemesis of one run.
+#[derive(Clone)]
+pub struct Nemesis {
+    admin: Admin,
+    clients: Gate,
+    bound: Arc<Mutex<HashMap<String, String>>>,
+    in_flight: events::InFlight,
+    faults: armed::Faults,
+    disk_faults: disk::DiskFaults,
+    deferred: verify::Deferred,
+    /// The index of the last step that adds a member, or `usize::MAX` if one runs in the background.
+    last_join: Option<usize>,
+    /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
+    one_round: bool,
+    given_up: Arc<AtomicBool>,
+    /// Set to prevent further rounds from starting.
+    last_round: Arc<AtomicBool>,
+}
+
+/// The outcomes of the steps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// Steps that had their effect.
+    pub done: u64,
+    /// Steps that were tried and failed.
+    pub failed: u64,
+    /// The number of rounds that were started.
+    pub rounds: u64,
+}
+
+impl std::ops::AddAssign for Tally {
+    fn add_assign(&mut self, other: Self) {
+        self.done += other.done;
+        self.failed += other.failed;
+        self.rounds += other.rounds;
+    }
+}
+
+impl Nemesis {
+    /// Creates the nemesis for a plan. `clients` is the gate through which it can pause client requests.
+    pub fn new(plan: &Plan, admin: Admin, clients: Gate) -> Self {
+        Self {
+            admin,
+            clients,
+            bound: Arc::default(),
+            in_flight: events::InFlight::default(),
+            faults: armed::Faults::default(),
+            disk_faults: disk::DiskFaults::default(),
+            deferred: verify::Deferred::default(),
+            last_join: last_join(plan),
+            one_round: plan.rounds.is_empty(),
+            given_up: Arc::default(),
+            last_round: Arc::default(),
+        }
+    }
+
+    /// Whether a fault that the plan requires could not be armed. If so, the remaining steps are skipped and no
+    /// guarantee can be reported as holding.
+    pub fn has_given_up(&self) -> bool {
+        self.given_up.load(Ordering::Relaxed)
+    }
+
+    /// Makes the current round the last.
+    pub(crate) fn end_rounds(&self) {
+        self.last_round.store(true, Ordering::Relaxed);
+    }
+
+    /// Runs the steps of a phase. A failed step is recorded and does not stop the others, and the run is still
+    /// checked. No new round starts after `end`.
+    pub async fn walk(
+        &self,
+        plan: &Plan,
+        phase: StepPhase,
+        end: Instant,
+        on_step: impl Fn(&str),
+    ) -> anyhow::Result<Tally> {
+        let mut background = JoinSet::new();
+        let mut tally = Tally::default();
+        let steps = plan.steps.iter().enumerate();
+        for (index, step) in steps.filter(|(_, step)| step.phase == phase) {
+            let next_round = plan.rounds.binary_search(&index).is_ok();
+            let is_over = Instant::now() >= end || self.last_round.load(Ordering::Relaxed);
+            if self.has_given_up() || next_round && is_over {
+                break;
+            }
+            tally.rounds += u64::from(next_round || tally.rounds == 0);
+            on_step(step.action.name());
+            if let Some(when) = &step.when
+                && let Err(why) = self.wait(when).await
+            {
+                let failed = (FaultPhase::Failed, format!("{why:#}"));
+                self.record(index, &step.action, &[], failed).await?;
+                count(&mut tally, false);
+                continue;
+            }
+            tokio::time::sleep(Duration::from_micros(step.after_us)).await;
+            let this = self.clone();
+            let owned = step.clone();
+            if step.background {
+                background.spawn(async move { this.step(index, &owned).await });
+            } else {
+                count(&mut tally, this.step(index, &owned).await?);
+            }
+        }
+        while let Some(done) = background.join_next().await {
+            count(&mut tally, done??);
+        }
+        Ok(tally)
+    }
+
+    async fn step(&self, index: usize, step: &Step) -> Result<bool, RecorderGone> {
+        let action = &step.action;
+        let failed = |error: anyhow::Error| (FaultPhase::Failed, format!("{error:#}"));
+        let targets = match self.targets(action).await {
+            Ok(targets) => targets,
+            Err(error) => {
+                self.record(index, action, &[], failed(error)).await?;
+                return Ok(false);
+            }
+        };
+        let begin = (FaultPhase::Begin, String::new());
+        self.record(index, action, &targets, begin).await?;
+        let done = self.act(index, action, &targets).await;
+        if done.is_err() && self.one_round && is_required(action) {
+            self.given_up.store(true, Ordering::Relaxed);
+        }
+        let is_done = done.is_ok();
+        let outcome = done.map_or_else(failed, |detail| (FaultPhase::End, detail));
+        self.record(index, action, &targets, outcome).await?;
+        Ok(is_done)
+    }
+
+    async fn record(
+        &self,
+        index: usize,
+        action: &Action,
+        targets: &[String],
+        (phase, detail): (FaultPhase, String),
+    ) -> Result<(), RecorderGone> {
+        let recorder = self.admin.recorder();
+        recorder
+            .fault(index, action.name(), targets, phase, detail)
+            .await
+    }
+}
+
+fn last_join(plan: &Plan) -> Option<usize> {
+    let steps = plan.steps.iter().enumerate();
+    let joins = steps.filter(|(_, step)| matches!(step.action, Action::MemberAdd { .. }));
+    joins
+        .map(|(index, step)| if step.background { usize::MAX } else { index })
+        .max()
+}
+
+/// Whether the run is meaningless without this fault.
+fn is_required(action: &Action) -> bool {
+    matches!(action, Action::Arm(arm) if !arm.optional && arm.act != Act::Report)
+}
+
+fn count(tally: &mut Tally, done: bool) {
+    if done {
+        tally.done += 1;
+    } else {
+        tally.failed += 1;
+    }
+}

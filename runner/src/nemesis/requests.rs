@@ -1,0 +1,377 @@
+//! Steps that send requests to the store.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use api::errors::is_compacted;
+use checker::history::{
+    Access, AuthRequest, Bytes, ErrorOrigin, MaintenanceRequest, Outcome, Purpose, PutRequest,
+    Request, Response, TxnOp, TxnRequest,
+};
+use checker::run::{Class, class_of, error_text, is_last_word};
+use failpoints::process::Handle;
+use tokio::time::timeout;
+
+use super::{Nemesis, STEP_LIMIT};
+use crate::workload::traffic::sorted_reads;
+
+/// Delay before the next request after a failure.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// TTL of the harness's own leases, in seconds. Longer than a run.
+const LEASE_TTL_S: i64 = 600;
+
+/// How long a process may take to exit after its connections have closed.
+const EXIT_LIMIT: Duration = Duration::from_secs(2);
+
+/// Whether the process has exited, or exits within [`EXIT_LIMIT`].
+pub(super) async fn has_ended(process: Option<Handle>) -> bool {
+    match process {
+        Some(process) => timeout(EXIT_LIMIT, process.exit()).await.is_ok(),
+        None => false,
+    }
+}
+
+impl Nemesis {
+    /// Sends one request to a member. It had its effect if the member responded, or exited while it handled the
+    /// request: many plans aim for a crash at that moment.
+    pub(super) async fn ask_once(
+        &self,
+        member: &str,
+        request: MaintenanceRequest,
+    ) -> anyhow::Result<String> {
+        let request = Request::Maintenance(request);
+        let process = self.admin.cluster().process(member).await;
+        if !process.as_ref().is_some_and(Handle::is_running) {
+            bail!("{member} is not running");
+        }
+        let asked = self.admin.ask(Purpose::Nemesis, 0, member, request.clone());
+        let outcome = asked.await?;
+        if let Outcome::Ok { response } = &outcome {
+            return Ok(match response {
+                Response::Snapshot { bytes, .. } => format!("{member} sent {bytes} bytes"),
+                _ => format!("{member} answered"),
+            });
+        }
+        if class_of(&request, &outcome) == Class::Unknown && has_ended(process).await {
+            return Ok(format!("{member} ended before it answered"));
+        }
+        let did = if is_last_word(&request, &outcome) {
+            "rejected the request"
+        } else {
+            "did not respond"
+        };
+        bail!("{member} {did}: {}", error_text(&outcome))
+    }
+
+    /// Transfers leadership to this member, unless it is the leader already.
+    pub(super) async fn move_leader(&self, to: &str) -> anyhow::Result<String> {
+        let target = self.admin.cluster().id(to).await;
+        if target == 0 {
+            bail!("the id of {to} is not known");
+        }
+        if self.admin.cluster().voters().await.len() < 2 {
+            bail!("there is no other voter to transfer leadership from");
+        }
+        let request = Request::Maintenance(MaintenanceRequest::MoveLeader { target });
+        let until = Instant::now() + STEP_LIMIT;
+        for round in 0.. {
+            let leader = self.admin.leader(STEP_LIMIT).await?;
+            if leader == to {
+                return Ok(format!("{to} leads"));
+            }
+            let before = self.admin.status(Purpose::Watchdog, 0, &leader).await?;
+            let asked = self
+                .admin
+                .ask(Purpose::Nemesis, round, &leader, request.clone());
+            let outcome = asked.await?;
+            if outcome.response().is_some() {
+                if let Some(before) = before {
+                    self.verify_leader_moved(to, &leader, before.header.raft_term)
+                        .await?;
+                }
+                return Ok(format!("{leader} handed over to {to}"));
+            }
+            if is_last_word(&request, &outcome) || Instant::now() > until {
+                let why = error_text(&outcome);
+                bail!("{leader} did not hand over to {to}: {why}");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        unreachable!("the loop ends by return")
+    }
+
+    pub(super) async fn alarm(
+        &self,
+        name: &str,
+        raise: bool,
+        corrupt: bool,
+    ) -> anyhow::Result<String> {
+        let member = self.admin.cluster().id(name).await;
+        if member == 0 {
+            bail!("the id of {name} is not known");
+        }
+        let request = if raise {
+            MaintenanceRequest::AlarmRaise { member, corrupt }
+        } else {
+            MaintenanceRequest::AlarmClear { member, corrupt }
+        };
+        let request = Request::Maintenance(request);
+        let response = self
+            .admin
+            .insist(Purpose::Nemesis, request, STEP_LIMIT)
+            .await?;
+        Ok(match response {
+            Response::Alarms { alarms, .. } if raise && alarms.is_empty() => {
+                bail!("the store acknowledged the request, but raised no alarm")
+            }
+            Response::Alarms { alarms, .. } => format!("answered with {} alarms", alarms.len()),
+            other => bail!("unexpected response to an alarm request: {other:?}"),
+        })
+    }
+
+    pub(super) async fn corrupt_alarm(
+        &self,
+        member: &str,
+        time: Duration,
+    ) -> anyhow::Result<String> {
+        self.alarm(member, true, true).await?;
+        tokio::time::sleep(time).await;
+        self.alarm(member, false, true).await
+    }
+
+    pub async fn auth(&self, on: bool) -> anyhow::Result<String> {
+        let change = if on {
+            AuthRequest::Enable
+        } else {
+            AuthRequest::Disable
+        };
+        self.admin
+            .change_auth(Purpose::Nemesis, change, STEP_LIMIT)
+            .await?;
+        Ok(format!("auth is {}", if on { "on" } else { "off" }))
+    }
+
+    /// Repeats `once` until it has succeeded `count` times. Fails on an error that a retry would not change, or after
+    /// [`STEP_LIMIT`] without a success.
+    async fn repeat_until_done<F>(
+        &self,
+        count: u32,
+        what: &str,
+        once: impl Fn(u32, Instant) -> F,
+    ) -> anyhow::Result<String>
+    where
+        F: Future<Output = anyhow::Result<(Request, Outcome)>>,
+    {
+        let mut succeeded = 0;
+        let mut until = Instant::now() + STEP_LIMIT;
+        for number in 0.. {
+            if succeeded == count {
+                break;
+            }
+            let asked = once(number, until).await;
+            let (request, outcome) =
+                asked.with_context(|| format!("{succeeded} of {count} {what}"))?;
+            if outcome.response().is_some() {
+                succeeded += 1;
+                until = Instant::now() + STEP_LIMIT;
+            } else if is_last_word(&request, &outcome) || Instant::now() > until {
+                let why = error_text(&outcome);
+                bail!("{succeeded} of {count} {what}: {why}");
+            } else {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+        Ok(format!("{succeeded} of {count} {what}"))
+    }
+
+    /// Repeatedly grants a lease, puts a key with it and revokes it.
+    pub(super) async fn lease_churn(&self, count: u32, prefix: &str) -> anyhow::Result<String> {
+        let once = |number, until| self.one_lease(prefix, number, until);
+        let what = "leases granted and revoked";
+        self.repeat_until_done(count, what, once).await
+    }
+
+    /// Returns the last request and its outcome, or the request that failed.
+    async fn one_lease(
+        &self,
+        prefix: &str,
+        number: u32,
+        until: Instant,
+    ) -> anyhow::Result<(Request, Outcome)> {
+        let ttl = LEASE_TTL_S;
+        let grant = self.send_keeping_request(Request::LeaseGrant { ttl, id: 0 }, number, until);
+        let granted = grant.await?;
+        let Some(&Response::LeaseGrant { id, .. }) = granted.1.response() else {
+            return Ok(granted);
+        };
+        let put = Request::Put(PutRequest {
+            key: Bytes::from(format!("{prefix}{}", number % 10)),
+            value: Bytes::from(format!("l{id:x}")),
+            lease: id,
+            ..Default::default()
+        });
+        let put = self.send_keeping_request(put, number, until).await?;
+        let revoked = self
+            .send_keeping_request(Request::LeaseRevoke { id }, number, until)
+            .await?;
+        Ok(match put.1.response() {
+            Some(_) => revoked,
+            None => put,
+        })
+    }
+
+    pub(super) async fn puts(&self, count: u32, prefix: &str) -> anyhow::Result<String> {
+        let clock = self.admin.recorder().clock();
+        let once = |number, until| {
+            let put = Request::Put(PutRequest {
+                key: Bytes::from(format!("{prefix}{}", number % 10)),
+                value: Bytes::from(format!("n{}.{number}", clock.now())),
+                ..Default::default()
+            });
+            self.send_keeping_request(put, number, until)
+        };
+        self.repeat_until_done(count, "puts answered", once).await
+    }
+
+    pub(super) async fn fill_log(&self, megabytes: u32) -> anyhow::Result<String> {
+        let once = |number, until| {
+            let put = Request::Put(PutRequest {
+                key: Bytes::from("large"),
+                value: Bytes::from(format!("{number}{}", "x".repeat(1 << 20))),
+                ..Default::default()
+            });
+            self.send_keeping_request(put, number, until)
+        };
+        self.repeat_until_done(megabytes, "MB written", once).await
+    }
+
+    async fn send_keeping_request(
+        &self,
+        request: Request,
+        turn: u32,
+        until: Instant,
+    ) -> anyhow::Result<(Request, Outcome)> {
+        let outcome = self.ask_serving(turn, request.clone(), until).await?;
+        Ok((request, outcome))
+    }
+
+    /// Sends a request to the serving member that `turn` selects, skipping members that refuse the connection. A
+    /// request that was sent is never resent, since it may still take effect.
+    pub(super) async fn ask_serving(
+        &self,
+        turn: u32,
+        request: Request,
+        until: Instant,
+    ) -> anyhow::Result<Outcome> {
+        for turn in turn as usize.. {
+            let serving = self.admin.cluster().serving().await;
+            if let Some(member) = serving.get(turn % serving.len().max(1)) {
+                let asked = self.admin.ask(Purpose::Nemesis, 0, member, request.clone());
+                let outcome = asked.await?;
+                if !matches!(&outcome, Outcome::Error { origin, .. } if *origin == ErrorOrigin::NotSent)
+                {
+                    return Ok(outcome);
+                }
+            }
+            if Instant::now() > until {
+                break;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        bail!("no member accepted a connection")
+    }
+
+    /// Loads the member with expensive reads. Timeouts count as success, since the goal is only to keep it busy.
+    pub(super) async fn sorted_reads(&self, member: &str, count: u32) -> anyhow::Result<String> {
+        let clock = self.admin.recorder().clock();
+        let (mut succeeded, mut taken) = (0, 0);
+        let mut why = String::new();
+        for _ in 0..count {
+            let mut txn = TxnRequest::default();
+            txn.success.push(TxnOp::Put(PutRequest {
+                key: Bytes::from("sorted"),
+                value: Bytes::from(format!("s{}", clock.now())),
+                ..Default::default()
+            }));
+            txn.success.extend(sorted_reads());
+            let txn = Request::Txn(txn);
+            let asked = self.admin.ask(Purpose::Nemesis, 0, member, txn.clone());
+            let outcome = asked.await?;
+            succeeded += u32::from(outcome.response().is_some());
+            match outcome {
+                Outcome::Ok { .. } => taken += 1,
+                Outcome::Error {
+                    origin: ErrorOrigin::Deadline,
+                    ..
+                } => taken += 1,
+                failed => why = error_text(&failed),
+            }
+        }
+        if taken == 0 {
+            bail!("{member} accepted none of {count} transactions: {why}");
+        }
+        Ok(format!("{succeeded} of {count} transactions answered"))
+    }
+
+    /// Compacts the store. Also succeeds if the revision has already been compacted.
+    pub(super) async fn compact(&self, behind: i64, physical: bool) -> anyhow::Result<String> {
+        let mut revision = 0;
+        let serving = self.admin.cluster().serving().await;
+        for member in &serving {
+            if let Some(status) = self.admin.status(Purpose::Nemesis, 0, member).await? {
+                revision = revision.max(status.header.revision);
+            }
+        }
+        if serving.is_empty() {
+            bail!("no member is available for the compaction");
+        }
+        let revision = revision - behind;
+        if revision < 1 {
+            bail!("there is nothing to compact yet");
+        }
+        let request = Request::Compact { revision, physical };
+        let until = Instant::now() + STEP_LIMIT;
+        for turn in 0.. {
+            let outcome = self.ask_serving(turn, request.clone(), until).await?;
+            match &outcome {
+                Outcome::Ok { .. } => return Ok(format!("compacted at {revision}")),
+                Outcome::Error { code, message, .. } if is_compacted(*code, message) => {
+                    return Ok(format!("{revision} was compacted already"));
+                }
+                failed if is_last_word(&request, failed) || Instant::now() > until => {
+                    bail!(
+                        "the compaction at {revision} failed: {}",
+                        error_text(failed)
+                    );
+                }
+                Outcome::Error { .. } => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        }
+        unreachable!("the loop ends by return")
+    }
+
+    pub(super) async fn grant_or_revoke(
+        &self,
+        user: &str,
+        prefix: &str,
+        grant: bool,
+    ) -> anyhow::Result<String> {
+        let change = if grant {
+            crate::workload::setup::grant(user, prefix, Access::ReadWrite)
+        } else {
+            let key = Bytes::from(prefix);
+            let range_end = key.prefix_end();
+            AuthRequest::RoleRevokePermission {
+                role: user.to_owned(),
+                key,
+                range_end,
+            }
+        };
+        self.admin
+            .change_auth(Purpose::Nemesis, change, STEP_LIMIT)
+            .await?;
+        let may = if grant { "may now" } else { "may no longer" };
+        Ok(format!("{user} {may} use {prefix}"))
+    }
+}

@@ -1,0 +1,85 @@
+//! Resolves the target of a step to members.
+
+use anyhow::{anyhow, bail};
+use scenarios::plan::{Action, Target};
+
+use super::{Nemesis, STEP_LIMIT};
+
+impl Nemesis {
+    /// The members that a step acts on. Fails if its target selects no current member.
+    pub(super) async fn targets(&self, action: &Action) -> anyhow::Result<Vec<String>> {
+        let target = match (action, action.target()) {
+            (_, Some(target)) => target,
+            (Action::MemberAdd { name, .. }, None) => return Ok(vec![name.clone()]),
+            (_, None) => return Ok(Vec::new()),
+        };
+        let targets = self.resolve(target).await?;
+        let undoes_a_fault = matches!(action, Action::HealNetwork { .. } | Action::DiskHeal { .. });
+        let members = self.admin.cluster().names().await;
+        if !undoes_a_fault && !targets.iter().any(|name| members.contains(name)) {
+            match targets.first() {
+                Some(name) => bail!("{name} is not a member of the cluster at this step"),
+                None => bail!("the target selects no member"),
+            }
+        }
+        Ok(targets)
+    }
+
+    pub async fn resolve(&self, target: &Target) -> anyhow::Result<Vec<String>> {
+        let all_but = async |excluded: &str| {
+            let names = self.admin.cluster().names().await;
+            names
+                .into_iter()
+                .filter(|name| name != excluded)
+                .collect::<Vec<_>>()
+        };
+        let bound = async |name: &str| {
+            let bound = self.bound.lock().await;
+            bound
+                .get(name)
+                .cloned()
+                .ok_or_else(|| anyhow!("no earlier step found a {name:?}"))
+        };
+        Ok(match target {
+            Target::Member(name) => vec![name.clone()],
+            Target::AllBut(name) => all_but(name).await,
+            Target::All => self.admin.cluster().names().await,
+            Target::Bound(name) => vec![bound(name).await?],
+            Target::AllButBound(name) => all_but(&bound(name).await?).await,
+            Target::Leader(name) => {
+                let leader = self.admin.leader_or_last(STEP_LIMIT).await?;
+                self.bound.lock().await.insert(name.clone(), leader.clone());
+                vec![leader]
+            }
+            Target::Follower(name) => {
+                let leader = self.admin.leader_or_last(STEP_LIMIT).await?;
+                let voters = self.admin.cluster().voters().await;
+                let at = voters.iter().position(|voter| *voter == leader);
+                let after = at.map_or(0, |at| at + 1);
+                let others: Vec<_> = voters
+                    .iter()
+                    .cycle()
+                    .skip(after)
+                    .take(voters.len())
+                    .filter(|voter| **voter != leader)
+                    .collect();
+                let mut bound = self.bound.lock().await;
+                // Prefer a follower that no earlier step has bound, since a later step may need that one undisturbed.
+                let unnamed = |voter: &&&String| !bound.values().any(|named| named == **voter);
+                let follower = others.iter().find(unnamed).or(others.first());
+                let follower = (*follower.unwrap_or(&&leader)).clone();
+                bound.insert(name.clone(), follower.clone());
+                vec![follower]
+            }
+        })
+    }
+
+    /// Resolves a target to a single member: the first in name order if it selects several.
+    pub(super) async fn resolve_one(&self, target: &Target) -> anyhow::Result<String> {
+        let found = self.resolve(target).await?;
+        found
+            .into_iter()
+            .next()
+            .ok_or_else(|| anyhow!("the target selects no member"))
+    }
+}

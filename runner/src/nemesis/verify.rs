@@ -1,0 +1,258 @@
+//! Verifies that faults take effect. A signal, a proxy or a simulated disk affects only a store that runs the way the
+//! harness assumes; one behind `docker`, `ssh` or a wrapper script may not.
+//!
+//! A check fails only on positive evidence, such as a response, and never on a timeout. A slow machine therefore
+//! cannot fail it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use checker::history::{ErrorOrigin, FaultPhase, MaintenanceRequest, Outcome, Purpose, Request};
+use client::rpc::Session;
+use failpoints::network::Link;
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use super::Nemesis;
+
+/// How long a store may keep responding after a fault: a wrapper may pass the signal on.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// How long a probe waits for a response.
+const PROBE_LIMIT: Duration = Duration::from_secs(2);
+
+const POLL: Duration = Duration::from_millis(50);
+
+const OUTSIDE_THE_GROUP: &str = "the store runs outside the process group of its command, as with docker, ssh or \
+     setsid; start it directly";
+
+/// Something that the store has to use for a fault to affect it.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Route {
+    /// The proxies of these links. A slow link also requires that the proxy knows who dialled.
+    Links {
+        links: BTreeSet<Link>,
+        needs_dialler: bool,
+    },
+    /// The simulated disk of this member.
+    Disk(String),
+}
+
+/// What is verified when traffic ends.
+#[derive(Clone, Default)]
+pub(super) struct Deferred(Arc<Mutex<DeferredChecks>>);
+
+#[derive(Default)]
+struct DeferredChecks {
+    /// By step and action. A member that has not served yet shows only later which routes it uses.
+    routes: Vec<(usize, &'static str, Route)>,
+    failpoints: Vec<FailpointWatch>,
+}
+
+/// A failpoint that a `gofail` step has set in one process.
+struct FailpointWatch {
+    step: usize,
+    failpoint: String,
+    /// Finishes with `false` if the failpoint was certainly not hit.
+    task: JoinHandle<bool>,
+}
+
+impl Drop for FailpointWatch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Nemesis {
+    /// Fails if the client port of a member is served although its process has exited. `when` names the moment.
+    pub(super) async fn verify_down(&self, member: &str, when: &str) -> anyhow::Result<()> {
+        // A step in the background may have restarted it.
+        let is_down = async || !self.admin.cluster().is_running(member).await;
+        if self.keeps_responding(member, is_down).await? {
+            bail!("{member} still responds {when}: {OUTSIDE_THE_GROUP}");
+        }
+        Ok(())
+    }
+
+    /// Fails if a paused member responds.
+    pub(super) async fn verify_paused(&self, member: &str) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        // Nothing can ignore SIGSTOP, and a probe would have to wait for its timeout.
+        if cluster.owns_client_port(member).await {
+            return Ok(());
+        }
+        let is_paused = async || cluster.is_paused(member).await;
+        if self.keeps_responding(member, is_paused).await? {
+            bail!("{member} still responds after SIGSTOP: {OUTSIDE_THE_GROUP}");
+        }
+        Ok(())
+    }
+
+    /// Whether the member responds to every probe for [`GRACE`], while the fault lasts.
+    async fn keeps_responding<F: Future<Output = bool>>(
+        &self,
+        member: &str,
+        fault_lasts: impl Fn() -> F,
+    ) -> anyhow::Result<bool> {
+        let start = Instant::now();
+        loop {
+            let is_last = start.elapsed() > GRACE;
+            if !self.responds(member).await? || !fault_lasts().await {
+                return Ok(false);
+            }
+            if is_last {
+                return Ok(true);
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Whether a store responds on the member's client port, on a new connection. The request is not recorded.
+    async fn responds(&self, member: &str) -> anyhow::Result<bool> {
+        let endpoint = self.admin.cluster().endpoint(member).await?;
+        let connected = timeout(PROBE_LIMIT, TcpStream::connect(&endpoint.address)).await;
+        if !matches!(connected, Ok(Ok(_))) {
+            return Ok(false);
+        }
+        let status = Request::Maintenance(MaintenanceRequest::Status);
+        let outcome = Session::new(&endpoint)?.call(&status, PROBE_LIMIT).await;
+        // A proxy in front of a dead store may return any of these.
+        let from_proxy = [
+            Code::Unavailable,
+            Code::Cancelled,
+            Code::Unknown,
+            Code::Internal,
+        ];
+        Ok(match outcome {
+            Outcome::Ok { .. } => true,
+            Outcome::Error { code, origin, .. } => {
+                origin == ErrorOrigin::Server && !from_proxy.contains(&Code::from(code))
+            }
+        })
+    }
+
+    /// Fails if the member that was to become leader keeps reporting the old leader in the old term.
+    pub(super) async fn verify_leader_moved(
+        &self,
+        to: &str,
+        old_leader: &str,
+        old_term: u64,
+    ) -> anyhow::Result<()> {
+        let old_id = self.admin.cluster().id(old_leader).await;
+        let start = Instant::now();
+        loop {
+            let is_last = start.elapsed() > GRACE;
+            let status = self.admin.status(Purpose::Watchdog, 0, to).await?;
+            if !status.is_some_and(|now| now.leader == old_id && now.header.raft_term == old_term) {
+                return Ok(());
+            }
+            if is_last {
+                bail!("{old_leader} acknowledged the transfer to {to}, but is still the leader");
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Fails if the store bypasses a route. The check is repeated when traffic ends.
+    pub(super) async fn verify_route(
+        &self,
+        step: usize,
+        action: &'static str,
+        route: Route,
+    ) -> anyhow::Result<()> {
+        self.check_route(&route).await?;
+        let routes = &mut self.deferred.0.lock().await.routes;
+        if routes.iter().all(|(.., known)| *known != route) {
+            routes.push((step, action, route));
+        }
+        Ok(())
+    }
+
+    async fn check_route(&self, route: &Route) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        match route {
+            Route::Links {
+                links,
+                needs_dialler,
+            } => cluster.check_links_are_used(links, *needs_dialler).await,
+            Route::Disk(member) => cluster.check_disk_is_used(member).await,
+        }
+    }
+
+    /// Sets a failpoint, and watches in the background for its first hit.
+    pub(super) async fn gofail(
+        &self,
+        step: usize,
+        member: &str,
+        failpoint: &str,
+        terms: &str,
+    ) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        let detail = cluster.gofail(member, failpoint, terms).await?;
+        if matches!(terms.trim(), "" | "off") {
+            return Ok(detail);
+        }
+        let first_hit = cluster.first_failpoint_hit(member, failpoint).await?;
+        let recorder = self.admin.recorder().clone();
+        let (members, hit) = ([member.to_owned()], format!("{failpoint}: hit"));
+        let task = tokio::spawn(async move {
+            let was_hit = first_hit.await;
+            if was_hit == Some(true) {
+                let recorded = recorder.fault(step, "hit", &members, FaultPhase::End, hit);
+                // The run fails elsewhere if the recorder is gone.
+                let _ = recorded.await;
+            }
+            was_hit != Some(false)
+        });
+        self.deferred
+            .0
+            .lock()
+            .await
+            .failpoints
+            .push(FailpointWatch {
+                step,
+                failpoint: failpoint.to_owned(),
+                task,
+            });
+        Ok(detail)
+    }
+
+    /// Records the faults that turned out to have had no effect.
+    pub(super) async fn verify_deferred(&self) -> anyhow::Result<()> {
+        let deferred = std::mem::take(&mut *self.deferred.0.lock().await);
+        let mut ineffective = Vec::new();
+        for (step, action, route) in deferred.routes {
+            if let Err(error) = self.check_route(&route).await {
+                let why = format!("step {step} ({action}) had no effect: {error:#}");
+                ineffective.push((step, action, why));
+            }
+        }
+        let (mut hit, mut not_hit) = (BTreeSet::new(), Vec::new());
+        for mut watch in deferred.failpoints {
+            if watch.task.is_finished() && (&mut watch.task).await? {
+                hit.insert(watch.failpoint.clone());
+            } else {
+                not_hit.push((watch.step, watch.failpoint.clone()));
+            }
+        }
+        for (step, failpoint) in not_hit {
+            // Each failpoint is reported once, and only if no process hit it.
+            if hit.insert(failpoint.clone()) {
+                let why = format!("the failpoint {failpoint:?} was never hit");
+                ineffective.push((step, "gofail", why));
+            }
+        }
+        for (step, action, why) in ineffective {
+            let recorder = self.admin.recorder();
+            recorder
+                .fault(step, action, &[], FaultPhase::Skipped, why)
+                .await?;
+        }
+        Ok(())
+    }
+}

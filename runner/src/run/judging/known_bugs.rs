@@ -1,0 +1,189 @@
+//! Selects the known bugs for a run, and determines which release each member process ran.
+
+use checker::history::{FaultPhase, FaultRecord, ObservationRecord, ProcessEventKind};
+use checker::known::{Frequency, KnownBug, MemberRelease};
+use checker::run::Run;
+use scenarios::bugs;
+use scenarios::plan::{Action, Plan, StorePin};
+
+use super::runs_second_store;
+
+/// The bugs that can be recognised in a run: those of the plan's releases, and the planted one.
+pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
+    let of_releases = bugs::of(plan)
+        .into_iter()
+        .map(|(bug, range)| (bug, range.state(), bug.scenarios.as_slice()));
+    let planted = plan.planted.as_ref().and_then(|planted| {
+        let bug = bugs::find(&planted.issue)?;
+        Some((bug, PLANTED.to_owned(), bug.scenarios_with(&planted.by)))
+    });
+    of_releases
+        .chain(planted)
+        .filter_map(|(bug, state, scenarios)| {
+            let here = match &plan.scenario {
+                name if scenarios.contains(name) => Frequency::Always,
+                name if bug.sometimes.contains(name) => Frequency::Sometimes,
+                _ if bug.shows.is_empty() => return None,
+                _ => Frequency::Unknown,
+            };
+            Some(KnownBug {
+                name: bug.name(),
+                title: bug.title.clone(),
+                state,
+                breaks: bug.breaks.clone(),
+                shows: bug.shows.clone(),
+                here,
+                marks: bug.marks.clone(),
+            })
+        })
+        .collect()
+}
+
+const PLANTED: &str = "planted";
+
+/// The release of each member process; empty if the plan has only one store.
+pub(super) fn member_releases(plan: &Plan, run: &Run<'_>) -> Vec<MemberRelease> {
+    if plan.swaps.is_empty() {
+        return Vec::new();
+    }
+    let mut releases: Vec<MemberRelease> = Vec::new();
+    for start in run
+        .processes()
+        .filter(|event| event.event == ProcessEventKind::Started)
+    {
+        let member = start.member.as_str();
+        let number: u32 = member.trim_start_matches('m').parse().unwrap_or_default();
+        let is_restart = releases.iter().any(|earlier| earlier.member == member);
+        let store = if let Some(store) = last_swap(plan, run, member, start.at) {
+            store
+        } else if number > plan.cluster.members {
+            store_at_join(plan, run, member).unwrap_or(&plan.store)
+        } else if plan.is_hunt() && is_restart && runs_second_store(number) {
+            &plan.swaps[0]
+        } else {
+            &plan.store
+        };
+        let of_store = bugs::of_store(store)
+            .into_iter()
+            .map(|(bug, range)| (bug.name(), range.state()));
+        let planted = plan
+            .planted
+            .iter()
+            .map(|planted| (bugs::named(&planted.issue), PLANTED.to_owned()));
+        releases.push(MemberRelease {
+            member: member.to_owned(),
+            since: start.at,
+            release: store.version.clone(),
+            bugs: of_store.chain(planted).collect(),
+        });
+    }
+    releases
+}
+
+/// The store of the last `swap` step on this member that began before the given time.
+fn last_swap<'p>(plan: &'p Plan, run: &Run<'_>, member: &str, before: u64) -> Option<&'p StorePin> {
+    run.recorded.faults.list.iter().rev().find_map(|record| {
+        let FaultRecord::Fault {
+            step,
+            at,
+            targets,
+            phase: FaultPhase::End,
+            ..
+        } = record
+        else {
+            return None;
+        };
+        let Action::Swap { store, .. } = &plan.steps.get(*step)?.action else {
+            return None;
+        };
+        let applies = *at <= before && targets.iter().any(|target| target == member);
+        plan.swaps.iter().find(|pin| applies && pin.spec == *store)
+    })
+}
+
+/// The store with which a member joined, from the first member list that has it.
+fn store_at_join<'p>(plan: &'p Plan, run: &Run<'_>, member: &str) -> Option<&'p StorePin> {
+    let joined = run
+        .recorded
+        .observations
+        .list
+        .iter()
+        .find_map(|record| match record {
+            ObservationRecord::Membership { members, .. } => {
+                members.iter().find(|info| info.name == member)
+            }
+            _ => None,
+        })?;
+    std::iter::once(&plan.store)
+        .chain(&plan.swaps)
+        .find(|pin| pin.version == joined.version)
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::run::{About, Recorded, Records};
+    use scenarios::{Overrides, Scenario};
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn plan(steps: &str) -> Plan {
+        let text = format!("name = \"t\"\ntitle = \"t\"\n[cluster]\nmembers = 3\n{steps}");
+        let scenario = Scenario::parse("t.toml", &text).unwrap();
+        let mut plan = scenarios::plan(&scenario, 1, &Overrides::default()).unwrap();
+        let pin = |version: &str| StorePin {
+            spec: format!("etcd@{version}"),
+            version: version.into(),
+            ..StorePin::default()
+        };
+        (plan.store, plan.swaps) = (pin("3.6.17"), vec![pin("3.7.4")]);
+        plan
+    }
+
+    /// The minor release of each start, which are 10 ns apart. The member m4 joins with 3.7.
+    fn minors(plan: &Plan, starts: &[&str], faults: Value) -> String {
+        let mut observations: Vec<_> = (0..)
+            .zip(starts)
+            .map(|(number, member)| {
+                json!({"type": "process", "at": 10 * number, "member": member, "pid": 1, "event": {"kind": "started"}, "planned": true})
+            })
+            .collect();
+        observations.push(json!({"type": "membership", "at": 99, "members": [
+            {"name": "m4", "id": "4", "learner": true, "version": "3.7.4"}]}));
+        let recorded = Recorded {
+            observations: Records::whole(from_value(observations.into()).unwrap()),
+            faults: Records::whole(from_value(faults).unwrap()),
+            ..Recorded::default()
+        };
+        let releases = member_releases(plan, &Run::of(&recorded, About::default()));
+        for process in &releases {
+            assert_eq!(
+                process.bugs.contains_key("etcd #22209"),
+                process.release == "3.7.4"
+            );
+        }
+        releases
+            .iter()
+            .map(|process| &process.release[2..3])
+            .collect()
+    }
+
+    #[test]
+    fn a_swap_takes_effect_at_the_next_start_of_its_target() {
+        let plan = plan(
+            "[[step]]\ndo = \"swap\"\ntarget = \"m1\"\nstore = \"etcd@3.7.4\"\n\
+             [[step]]\ndo = \"kill\"\ntarget = \"m1\"\n[[step]]\ndo = \"restart\"\ntarget = \"m1\"\n",
+        );
+        let swap = json!([{"type": "fault", "step": 0, "at": 35, "action": "swap", "targets": ["m1"], "phase": "end"}]);
+        let starts = ["m1", "m2", "m3", "m1", "m2", "m1", "m4"];
+        assert_eq!(minors(&plan, &starts, swap), "6666677");
+    }
+
+    #[test]
+    fn every_second_member_of_a_mixed_hunt_restarts_with_the_second_store() {
+        let mut plan = plan("");
+        plan.title = Plan::HUNT_TITLE.into();
+        let starts = ["m1", "m2", "m3", "m2", "m1", "m2"];
+        assert_eq!(minors(&plan, &starts, json!([])), "666767");
+    }
+}

@@ -1,0 +1,329 @@
+//! Checks a run directory, and writes its verdict, witness and report.
+
+mod dialect;
+pub(crate) mod excerpt;
+pub mod expiry;
+mod known_bugs;
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::Context as _;
+use checker::history::{Folder, read_text, text_of};
+use checker::linearizable;
+use checker::run::{About, Recorded, Run};
+use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
+use failpoints::disk::Effect;
+use failpoints::trace::Act;
+use inspect;
+use reports::inspection::{self, Inspection};
+use reports::{Report, Story};
+use scenarios::bugs;
+use scenarios::plan::{Action, Plan};
+use scenarios::stores::{Feature, lacks};
+
+use crate::BUILD;
+use crate::system::output;
+use crate::system::output::OutputKind;
+use crate::workload::free_space::quota;
+
+/// Checks the records of a run directory without writing anything. Fails if a stream is malformed or was written by a
+/// newer build.
+pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
+    judge_in(dir, Folder::Dir(dir))
+}
+
+/// Like [`judge`], but without building the story.
+pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
+    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    recorded.judgeable()?;
+    let mut run = Run::of(&recorded, about(&plan));
+    Ok(judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?))
+}
+
+/// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
+pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
+    let (plan, recorded) = read(dir, folder)?;
+    recorded.judgeable()?;
+    let mut run = Run::of(&recorded, about(&plan));
+    let judgement = judge_run(&plan, &mut run, seen_in(folder)?);
+    let dir_shown = dir.display().to_string();
+    let story = story_of(
+        dir,
+        &Report {
+            plan: &plan,
+            run: &run,
+            judgement: &judgement,
+            dir: &dir_shown,
+        },
+    );
+    Ok((judgement, story))
+}
+
+/// Counts the faults of a run that overlapped with client requests.
+pub fn fault_exposure(dir: &Path) -> anyhow::Result<reports::FaultExposure> {
+    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    Ok(reports::FaultExposure::of(&Run::of(
+        &recorded,
+        about(&plan),
+    )))
+}
+
+/// The step limit of the linearizability search for a hunt session.
+const HUNT_STEPS_MAX: u64 = 300_000;
+
+/// Violations that the records cannot show, found by the additional comparisons of `gauntlet hunt`.
+pub type Evidence = Vec<(Guarantee, Finding)>;
+
+/// The file that stores the [`Evidence`].
+pub const EVIDENCE: &str = "evidence.json";
+
+fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
+    match folder.open(EVIDENCE) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        file => {
+            let text = file.and_then(text_of).context(EVIDENCE)?;
+            serde_json::from_str(&text).context(EVIDENCE)
+        }
+    }
+}
+
+fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
+    run.about.releases = known_bugs::member_releases(plan, run);
+    let seen = expiry::without_expiry_effects(run, seen);
+    let usual = linearizable::Options::default();
+    let linearizable = linearizable::Options {
+        // Hunt sequences are short. A longer search means a store so broken that other checks report it too.
+        steps_max: if plan.is_hunt() {
+            HUNT_STEPS_MAX
+        } else {
+            usual.steps_max
+        },
+        ..usual
+    };
+    let options = checker::judge::Options {
+        linearizable,
+        seen,
+        tests: plan.tests.clone(),
+        build: BUILD.to_owned(),
+        planted: plan.planted.iter().map(bugs::describe).collect(),
+        bugs: known_bugs::of_plan(plan),
+        ..Default::default()
+    };
+    checker::judge::judge(run, &options)
+}
+
+/// Reads `plan.toml`. Fails if it is missing, malformed or cannot be run.
+pub fn read_plan(dir: &Path) -> anyhow::Result<Plan> {
+    plan_in(dir, Folder::Dir(dir))
+}
+
+fn plan_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Plan> {
+    let path = dir.join("plan.toml");
+    let text = folder
+        .open("plan.toml")
+        .and_then(text_of)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    Ok(Plan::from_toml(&path.display().to_string(), &text)?)
+}
+
+fn read(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Plan, Recorded)> {
+    let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
+    dialect::translate(&plan, &mut recorded);
+    Ok((plan, recorded))
+}
+
+fn about(plan: &Plan) -> About {
+    About {
+        foreign_compactions: compacts_by_itself(plan),
+        quota: quota(plan),
+        election_seconds: plan.cluster.election_ms.div_ceil(1000),
+        no_hashes: lacks(plan, Feature::HashKv),
+        steps: plan.steps.len(),
+        rounds: plan.rounds.clone(),
+        undisturbed: plan.steps.iter().all(|step| step.action.about().quiet),
+        flips: flips(plan),
+        undelaying: undelaying(plan),
+        clients: !plan.traffic.clients.is_empty(),
+        partial: lacks(plan, Feature::Details),
+        tls: plan.cluster.tls,
+        releases: Vec::new(),
+    }
+}
+
+/// Whether the plan enables auto-compaction, which the history does not record.
+fn compacts_by_itself(plan: &Plan) -> bool {
+    let flags = &plan.cluster.flags;
+    flags.iter().any(|flag| flag.contains("auto-compaction"))
+}
+
+/// The steps whose armed faults only skip or count calls.
+fn undelaying(plan: &Plan) -> Vec<usize> {
+    let is_undelaying = |action: &Action| matches!(action, Action::Arm(arm) if matches!(arm.act, Act::Skip { .. } | Act::Report));
+    let steps = plan.steps.iter().enumerate();
+    let undelaying = steps.filter(|(_, step)| is_undelaying(&step.action));
+    undelaying.map(|(index, _)| index).collect()
+}
+
+/// The indexes of the steps that inject bit flips.
+fn flips(plan: &Plan) -> Vec<usize> {
+    let flips = |action: &Action| match action {
+        Action::FlipBit { .. } => true,
+        Action::DiskFault(fault) => matches!(fault.rule.kind, Effect::BitFlip { .. }),
+        _ => false,
+    };
+    let steps = plan.steps.iter().enumerate();
+    let flipping = steps.filter(|(_, step)| flips(&step.action));
+    flipping.map(|(index, _)| index).collect()
+}
+
+/// Checks a run, and writes `verdict.json`, `story.json`, `witness.txt` and `report.html`. If `typed`, the plan came
+/// from this user's own input, so the report may show a command to rerun it. Fails like [`judge`], or if a file
+/// cannot be written.
+pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
+    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    recorded.judgeable()?;
+    output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
+    output::check_in(dir, &PAGES)?;
+    let mut run = Run::of(&recorded, about(&plan));
+    let judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
+    write_verdict(dir, &judgement)?;
+    let story = write_pages(dir, &plan, &run, &judgement, typed)?;
+    Ok((judgement, story))
+}
+
+/// Writes `verdict.json`.
+fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
+    output::write(
+        &dir.join("verdict.json"),
+        OutputKind::RunVerdict,
+        &serde_json::to_vec_pretty(judgement)?,
+    )
+}
+
+/// Reads `verdict.json`. Fails if it is missing or malformed.
+pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
+    let path = dir.join("verdict.json");
+    let text = read_text(&path)
+        .with_context(|| format!("cannot read {}: was the run judged?", path.display()))?;
+    Judgement::read(text.as_bytes()).with_context(|| format!("{} is malformed", path.display()))
+}
+
+/// Writes `story.json`, `witness.txt` and `report.html`. Fails if the directory cannot be read or written.
+pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
+    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
+    output::check_in(dir, &PAGES)?;
+    write_pages(
+        dir,
+        &plan,
+        &Run::of(&recorded, about(&plan)),
+        judgement,
+        false,
+    )
+}
+
+/// Builds a run's story, with an excerpt of the faulty member's log from the time of the violation.
+fn story_of(dir: &Path, report: &Report<'_>) -> Story {
+    let mut story = Story::of(report);
+    let started = report.run.recorded.started_unix_ns;
+    if let ([odd], Some(since), Some(started)) = (story.odd.as_slice(), story.since, started) {
+        story.log = excerpt::around(dir, odd, started, since);
+    }
+    if let Some(differ) = data_differ(report.judgement)
+        && let Some(found) = inspect::of_run(dir, &report.plan.store.version)
+    {
+        // If a member was blamed for being unavailable, its files must not override that.
+        let serve = !is_broken(report.judgement, Guarantee::Live)
+            && !is_broken(report.judgement, Guarantee::ProcessStaysUp);
+        read_files(&mut story, differ, serve, &found);
+    }
+    story
+}
+
+/// Adds the inspection of members' files to the story. A WAL replay overrides the majority in naming the faulty
+/// member.
+fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) {
+    match found.verdict {
+        inspection::Verdict::Differ => {
+            let names: Vec<_> = found
+                .members
+                .iter()
+                .filter(|member| member.wrong.is_some())
+                .map(|member| member.name.clone())
+                .collect();
+            if serve
+                && found.replayed > 0
+                && !story.odd.is_empty()
+                && !names.is_empty()
+                && names != story.odd
+            {
+                story.sentence = found.sentence();
+                story.odd = names;
+            }
+            story.files = found.findings();
+            story.files.insert(0, found.sentence());
+        }
+        inspection::Verdict::Same if differ => {
+            let what = "They hold the same: what differed was in the members' memory.";
+            story.files = vec![what.into()];
+        }
+        _ => {}
+    }
+}
+
+/// Whether members' data differs at the end. `None` if there is no violation that their files could explain.
+fn data_differ(judgement: &Judgement) -> Option<bool> {
+    let data = [
+        Guarantee::Linearizable,
+        Guarantee::Durable,
+        Guarantee::Converges,
+    ];
+    data.into_iter()
+        .any(|guarantee| is_broken(judgement, guarantee))
+        .then(|| is_broken(judgement, Guarantee::Converges))
+}
+
+fn is_broken(judgement: &Judgement, guarantee: Guarantee) -> bool {
+    let mut checks = judgement.checks.iter();
+    checks.any(|check| check.guarantee == guarantee && check.verdict == Verdict::Violated)
+}
+
+/// The files that [`write_pages`] writes.
+const PAGES: [(&str, OutputKind); 3] = [
+    ("story.json", OutputKind::RunStory),
+    ("witness.txt", OutputKind::RunWitness),
+    ("report.html", OutputKind::RunReport),
+];
+
+fn write_pages(
+    dir: &Path,
+    plan: &Plan,
+    run: &Run<'_>,
+    judgement: &Judgement,
+    typed: bool,
+) -> anyhow::Result<Story> {
+    let report = Report {
+        plan,
+        run,
+        judgement,
+        dir: &dir.display().to_string(),
+    };
+    let mut story = story_of(dir, &report);
+    if typed {
+        story.command = Some(reports::typed(plan));
+    }
+    let contents = [
+        serde_json::to_string_pretty(&story)?,
+        reports::witness_text(&report, &story),
+        reports::html(&report, &story),
+    ];
+    for ((name, kind), content) in PAGES.into_iter().zip(contents) {
+        output::write(&dir.join(name), kind, content.as_bytes())?;
+    }
+    Ok(story)
+}
+
+/// Whether the member with this number, counted from 1, runs the second store in a hunt's mixed cluster.
+pub fn runs_second_store(number: u32) -> bool {
+    number.is_multiple_of(2)
+}

@@ -1,0 +1,435 @@
+//! Executes one run, from plan to verdict: starts members and traffic, injects faults, heals them, reads the final
+//! state, stops the members, checks the records and writes the report.
+
+pub mod archive;
+pub mod capabilities;
+pub mod judging;
+pub mod progress;
+pub mod run_dir;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use checker::history::{FaultPhase, Phase};
+use checker::verdict::{Judgement, Verdict};
+use client::clock::RunClock;
+use client::recorder::Recorder;
+use client::rpc::Endpoint;
+use reports::Story;
+use scenarios::plan::{Action, Plan, StepPhase};
+use scenarios::stores::{Feature, lacks};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::debug;
+
+use crate::BUILD;
+use crate::cluster::sparse::make_sparse;
+use crate::cluster::{self, Cluster, Program};
+use crate::nemesis::{Nemesis, Tally};
+use crate::run::progress::Progress;
+use crate::system::signals;
+use crate::workload::admin::Admin;
+use crate::workload::traffic::{Client, Gate, Shared, Watcher};
+use crate::workload::{setup, status_poller, wind_down};
+
+/// How long clients may take to finish after traffic stops: a request timeout plus a margin.
+const CLIENTS_END_LIMIT: Duration = Duration::from_secs(30);
+
+/// The settings of a run that are not part of its plan.
+#[derive(Clone, Debug)]
+pub struct RunOptions {
+    pub program: Program,
+    /// Other stores that steps swap members to, by their names in the plan.
+    pub swaps: BTreeMap<String, Program>,
+    /// The executable through which members are started: gauntlet itself.
+    pub launcher: PathBuf,
+    pub out: PathBuf,
+    /// Keep members' data whatever the verdict.
+    pub keep_data: bool,
+    /// Whether the plan came from this user's own input, so that it is safe to print as a command to rerun it. A plan
+    /// file may be untrusted.
+    pub typed: bool,
+    /// Make the run directory readable only by its owner, because it contains users' data.
+    pub private: bool,
+    /// The first port of a consecutive range for the members. If `None`, free ports are chosen.
+    pub first_port: Option<u16>,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug)]
+pub struct RunSummary {
+    pub dir: PathBuf,
+    /// The verdict and the results of all checks.
+    pub judgement: Judgement,
+    pub story: Story,
+    pub operations: u64,
+    pub faults: Tally,
+    /// From the run's start to its verdict.
+    pub time_to_verdict: Duration,
+}
+
+/// The run was interrupted by a signal. Its directory holds a prefix of the records.
+#[derive(Debug, thiserror::Error)]
+#[error("ended by {signal}; what was recorded until then is in {}", dir.display())]
+pub struct Interrupted {
+    pub signal: &'static str,
+    pub dir: PathBuf,
+}
+
+/// Runs a plan. Fails if the harness fails, for example if members cannot be started or the disk is full. A violated
+/// guarantee is a verdict, not an error. No member outlives the call.
+pub async fn run(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+) -> anyhow::Result<RunSummary> {
+    let start = Instant::now();
+    let phases = async |admin: &Admin| phases(plan, admin, progress).await;
+    let Driven {
+        dir,
+        operations,
+        result: faults,
+    } = record(plan, options, progress, phases).await?;
+
+    progress.now("judging");
+    let (judged_dir, typed) = (dir.clone(), options.typed);
+    let (judgement, story) =
+        tokio::task::spawn_blocking(move || judging::judge_and_write(&judged_dir, typed)).await??;
+    let time_to_verdict = start.elapsed();
+    debug!(
+        verdict = judgement.verdict.name(),
+        ?time_to_verdict,
+        "judged the run"
+    );
+    put_away(&dir, options, judgement.verdict)?;
+    Ok(RunSummary {
+        dir,
+        judgement,
+        story,
+        operations,
+        faults,
+        time_to_verdict,
+    })
+}
+
+/// After a violation, keeps members' data and updates `latest-violated`. Otherwise deletes the data unless
+/// `keep_data` is set.
+pub fn put_away(dir: &Path, options: &RunOptions, verdict: Verdict) -> anyhow::Result<()> {
+    let violated = verdict == Verdict::Violated;
+    if violated {
+        run_dir::point(&options.out, "latest-violated", dir);
+    }
+    if violated || options.keep_data {
+        Ok(make_sparse(&dir.join("members"))?)
+    } else {
+        remove_data(dir)
+    }
+}
+
+/// A recorded run that has not been checked yet.
+pub struct Driven<T> {
+    pub dir: PathBuf,
+    /// How many requests clients made.
+    pub operations: u64,
+    pub result: T,
+}
+
+/// Starts the plan's members, runs `phases` and stops the members, recording everything in a new run directory.
+pub async fn record<T>(
+    plan: &Plan,
+    options: &RunOptions,
+    progress: &Progress,
+    phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+) -> anyhow::Result<Driven<T>> {
+    let _held = signals::held();
+    require_space(&options.out, plan.cluster.members)?;
+    let seed = plan
+        .seed
+        .parse()
+        .context("the plan's seed is not a number")?;
+    let dir = run_dir::create(&options.out, &plan.scenario, seed, options.private)?;
+    let _claim = run_dir::claim(&dir)?;
+    run_dir::write_whole(&dir.join("plan.toml"), plan.to_toml().as_bytes())?;
+    run_dir::point(&options.out, "latest", &dir);
+
+    debug!(dir = %dir.display(), store = plan.store.spec, seed, "starting a run");
+    let clock = RunClock::start();
+    let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
+    let driven = tokio::select! {
+        driven = drive(plan, options, &dir, recorder.clone(), progress, phases) => driven,
+        reason = recorder.failed() => Err(anyhow::anyhow!(reason)),
+        signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
+    };
+    let operations = recorder.operations();
+    if driven.is_err() {
+        recorder.abandon();
+    }
+    drop(recorder);
+    let written = tokio::task::spawn_blocking(move || writer.finish()).await?;
+    match (driven, written) {
+        (Ok(result), Ok(())) => Ok(Driven {
+            dir,
+            operations,
+            result,
+        }),
+        (Err(error), _) | (Ok(_), Err(error)) => {
+            // Members' WAL files are preallocated and mostly empty.
+            let _ = make_sparse(&dir.join("members"));
+            Err(if error.is::<Interrupted>() {
+                error
+            } else {
+                error.context(format!("run {}", dir.display()))
+            })
+        }
+    }
+}
+
+async fn drive<T>(
+    plan: &Plan,
+    options: &RunOptions,
+    dir: &Path,
+    recorder: Recorder,
+    progress: &Progress,
+    phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    progress.now("starting members");
+    let cluster_options = cluster::Options {
+        program: options.program.clone(),
+        swaps: options.swaps.clone(),
+        store: plan.store.clone(),
+        launcher: options.launcher.clone(),
+        plan: plan.cluster.clone(),
+        planted: plan.planted.clone(),
+        failpoints: plan.store.points
+            || plan
+                .steps
+                .iter()
+                .any(|step| matches!(step.action, Action::Gofail { .. })),
+        auth: plan.auth.is_some(),
+        users: certificate_users(plan),
+        dir: dir.to_owned(),
+        first_port: options.first_port,
+    };
+    let cluster = Cluster::start(cluster_options, recorder.clone()).await?;
+    let admin = Admin::new(cluster.clone(), recorder);
+    let result = phases(&admin).await;
+    if cluster.planted_hits() == Some(0) {
+        let why = "the planted bug's function was never called where it is skipped";
+        let step = plan.steps.len();
+        let recorder = admin.recorder();
+        recorder
+            .fault(step, "plant", &[], FaultPhase::Skipped, why)
+            .await?;
+    }
+    progress.now("stopping members");
+    cluster.stop().await?;
+    let result = result?;
+    cluster.record_fatal_lines().await?;
+    Ok(result)
+}
+
+/// The users that need client certificates, with `""` for anonymous clients. Empty if members do not require
+/// certificates.
+fn certificate_users(plan: &Plan) -> Vec<String> {
+    let mut flags = plan.cluster.flags.iter();
+    if !flags.any(|flag| flag.starts_with("--client-cert-auth")) {
+        return Vec::new();
+    }
+    let users = plan
+        .auth
+        .iter()
+        .flat_map(|auth| &auth.users)
+        .map(|user| user.name.clone());
+    users.chain(["root".into(), String::new()]).collect()
+}
+
+pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::Result<Tally> {
+    wind_down::enter(admin, Phase::Setup).await?;
+    let gate = Gate::default();
+    let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
+    let (mut faults, ()) = tokio::try_join!(
+        nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| progress
+            .now(step)),
+        setup::set_up(admin, plan)
+    )?;
+
+    progress.now("traffic");
+    wind_down::enter(admin, Phase::Traffic).await?;
+    let (stop, stopped) = watch::channel(false);
+    let shared = Shared {
+        stop: stopped,
+        gate,
+        counters: progress.counters(),
+        leases: Arc::default(),
+        revoked: watch::Sender::default(),
+        seen: Arc::default(),
+        streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
+    };
+    let clients = start_clients(plan, admin, &shared);
+    let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);
+    let walk = nemesis.walk(plan, StepPhase::Traffic, end, |step| progress.now(step));
+    let traffic = async {
+        let walked = walk.await;
+        if !nemesis.has_given_up() {
+            tokio::time::sleep_until(end.into()).await;
+        }
+        walked
+    };
+    let walked = tokio::select! {
+        walked = traffic => walked,
+        never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)) => match never {},
+    };
+    stop.send_replace(true);
+    end_clients(clients, admin).await?;
+    faults += walked?;
+    nemesis.disarm_all().await?;
+
+    let leases = shared.leases.lock();
+    let leases = leases.map(|leases| leases.clone()).unwrap_or_default();
+    come_to_rest(plan, admin, progress, &leases).await?;
+    Ok(faults)
+}
+
+/// Heals all faults, probes liveness and reads the members' final state.
+pub(crate) async fn come_to_rest(
+    plan: &Plan,
+    admin: &Admin,
+    progress: &Progress,
+    leases: &[i64],
+) -> anyhow::Result<()> {
+    progress.now("healing");
+    wind_down::enter(admin, Phase::Heal).await?;
+    wind_down::heal(admin).await?;
+    admin.take_back_alarms().await?;
+    admin.take_back_rest().await?;
+    progress.now("liveness");
+    wind_down::enter(admin, Phase::Liveness).await?;
+    wind_down::ask_liveness(admin, plan).await?;
+    progress.now("reading final state");
+    wind_down::enter(admin, Phase::Final).await?;
+    wind_down::ask_auth(admin, plan).await?;
+    wind_down::read_final_state(admin, plan, leases).await?;
+    wind_down::enter(admin, Phase::Stop).await
+}
+
+/// Starts the plan's clients and watchers.
+fn start_clients(plan: &Plan, admin: &Admin, shared: &Shared) -> JoinSet<anyhow::Result<()>> {
+    let mut clients = JoinSet::new();
+    let traffic = Arc::new(plan.traffic.clone());
+    for watcher in &plan.traffic.watchers {
+        let (plan, traffic) = (watcher.clone(), traffic.clone());
+        let run = async move |endpoint: Endpoint, recorder, shared| {
+            let watcher = Watcher::new(&plan, &traffic, &endpoint, recorder, shared)?;
+            Ok(watcher.run().await?)
+        };
+        let member = watcher.member.clone();
+        clients.spawn(while_present(admin.clone(), shared.clone(), member, run));
+    }
+    for client in &plan.traffic.clients {
+        let (plan, traffic) = (client.clone(), traffic.clone());
+        let run = async move |endpoint: Endpoint, recorder, shared| {
+            let client = Client::new(&plan, &traffic, &endpoint, recorder, shared)?;
+            Ok(client.run().await?)
+        };
+        let member = client.member.clone();
+        clients.spawn(while_present(admin.clone(), shared.clone(), member, run));
+    }
+    clients
+}
+
+/// Runs a client from its member's first start until the member is removed or traffic ends.
+async fn while_present<F>(
+    admin: Admin,
+    shared: Shared,
+    member: String,
+    client: impl FnOnce(Endpoint, Recorder, Shared) -> F,
+) -> anyhow::Result<()>
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
+    let cluster = admin.cluster();
+    let mut present = cluster.present();
+    tokio::select! {
+        found = present.wait_for(|names| names.contains(&member)) => { found?; }
+        () = shared.wait_stopped() => return Ok(()),
+    }
+    let endpoint = cluster.client_endpoint(&member).await?;
+    let (stop, stopped) = watch::channel(false);
+    let own = Shared {
+        stop: stopped,
+        ..shared.clone()
+    };
+    let mut run = std::pin::pin!(client(endpoint, admin.recorder().clone(), own));
+    tokio::select! {
+        end = &mut run => return end,
+        gone = present.wait_for(|names| !names.contains(&member)) => { gone?; }
+        () = shared.wait_stopped() => {}
+    }
+    stop.send_replace(true);
+    run.await
+}
+
+async fn end_clients(
+    mut clients: JoinSet<anyhow::Result<()>>,
+    admin: &Admin,
+) -> anyhow::Result<()> {
+    let all = async {
+        while let Some(end) = clients.join_next().await {
+            end??;
+        }
+        anyhow::Ok(())
+    };
+    match tokio::time::timeout(CLIENTS_END_LIMIT, all).await {
+        Ok(end) => end,
+        Err(_) => {
+            admin
+                .recorder()
+                .note("some clients did not end in time and were dropped")
+                .await?;
+            Ok(())
+        }
+    }
+}
+
+/// Disk space a member needs: etcd preallocates WAL files of 64 MiB each, two at a time.
+const MEMBER_BYTES: u64 = 160 << 20;
+
+fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
+    let stat = nix::sys::statvfs::statvfs(out)?;
+    let free = stat.blocks_available() * stat.fragment_size();
+    let needed = u64::from(members) * MEMBER_BYTES;
+    anyhow::ensure!(
+        free >= needed,
+        "the disk of {} is full: {} MiB are free, {members} members need {} MiB; free some space, or choose another place with --out",
+        out.display(),
+        free >> 20,
+        needed >> 20
+    );
+    Ok(())
+}
+
+/// Deletes members' data, and keeps their logs.
+fn remove_data(dir: &Path) -> anyhow::Result<()> {
+    for member in std::fs::read_dir(dir.join("members"))? {
+        let member = member?.path();
+        // `data.unsynced` is left behind if a simulated disk could not be healed.
+        for data in [member.join("data"), member.join("data.unsynced")] {
+            if data.exists() {
+                std::fs::remove_dir_all(&data)
+                    .with_context(|| format!("cannot delete {}", data.display()))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Builds the Tokio runtime for runs, with `workers` threads.
+pub fn runtime(workers: usize) -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers)
+        .enable_all()
+        .build()
+}

@@ -1,0 +1,159 @@
+//! Stores that are started by a user-supplied command.
+
+use install;
+use scenarios::plan::{StoreKind, StorePin};
+use scenarios::stores::{Feature, Without};
+use serde::Deserialize;
+
+use super::{SubjectError, embedded_release, find_program};
+use crate::cluster::{Program, Template};
+
+/// A file that specifies a store's start command and the features it lacks.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CommandFile {
+    command: String,
+    #[serde(default)]
+    version: String,
+    #[serde(default)]
+    without: Vec<String>,
+    #[serde(default)]
+    single: bool,
+}
+
+pub(super) fn resolve(
+    spec: &str,
+    command: &str,
+    lacks: &mut Without,
+) -> Result<(StorePin, Program), SubjectError> {
+    let (name, arguments) = Template::parse(command, &embedded_release())?;
+    lacks.add(lacks_by_command(&arguments));
+    let binary = find_program(&name)?;
+    let pin = StorePin {
+        spec: spec.to_owned(),
+        version: String::new(),
+        sha256: install::sha256_of(&binary)?,
+        kind: StoreKind::Command,
+        points: false,
+        without: Vec::new(),
+    };
+    let program = Program {
+        binary,
+        arguments,
+        version: String::new(),
+    };
+    Ok((pin, program))
+}
+
+pub(super) fn resolve_file(
+    path: &str,
+    lacks: &mut Without,
+) -> Result<(StorePin, Program), SubjectError> {
+    let wrong = |what: String| SubjectError::Named(format!("{path}: {what}"));
+    let text = checker::history::read_text(std::path::Path::new(path))
+        .map_err(|error| wrong(error.to_string()))?;
+    let file: CommandFile = toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    let named = Without::of_names(&file.without).map_err(wrong)?;
+    lacks.merge(&named);
+    if file.single {
+        lacks.add(CLUSTER_FEATURES);
+    }
+    // The plan stores the command itself, since the file may change before the plan is run again.
+    let spec = format!("cmd:{}", file.command);
+    let (mut pin, mut program) = resolve(&spec, &file.command, lacks)?;
+    pin.version.clone_from(&file.version);
+    program.version = file.version;
+    Ok((pin, program))
+}
+
+/// The features that a single-member store lacks.
+const CLUSTER_FEATURES: [Feature; 5] = [
+    Feature::Clusters,
+    Feature::Membership,
+    Feature::Learner,
+    Feature::MoveLeader,
+    Feature::PeerProxies,
+];
+
+/// The features that a store cannot have because its command omits their placeholders.
+fn lacks_by_command(template: &Template) -> Vec<Feature> {
+    let mut lacks = Vec::new();
+    if !template.uses("initial_cluster") {
+        lacks.extend(CLUSTER_FEATURES);
+    }
+    if !template.uses("advertised_peer_url") {
+        lacks.push(Feature::PeerProxies);
+    }
+    if !template.takes_etcd_flags() {
+        lacks.push(Feature::ForceNewCluster);
+        lacks.push(Feature::EtcdLog);
+    }
+    if !template.uses("cert_file") {
+        lacks.push(Feature::Tls);
+    }
+    lacks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lacks(command: &str) -> Without {
+        let mut lacks = Without::default();
+        resolve("cmd:x", command, &mut lacks).unwrap();
+        lacks
+    }
+
+    #[test]
+    fn a_command_lacks_what_it_does_not_ask_for() {
+        let alone = lacks("/bin/sh {data_dir} {client_port}");
+        assert!(alone.lacks(Feature::Clusters) && alone.lacks(Feature::Tls));
+        assert!(alone.lacks(Feature::ForceNewCluster));
+        let several = lacks("sh {data_dir} {client_url} {peer_url} {initial_cluster} {cert_file}");
+        assert!(several.lacks(Feature::PeerProxies) && !several.lacks(Feature::Clusters));
+        assert_eq!(lacks("sh -c etcd {etcd_flags}"), Without::default());
+    }
+
+    #[test]
+    fn a_file_states_command_version_and_what_is_lacking() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("food.toml");
+        let file = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            let mut lacks = Without::default();
+            resolve_file(path.to_str().unwrap(), &mut lacks).map(|(pin, _)| (pin, lacks))
+        };
+        let (pin, lacks) = file(
+            "command = \"sh {etcd_flags}\"\nversion = \"1.2\"\nwithout = [\"auth\"]\nsingle = true\n",
+        )
+        .unwrap();
+        assert_eq!(
+            (pin.version.as_str(), pin.kind),
+            ("1.2", StoreKind::Command)
+        );
+        assert_eq!(
+            (pin.spec.as_str(), pin.sha256.len()),
+            ("cmd:sh {etcd_flags}", 64)
+        );
+        assert!(lacks.lacks(Feature::Auth) && lacks.lacks(Feature::Clusters));
+        assert!(!lacks.lacks(Feature::Lease));
+        for (text, refusal) in [
+            (
+                "command = \"sh {etcd_flags}\"\nwithout = [\"all\"]\n",
+                "there is no \"all\"",
+            ),
+            ("command = \"sh {etcd_flags}\"\nsingel = true\n", "singel"),
+            (
+                "command = \"nowhere {etcd_flags}\"\n",
+                "no program \"nowhere\"",
+            ),
+            ("command = \"sh {data}\"\n", "{data}"),
+        ] {
+            let error = file(text).unwrap_err();
+            assert!(
+                error.is_usage() && error.to_string().contains(refusal),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Fits a plan to the binaries that its members run.
+
+use install::{FlagSet, Spelling};
+use scenarios::plan::{Action, Plan, StoreKind};
+use scenarios::stores::flags;
+
+use crate::cluster::Program;
+
+/// Without these flags, members would share etcd's default ports and directory.
+pub(super) const REQUIRED_FLAGS: [&str; 7] = [
+    "--name",
+    "--data-dir",
+    "--listen-client-urls",
+    "--advertise-client-urls",
+    "--listen-peer-urls",
+    "--initial-advertise-peer-urls",
+    "--initial-cluster",
+];
+
+/// What etcd uses without `--heartbeat-interval` and `--election-timeout`, in milliseconds.
+const DEFAULT_TIMING: (u64, u64) = (100, 1000);
+
+/// What etcd uses without `--snapshot-count`. Scenarios set this or more to have no snapshots.
+const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
+
+/// A flag that a plan needs and one of its binaries does not accept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingFlag {
+    pub(crate) flag: String,
+    /// Names the binary and the flag.
+    pub message: String,
+}
+
+/// Records the flags that members run without, and returns those that the plan cannot do without.
+///
+/// `is_stated` tells whether the user chose a field of `[cluster]`. If gauntlet chose it and a binary lacks its flag,
+/// the plan gets etcd's default.
+pub fn fit_flags<'a>(
+    plan: &mut Plan,
+    programs: impl IntoIterator<Item = &'a Program>,
+    is_stated: impl Fn(&str) -> bool,
+) -> Vec<MissingFlag> {
+    let mut missing = Vec::new();
+    for program in programs {
+        let Some(set) = program.arguments.flag_set() else {
+            continue;
+        };
+        let store = if set.is_own_build() {
+            program.binary.display().to_string()
+        } else if plan.store.kind == StoreKind::Etcd {
+            format!("etcd {}", program.version)
+        } else {
+            "this store".to_owned()
+        };
+        let mut add = |flag: &str, message: String| {
+            let flag = flag.to_owned();
+            let new = MissingFlag { flag, message };
+            missing.extend((!missing.contains(&new)).then_some(new));
+        };
+        for flag in set.missing() {
+            match needed_by(plan, flag, &is_stated) {
+                Some(part) => add(flag, format!("{part} needs {flag}, which {store} lacks")),
+                None => use_default(plan, flag),
+            }
+        }
+        let forces = |action: &Action| matches!(action, Action::ForceNewCluster { .. });
+        let of_steps = has_step(plan, forces).then(|| "--force-new-cluster".to_owned());
+        for flag in plan.cluster.flags.clone().into_iter().chain(of_steps) {
+            match set.spell(&flag) {
+                Spelling::Accepted(_) => {}
+                Spelling::TooNew => plan.note_omitted_flag(flags::name(&flag), &store),
+                Spelling::Rejected(error) => add(&flag, format!("{store} rejects {flag}: {error}")),
+            }
+        }
+    }
+    missing
+}
+
+/// Enables etcd's assertions if one of the binaries is an own build.
+pub fn enable_assertions<'a>(plan: &mut Plan, programs: impl IntoIterator<Item = &'a Program>) {
+    let programs = programs.into_iter();
+    let mut sets = programs.filter_map(|program| program.arguments.flag_set());
+    if sets.any(FlagSet::is_own_build) {
+        plan.enable_assertions();
+    }
+}
+
+/// Returns the part of the plan that needs this harness flag, if any.
+fn needed_by(plan: &Plan, flag: &str, is_stated: impl Fn(&str) -> bool) -> Option<&'static str> {
+    let cluster = &plan.cluster;
+    let (part, needed) = match flag {
+        "--heartbeat-interval" | "--election-timeout" => (
+            "the scenario's timing",
+            (cluster.heartbeat_ms, cluster.election_ms) != DEFAULT_TIMING
+                && (is_stated("heartbeat") || is_stated("election")),
+        ),
+        "--snapshot-count" => (
+            "cluster.snapshot_count",
+            cluster.snapshot_count < DEFAULT_SNAPSHOT_COUNT && is_stated("snapshot_count"),
+        ),
+        "--initial-cluster-state" => (
+            "the step member_add",
+            has_step(plan, |action| matches!(action, Action::MemberAdd { .. })),
+        ),
+        _ => ("TLS", cluster.tls && flags::is_for_tls(flag)),
+    };
+    needed.then_some(part)
+}
+
+/// Updates the plan to the default that members use without this flag, since checks derive time limits from the plan.
+fn use_default(plan: &mut Plan, flag: &str) {
+    let cluster = &mut plan.cluster;
+    let fields: &[&str] = match flag {
+        "--heartbeat-interval" | "--election-timeout" => {
+            (cluster.heartbeat_ms, cluster.election_ms) = DEFAULT_TIMING;
+            &["cluster.heartbeat_ms", "cluster.election_ms"]
+        }
+        "--snapshot-count" => {
+            cluster.snapshot_count = DEFAULT_SNAPSHOT_COUNT;
+            &["cluster.snapshot_count"]
+        }
+        _ => &[],
+    };
+    for (name, value) in &mut plan.drawn {
+        if fields.contains(&name.as_str()) {
+            *value = format!("etcd's default (no {flag})");
+        }
+    }
+}
+
+fn has_step(plan: &Plan, matches: impl Fn(&Action) -> bool) -> bool {
+    plan.steps.iter().any(|step| matches(&step.action))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use scenarios::{Overrides, Scenario};
+
+    use super::*;
+    use crate::subject::{Subject, SubjectError, resolve};
+
+    fn own_build(dir: &std::path::Path, rejected: &str) -> Result<Subject, SubjectError> {
+        let script = include_str!("../../../install/testdata/fake-etcd.sh");
+        let binary = dir.join("etcd");
+        std::fs::write(
+            &binary,
+            script
+                .replace("VERSION", "3.8.0")
+                .replace("REJECTED", rejected),
+        )
+        .unwrap();
+        std::fs::set_permissions(&binary, std::fs::Permissions::from_mode(0o755)).unwrap();
+        resolve(binary.to_str().unwrap(), &[], &mut |_| {})
+    }
+
+    /// Fits a scenario with these fields of `[cluster]` to a build without these flags.
+    fn fit(cluster: &str, rejected: &str) -> (Plan, Vec<String>) {
+        let dir = tempfile::tempdir().unwrap();
+        let subject = own_build(dir.path(), rejected).unwrap();
+        let text = format!("name = \"own\"\ntitle = \"Own\"\n[cluster]\n{cluster}");
+        let scenario = Scenario::parse("own.toml", &text).unwrap();
+        let mut plan = scenarios::plan(&scenario, 1, &Overrides::default()).unwrap();
+        let is_stated = |field: &str| scenario.states_cluster_field(field);
+        let missing = fit_flags(&mut plan, [&subject.program], is_stated);
+        enable_assertions(&mut plan, [&subject.program]);
+        (plan, missing.into_iter().map(|flag| flag.flag).collect())
+    }
+
+    #[test]
+    fn a_value_that_gauntlet_chose_becomes_etcds_default() {
+        let (plan, missing) = fit(
+            "",
+            "--*snapshot-count=*|--*election-timeout=*|--*key-file=*",
+        );
+        assert_eq!(missing, [""; 0]);
+        let cluster = plan.cluster;
+        assert_eq!(
+            (cluster.snapshot_count, cluster.election_ms),
+            (10_000, 1000)
+        );
+        assert_eq!(cluster.env, ["ETCD_VERIFY=all"]);
+    }
+
+    #[test]
+    fn a_flag_that_the_scenario_needs_is_named() {
+        for (cluster, rejected, flag) in [
+            (
+                "snapshot_count = 50",
+                "--*snapshot-count=*",
+                "--snapshot-count",
+            ),
+            ("tls = true", "--*peer-key-file=*", "--peer-key-file"),
+            ("flags = [\"--pre-vote\"]", "--*pre-vote", "--pre-vote"),
+        ] {
+            assert_eq!(fit(cluster, rejected).1, [flag]);
+        }
+    }
+
+    #[test]
+    fn a_binary_without_a_required_flag_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = own_build(dir.path(), "--*listen-peer-urls=*").unwrap_err();
+        assert!(error.is_usage() && error.to_string().contains("--listen-peer-urls"));
+    }
+}

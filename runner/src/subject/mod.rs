@@ -1,0 +1,200 @@
+//! The store under test: its name, the program that its members run, and the etcd features it supports.
+//!
+//! `embedded` is the store built into this executable. `etcd@3.5.1` is a release, and anything with a `/` is the path
+//! of an etcd binary ([`install`]). `cmd:` introduces the command of any other store, with placeholders for
+//! values that the harness chooses. `cmd-file:` names a file with such a command.
+
+mod commands;
+mod fit;
+
+use std::path::PathBuf;
+
+use install::{self, FlagSet, InstallError, Spelling, Store};
+use scenarios::plan::{Plan, StoreKind, StorePin};
+use scenarios::stores::{Feature, Without, flags};
+use semver::Version;
+
+pub use self::fit::{enable_assertions, fit_flags};
+use crate::cluster::{Program, Template, TemplateError};
+
+pub const EMBEDDED: &str = "embedded";
+
+/// A store that is ready to be started.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    /// The store's identity, as recorded in plans.
+    pub pin: StorePin,
+    pub program: Program,
+    pub without: Without,
+}
+
+impl Subject {
+    /// Returns false if the store is a binary of etcd that rejects this flag of a scenario.
+    pub fn accepts(&self, flag: &str) -> bool {
+        let flags = self.program.arguments.flag_set();
+        flags.is_none_or(|flags| !matches!(flags.spell(flag), Spelling::Rejected(_)))
+    }
+}
+
+/// Why a store could not be resolved.
+#[derive(Debug, thiserror::Error)]
+pub enum SubjectError {
+    /// The name does not identify a usable store.
+    #[error("{0}")]
+    Named(String),
+    /// The command is not a valid template.
+    #[error("{0}; see docs/stores.md")]
+    Template(#[from] TemplateError),
+    /// A release could not be installed, or the executable could not be read.
+    #[error(transparent)]
+    Install(#[from] InstallError),
+}
+
+impl SubjectError {
+    /// Whether this is a usage error, such as an unknown store, rather than a failed installation.
+    pub fn is_usage(&self) -> bool {
+        match self {
+            Self::Named(_) | Self::Template(_) => true,
+            Self::Install(error) => error.is_usage(),
+        }
+    }
+}
+
+/// Resolves and pins a store, installing a release if necessary. `without` names features that the store lacks in
+/// addition to those it is known to lack.
+pub fn resolve(
+    spec: &str,
+    without: &[String],
+    progress: &mut dyn FnMut(&str),
+) -> Result<Subject, SubjectError> {
+    let mut lacks = Without::of_names(without).map_err(SubjectError::Named)?;
+    let (mut pin, program) = if spec == EMBEDDED {
+        lacks.add([
+            Feature::Downgrade,
+            Feature::EtcdLog,
+            Feature::Jwt,
+            Feature::LeaseCheckpoints,
+            Feature::CertificateUsers,
+            Feature::CorruptionChecks,
+            Feature::CompactionChecks,
+            Feature::AutoCompaction,
+            // Each watch response waits behind all large responses on its connection.
+            Feature::FairConnections,
+        ]);
+        embedded()?
+    } else if let Some(command) = spec.strip_prefix("cmd:") {
+        commands::resolve(spec, command, &mut lacks)?
+    } else if let Some(path) = spec.strip_prefix("cmd-file:") {
+        commands::resolve_file(path, &mut lacks)?
+    } else {
+        let (pin, program, release) = etcd(spec, progress)?;
+        lacks.merge(&Without::of_release(&release));
+        (pin, program)
+    };
+    pin.without = lacks.names();
+    Ok(Subject {
+        pin,
+        program,
+        without: lacks,
+    })
+}
+
+fn embedded() -> Result<(StorePin, Program), SubjectError> {
+    let executable = std::env::current_exe().map_err(|error| {
+        SubjectError::Named(format!("cannot find gauntlet's own executable: {error}"))
+    })?;
+    let pin = StorePin {
+        spec: EMBEDDED.into(),
+        version: store::ETCD_VERSION.into(),
+        sha256: install::sha256_of(&executable)?,
+        kind: StoreKind::Embedded,
+        points: true,
+        without: Vec::new(),
+    };
+    let (_, arguments) = Template::parse("gauntlet store {etcd_flags}", &embedded_release())?;
+    let program = Program {
+        binary: executable,
+        arguments,
+        version: pin.version.clone(),
+    };
+    Ok((pin, program))
+}
+
+/// Returns an error message for each of the plan's flags that the embedded store does not support.
+pub fn unknown_flags(plan: &Plan) -> Vec<String> {
+    if plan.store.kind != StoreKind::Embedded {
+        return Vec::new();
+    }
+    let flags = plan.cluster.flags.iter();
+    let unsupported = flags.filter(|flag| !embedded_takes(flag));
+    unsupported
+        .map(|flag| format!("the embedded store does not have {flag}"))
+        .collect()
+}
+
+/// Whether the embedded store supports a plan's flag, or the flag is omitted for it.
+pub fn embedded_takes(flag: &str) -> bool {
+    let called = flags::called(flag, &embedded_release());
+    called.is_empty() || store::config::takes(&called)
+}
+
+/// The release of etcd that the embedded store behaves as.
+fn embedded_release() -> Version {
+    let version = store::ETCD_VERSION.parse();
+    version.unwrap_or_else(|error| unreachable!("{}: {error}", store::ETCD_VERSION))
+}
+
+fn etcd(
+    spec: &str,
+    progress: &mut dyn FnMut(&str),
+) -> Result<(StorePin, Program, Version), SubjectError> {
+    let store = Store::parse(spec)?;
+    let resolved = store.resolve(&install::Options::from_env()?, progress)?;
+    let own_build = matches!(store, Store::Binary(_));
+    // Releases are not built with gofail.
+    let points = own_build && install::has_gofail(&resolved.binary)?;
+    let pin = StorePin {
+        spec: spec.to_owned(),
+        version: resolved.version.to_string(),
+        sha256: resolved.sha256,
+        kind: StoreKind::Etcd,
+        points,
+        without: Vec::new(),
+    };
+    let flags = FlagSet::of_binary(&resolved.binary, &resolved.version, own_build);
+    let mut required = fit::REQUIRED_FLAGS.iter();
+    if let Some(flag) = required.find(|flag| flags.missing().contains(flag)) {
+        return Err(SubjectError::Named(format!(
+            "{spec} does not accept {flag}, which every member needs; start it with 'cmd:COMMAND' (see docs/stores.md)"
+        )));
+    }
+    let (_, arguments) = Template::with_flags("etcd {etcd_flags}", &flags)?;
+    let program = Program {
+        binary: resolved.binary,
+        arguments,
+        version: pin.version.clone(),
+    };
+    Ok((pin, program, resolved.version))
+}
+
+/// Finds an executable by its path, or by its name in `PATH`.
+fn find_program(name: &str) -> Result<PathBuf, SubjectError> {
+    let missing = || {
+        SubjectError::Named(format!(
+            "there is no program {name:?}: pass its path, or a name that is in PATH"
+        ))
+    };
+    if name.contains('/') {
+        let path = std::path::absolute(name).map_err(|_| missing())?;
+        return if path.is_file() {
+            Ok(path)
+        } else {
+            Err(missing())
+        };
+    }
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path)
+        .map(|dir| dir.join(name))
+        .find(|file| file.is_file())
+        .ok_or_else(missing)
+}

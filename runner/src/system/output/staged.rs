@@ -1,0 +1,72 @@
+//! A file that gets its name only when it is complete.
+
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
+use tempfile::{Builder, NamedTempFile, TempPath};
+
+/// The start of the names of incomplete files.
+pub const PREFIX: &str = ".part-";
+const DESCRIPTORS: &str = "/proc/self/fd";
+
+pub(super) struct StagedFile {
+    pub(super) file: File,
+    /// `None` if the file system supports unnamed files, which leave nothing behind even after SIGKILL.
+    name: Option<TempPath>,
+}
+
+impl StagedFile {
+    /// Creates the file in the directory of `path`. The umask applies to `mode`.
+    pub(super) fn beside(path: &Path, mode: u32) -> io::Result<Self> {
+        let mut options = File::options();
+        options.read(true).write(true).mode(mode);
+        options.custom_flags(OFlag::O_TMPFILE.bits());
+        if Path::new(DESCRIPTORS).is_dir()
+            && let Ok(file) = options.open(parent(path))
+        {
+            return Ok(Self { file, name: None });
+        }
+        let (file, name) = Builder::new()
+            .prefix(PREFIX)
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(parent(path))?
+            .into_parts();
+        let name = Some(name);
+        Ok(Self { file, name })
+    }
+
+    /// Gives the file its name. Without `replace`, fails if the name is taken.
+    pub(super) fn publish(self, path: &Path, replace: bool) -> io::Result<()> {
+        let name = match self.name {
+            Some(name) => name,
+            None => name_unnamed(&self.file, parent(path))?,
+        };
+        if replace {
+            Ok(name.persist(path)?)
+        } else {
+            Ok(name.persist_noclobber(path)?)
+        }
+    }
+}
+
+/// Links an unnamed file into `dir` under a temporary name, because `linkat` cannot replace a file.
+fn name_unnamed(file: &File, dir: &Path) -> io::Result<TempPath> {
+    let source = Path::new(DESCRIPTORS).join(file.as_raw_fd().to_string());
+    let follow = AtFlags::AT_SYMLINK_FOLLOW;
+    let link = |name: &Path| {
+        Ok(nix::unistd::linkat(
+            AT_FDCWD, &source, AT_FDCWD, name, follow,
+        )?)
+    };
+    let linked = Builder::new().prefix(PREFIX).make_in(dir, link);
+    linked.map(NamedTempFile::into_temp_path)
+}
+
+pub(super) fn parent(path: &Path) -> &Path {
+    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}

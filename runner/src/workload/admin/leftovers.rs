@@ -1,0 +1,201 @@
+//! Undoes changes that the harness itself may have left in the store. This includes requests that timed out, since
+//! those may take effect at any later time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use checker::history::MaintenanceRequest::{
+    AlarmClear, AlarmRaise, DowngradeCancel, DowngradeEnable,
+};
+use checker::history::{AuthRequest, Outcome, Purpose, Request};
+use checker::run::{Class, class_of};
+
+use super::Admin;
+
+/// Time limit for undoing one change.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Lasting changes that the nemesis made to the store.
+#[derive(Clone, Default)]
+pub struct Leftovers(Arc<Mutex<LeftoverState>>);
+
+#[derive(Default)]
+struct LeftoverState {
+    /// Alarms by member ID and kind. The value is true if a request with an unknown outcome may still raise the
+    /// alarm.
+    alarms: BTreeMap<(u64, bool), bool>,
+    /// The target version of an enabled downgrade.
+    downgrade: Option<String>,
+    /// Whether a request to enable or disable auth has an unknown outcome.
+    auth: bool,
+}
+
+impl Leftovers {
+    /// Records the lasting effect of a nemesis request.
+    pub(crate) fn note(&self, request: &Request, outcome: &Outcome) {
+        let class = class_of(request, outcome);
+        if class == Class::Definite {
+            return;
+        }
+        let (done, unknown) = (class == Class::Ok, class != Class::Ok);
+        let mut state = self.lock();
+        match request {
+            Request::Maintenance(AlarmRaise { member, corrupt }) => {
+                *state.alarms.entry((*member, *corrupt)).or_default() |= unknown;
+            }
+            Request::Maintenance(AlarmClear { member, corrupt }) if done => {
+                let alarm = (*member, *corrupt);
+                if state.alarms.get(&alarm) == Some(&false) {
+                    state.alarms.remove(&alarm);
+                }
+            }
+            Request::Maintenance(DowngradeEnable { version }) => {
+                state.downgrade = Some(version.clone());
+            }
+            Request::Maintenance(DowngradeCancel) if done => state.downgrade = None,
+            Request::Auth(AuthRequest::Enable | AuthRequest::Disable) => state.auth |= unknown,
+            _ => {}
+        }
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, LeftoverState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Admin {
+    /// Clears every alarm that the nemesis raised or may have raised. An alarm that cannot be cleared is retried on
+    /// the next call. Fails if the recorder has stopped.
+    pub async fn take_back_alarms(&self) -> anyhow::Result<()> {
+        let alarms: Vec<_> = self.left().lock().alarms.keys().copied().collect();
+        for (member, corrupt) in &alarms {
+            let clear = Request::Maintenance(AlarmClear {
+                member: *member,
+                corrupt: *corrupt,
+            });
+            self.try_for(CLEANUP_TIMEOUT, clear).await?;
+        }
+        Ok(())
+    }
+
+    /// Restores the remaining state that the harness expects: sets auth to match the last acknowledged change, and
+    /// cancels a downgrade that the members have not carried out.
+    pub async fn take_back_rest(&self) -> anyhow::Result<()> {
+        let (auth, downgrade) = {
+            let state = self.left().lock();
+            (state.auth, state.downgrade.clone())
+        };
+        if auth {
+            self.settle_auth(CLEANUP_TIMEOUT).await?;
+        }
+        if let Some(to) = downgrade
+            && let Ok(release) = self.cluster().release().await
+            && to != format!("{}.{}", release.major, release.minor)
+        {
+            self.try_for(CLEANUP_TIMEOUT, Request::Maintenance(DowngradeCancel))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Enables or disables auth to match the last acknowledged change, since a change with an unknown outcome may
+    /// have been applied later. Tries as root first, then without a user, which is required when auth is off.
+    async fn settle_auth(&self, limit: Duration) -> anyhow::Result<()> {
+        let start = Instant::now();
+        let change = if self.auth_is_on() {
+            AuthRequest::Enable
+        } else {
+            AuthRequest::Disable
+        };
+        for round in 0.. {
+            for member in self.cluster().serving().await {
+                for user in [Some("root"), None] {
+                    let change = Request::Auth(change.clone());
+                    let asked = self.ask_as(Purpose::WindDown, round, &member, user, change);
+                    if asked.await?.response().is_some() {
+                        return Ok(());
+                    }
+                }
+            }
+            if start.elapsed() > limit {
+                break;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Ok(())
+    }
+
+    /// Retries a request for up to `limit`, and records a note if it never succeeds.
+    async fn try_for(&self, limit: Duration, request: Request) -> anyhow::Result<()> {
+        if let Err(error) = self.insist(Purpose::WindDown, request, limit).await {
+            let note = format!("cleanup failed: {error:#}");
+            self.recorder().note(note).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use checker::history::{ErrorOrigin, Response};
+
+    use super::*;
+
+    fn raise() -> Request {
+        Request::Maintenance(AlarmRaise {
+            member: 7,
+            corrupt: true,
+        })
+    }
+
+    fn clear() -> Request {
+        Request::Maintenance(AlarmClear {
+            member: 7,
+            corrupt: true,
+        })
+    }
+
+    fn error(origin: ErrorOrigin) -> Outcome {
+        Outcome::Error {
+            code: 14,
+            message: "gone".into(),
+            origin,
+        }
+    }
+
+    fn answered() -> Outcome {
+        let header = checker::history::ResponseHeader::default();
+        Outcome::Ok {
+            response: Response::Alarms {
+                header,
+                alarms: Vec::new(),
+            },
+        }
+    }
+
+    fn left(asked: &[(Request, Outcome)]) -> usize {
+        let left = Leftovers::default();
+        for (request, outcome) in asked {
+            left.note(request, outcome);
+        }
+        left.lock().alarms.len()
+    }
+
+    #[test]
+    fn an_alarm_without_an_answer_may_come_after_it_was_cleared() {
+        let lost = || error(ErrorOrigin::Deadline);
+        assert_eq!(left(&[(raise(), lost())]), 1);
+        assert_eq!(left(&[(raise(), answered()), (clear(), answered())]), 0);
+        assert_eq!(left(&[(raise(), answered()), (clear(), lost())]), 1);
+        let late = [
+            (raise(), lost()),
+            (raise(), answered()),
+            (clear(), answered()),
+        ];
+        assert_eq!(left(&late), 1);
+        assert_eq!(left(&[(raise(), error(ErrorOrigin::NotSent))]), 0);
+    }
+}

@@ -1,0 +1,473 @@
+//! Sends the harness's own requests: for setup, for the nemesis and for the final checks. They are recorded with
+//! their responses as observations, not as client traffic.
+
+mod leftovers;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{anyhow, bail};
+use checker::history::{
+    AuthRequest, Bytes, ClusterRequest, MaintenanceRequest, Outcome, Purpose, RangeRequest,
+    Request, Response, StatusResponse,
+};
+use checker::run::{Class, class_of, error_text, is_last_word};
+use client::recorder::Recorder;
+use client::rpc::{Credentials, Session};
+use tokio::sync::Mutex;
+
+use self::leftovers::Leftovers;
+use crate::cluster::Cluster;
+
+/// Time limit of one of the harness's own requests.
+pub const ASK_LIMIT: Duration = Duration::from_secs(5);
+
+/// Time limit of requests that process a member's whole database: defragmentation, which blocks the member, and
+/// snapshots.
+const FULL_SCAN_LIMIT: Duration = Duration::from_secs(30);
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// One session for each member and user.
+type Sessions = Arc<Mutex<HashMap<(String, String), Arc<Mutex<Session>>>>>;
+
+/// Sends the harness's requests to members, as root if auth is enabled. Clones share sessions.
+#[derive(Clone)]
+pub struct Admin {
+    cluster: Cluster,
+    recorder: Recorder,
+    auth_on: Arc<AtomicBool>,
+    sessions: Sessions,
+    left: Leftovers,
+    /// The ID of the leader that a member last reported.
+    last_leader: Arc<AtomicU64>,
+}
+
+impl Admin {
+    pub fn new(cluster: Cluster, recorder: Recorder) -> Self {
+        Self {
+            cluster,
+            recorder,
+            auth_on: Arc::default(),
+            sessions: Arc::default(),
+            left: Leftovers::default(),
+            last_leader: Arc::default(),
+        }
+    }
+
+    /// Returns a clone with its own connections, so that its requests do not block others.
+    pub fn apart(&self) -> Self {
+        Self {
+            sessions: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    pub fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    /// The lasting changes that fault steps may have made to the store.
+    pub fn left(&self) -> &Leftovers {
+        &self.left
+    }
+
+    pub fn auth_is_on(&self) -> bool {
+        self.auth_on.load(Ordering::SeqCst)
+    }
+
+    async fn session(&self, member: &str, user: &str) -> anyhow::Result<Arc<Mutex<Session>>> {
+        let mut sessions = self.sessions.lock().await;
+        let key = (member.to_owned(), user.to_owned());
+        if let Some(session) = sessions.get(&key) {
+            return Ok(session.clone());
+        }
+        let session = Arc::new(Mutex::new(Session::new(
+            &self.cluster.endpoint(member).await?,
+        )?));
+        sessions.insert(key, session.clone());
+        Ok(session)
+    }
+
+    /// Sends a request to a member, as root if auth is enabled. Fails if the recorder has stopped or the member does
+    /// not exist. An error response is returned as an [`Outcome`].
+    pub async fn ask(
+        &self,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+        request: Request,
+    ) -> anyhow::Result<Outcome> {
+        let user = self.auth_is_on().then_some("root");
+        self.ask_as(purpose, round, member, user, request).await
+    }
+
+    /// Sends a request as `user`, authenticating first if there is no cached token. If the member rejects the token
+    /// as invalid, it is renewed once, since members lose tokens on restart. Both attempts are recorded.
+    pub async fn ask_as(
+        &self,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+        user: Option<&str>,
+        request: Request,
+    ) -> anyhow::Result<Outcome> {
+        let session = self.session(member, user.unwrap_or_default()).await?;
+        let Some(user) = user else {
+            // Without a token there is no session state to update, so the lock need not be held during the request.
+            let mut own = session.lock().await.clone();
+            return self
+                .send(&mut own, purpose, round, member, None, request)
+                .await;
+        };
+        let mut session = session.lock().await;
+        for renewed in [false, true] {
+            if !session.has_token() {
+                let password = Credentials::of(user).password_name();
+                let log_in = Request::Authenticate {
+                    user: user.to_owned(),
+                    password,
+                };
+                let outcome = self
+                    .send(&mut session, Purpose::Watchdog, round, member, None, log_in)
+                    .await?;
+                if outcome.response().is_none() {
+                    return Ok(outcome);
+                }
+            }
+            let outcome = self
+                .send(
+                    &mut session,
+                    purpose,
+                    round,
+                    member,
+                    Some(user),
+                    request.clone(),
+                )
+                .await?;
+            match &outcome {
+                Outcome::Error { code, message, .. }
+                    if !renewed
+                        && (api::errors::is_invalid_auth_token(*code, message)
+                            || api::errors::is_auth_old_revision(*code, message)) =>
+                {
+                    session.forget_token();
+                }
+                _ => return Ok(outcome),
+            }
+        }
+        unreachable!("the second attempt returns")
+    }
+
+    /// Authenticates as `user` with the password that the harness assigns to `owner`, and caches the token for later
+    /// requests.
+    pub async fn log_in(
+        &self,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+        (user, owner): (&str, &str),
+    ) -> anyhow::Result<Outcome> {
+        let session = self.session(member, user).await?;
+        let mut session = session.lock().await;
+        session.forget_token();
+        let password = Credentials::of(owner).password_name();
+        let request = Request::Authenticate {
+            user: user.to_owned(),
+            password,
+        };
+        self.send(&mut session, purpose, round, member, None, request)
+            .await
+    }
+
+    /// Sends a request with `user`'s cached token, however old it is. Does nothing if there is no token.
+    pub async fn ask_with_old_token(
+        &self,
+        member: &str,
+        user: &str,
+        request: Request,
+    ) -> anyhow::Result<()> {
+        let session = self.session(member, user).await?;
+        let mut session = session.lock().await;
+        if session.has_token() {
+            let purpose = Purpose::AuthOutdated;
+            self.send(&mut session, purpose, 0, member, Some(user), request)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a request with a token that no member issued.
+    pub async fn ask_with_forged_token(
+        &self,
+        member: &str,
+        token: &'static str,
+        request: Request,
+    ) -> anyhow::Result<()> {
+        let mut session = Session::new(&self.cluster.endpoint(member).await?)?;
+        session.take_token(token);
+        let purpose = Purpose::AuthOutdated;
+        self.send(&mut session, purpose, 0, member, Some("root"), request)
+            .await?;
+        Ok(())
+    }
+
+    async fn send(
+        &self,
+        session: &mut Session,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+        user: Option<&str>,
+        request: Request,
+    ) -> anyhow::Result<Outcome> {
+        let limit = match request {
+            Request::Maintenance(MaintenanceRequest::Defragment | MaintenanceRequest::Snapshot) => {
+                FULL_SCAN_LIMIT
+            }
+            _ => ASK_LIMIT,
+        };
+        let changed = (purpose == Purpose::Nemesis).then(|| request.clone());
+        let outcome = self
+            .recorder
+            .ask(purpose, round, member, user, request, async |r| {
+                session.call(r, limit).await
+            })
+            .await?;
+        if let Some(changed) = changed {
+            self.left.note(&changed, &outcome);
+        }
+        Ok(outcome)
+    }
+
+    /// Retries a request on each serving voter in turn until it succeeds. Fails after `limit`, or immediately on an
+    /// error that a retry would not change.
+    pub async fn insist(
+        &self,
+        purpose: Purpose,
+        request: Request,
+        limit: Duration,
+    ) -> anyhow::Result<Response> {
+        let response = self
+            .insist_or_find_done(purpose, request, limit, None, |_, _| false)
+            .await?;
+        response.ok_or_else(|| anyhow!("the request was unexpectedly reported as already applied"))
+    }
+
+    /// Like [`Admin::insist`], for requests that are not idempotent. If an attempt has an unknown outcome and a later
+    /// attempt fails with an error that `done` accepts, the earlier attempt took effect and the result is `None`. The
+    /// member `avoid` is skipped.
+    pub async fn insist_or_find_done(
+        &self,
+        purpose: Purpose,
+        request: Request,
+        limit: Duration,
+        avoid: Option<&str>,
+        done: fn(i32, &str) -> bool,
+    ) -> anyhow::Result<Option<Response>> {
+        let start = Instant::now();
+        let mut last = String::from("every voter is down, paused or partitioned: heal one first");
+        let mut unknown = false;
+        for round in 0.. {
+            for member in self.cluster.serving().await {
+                if avoid == Some(member.as_str()) {
+                    continue;
+                }
+                match self.ask(purpose, round, &member, request.clone()).await? {
+                    Outcome::Ok { response } => return Ok(Some(response)),
+                    Outcome::Error { code, message, .. } if unknown && done(code, &message) => {
+                        return Ok(None);
+                    }
+                    rejected if is_last_word(&request, &rejected) => {
+                        bail!("{member} rejected the request: {}", error_text(&rejected));
+                    }
+                    failed => {
+                        unknown |= class_of(&request, &failed) == Class::Unknown;
+                        last = format!("{member}: {}", error_text(&failed));
+                    }
+                }
+            }
+            if start.elapsed() > limit {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        bail!("failed for {} s; last: {last}", limit.as_secs())
+    }
+
+    /// Waits up to `limit` until a member serves requests. A voter must respond to a linearizable read, or reject it
+    /// with an auth error, which happens after the read index is confirmed. A learner must respond to Status.
+    pub async fn wait_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
+        self.poll_until_ready(member, limit).await?;
+        self.cluster.mark_served(member).await;
+        Ok(())
+    }
+
+    async fn poll_until_ready(&self, member: &str, limit: Duration) -> anyhow::Result<()> {
+        let start = Instant::now();
+        let voter = self
+            .cluster
+            .voters()
+            .await
+            .iter()
+            .any(|name| name == member);
+        let request = if voter {
+            Request::Range(RangeRequest {
+                key: Bytes::from("gauntlet/ready"),
+                ..Default::default()
+            })
+        } else {
+            Request::Maintenance(MaintenanceRequest::Status)
+        };
+        for round in 0.. {
+            let last = match self
+                .ask(Purpose::Ready, round, member, request.clone())
+                .await?
+            {
+                Outcome::Ok { .. } => return Ok(()),
+                Outcome::Error { code, message, .. } => {
+                    if api::errors::is_invalid_auth_token(code, &message)
+                        || api::errors::is_permission_denied(code, &message)
+                    {
+                        return Ok(());
+                    }
+                    format!("code {code}: {message}")
+                }
+            };
+            if let Some(end) = self.cluster.unexpected_end(member).await {
+                return Err(end.into());
+            }
+            if start.elapsed() > limit {
+                bail!(
+                    "{member} did not serve within {} s; last: {last}",
+                    limit.as_secs()
+                );
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        unreachable!("the loop ends by return")
+    }
+
+    pub async fn status(
+        &self,
+        purpose: Purpose,
+        round: u32,
+        member: &str,
+    ) -> anyhow::Result<Option<StatusResponse>> {
+        let request = Request::Maintenance(MaintenanceRequest::Status);
+        Ok(match self.ask(purpose, round, member, request).await? {
+            Outcome::Ok {
+                response: Response::Status(status),
+            } => {
+                if status.leader != 0 {
+                    self.last_leader.store(status.leader, Ordering::Relaxed);
+                }
+                Some(*status)
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the leader's name according to the first voter that knows a leader. Fails like [`Admin::ask`], or if
+    /// no voter knows a leader within `limit`.
+    pub async fn leader(&self, limit: Duration) -> anyhow::Result<String> {
+        let start = Instant::now();
+        for round in 0.. {
+            for member in self.cluster.serving().await {
+                if let Some(status) = self.status(Purpose::Watchdog, round, &member).await?
+                    && let Some(name) = self.cluster.name_of(status.leader).await
+                {
+                    return Ok(name);
+                }
+            }
+            if start.elapsed() > limit {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        bail!("no leader within {} s", limit.as_secs())
+    }
+
+    /// Resolves a step's `leader` target. If faults leave no quorum to elect a leader, returns the last known leader.
+    pub async fn leader_or_last(&self, limit: Duration) -> anyhow::Result<String> {
+        let (serving, voters) = (self.cluster.serving().await, self.cluster.voters().await);
+        if 2 * serving.len() <= voters.len() {
+            let last_leader = self.last_leader.load(Ordering::Relaxed);
+            if let Some(name) = self.cluster.name_of(last_leader).await {
+                return Ok(name);
+            }
+        }
+        self.leader(limit).await
+    }
+
+    /// Waits until a member's applied index reaches the highest that another voter had when the wait began.
+    pub async fn wait_caught_up(
+        &self,
+        purpose: Purpose,
+        member: &str,
+        limit: Duration,
+    ) -> anyhow::Result<bool> {
+        let start = Instant::now();
+        let mut goal = None;
+        for round in 0.. {
+            if goal.is_none() {
+                for voter in self.cluster.serving().await {
+                    if voter != member
+                        && let Some(status) = self.status(purpose, round, &voter).await?
+                    {
+                        goal = goal.max(Some(status.raft_applied_index));
+                    }
+                }
+            }
+            let own = self.status(purpose, round, member).await?;
+            let alone = self.cluster.voters().await.len() <= 1;
+            match (goal, own) {
+                (Some(goal), Some(own)) if own.raft_applied_index >= goal => return Ok(true),
+                (None, Some(_)) if alone => return Ok(true),
+                _ => {}
+            }
+            if start.elapsed() > limit {
+                return Ok(false);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        unreachable!("the loop ends by return")
+    }
+
+    /// Learns the member IDs from MemberList. Fails if no voter responds in time.
+    pub async fn learn_members(&self, limit: Duration) -> anyhow::Result<()> {
+        let request = Request::Cluster(ClusterRequest::List { linearizable: true });
+        match self.insist(Purpose::Setup, request, limit).await? {
+            Response::Cluster { members, .. } => self.cluster.learn_ids(&members).await,
+            other => bail!("MemberList returned {other:?}"),
+        }
+    }
+
+    /// Applies an auth change through any voter.
+    pub async fn change_auth(
+        &self,
+        purpose: Purpose,
+        change: AuthRequest,
+        limit: Duration,
+    ) -> anyhow::Result<()> {
+        let on = match &change {
+            AuthRequest::Enable => Some(true),
+            AuthRequest::Disable => Some(false),
+            _ => None,
+        };
+        let change = Request::Auth(change);
+        let done = api::errors::is_auth_changed_already;
+        self.insist_or_find_done(purpose, change, limit, None, done)
+            .await?;
+        if let Some(on) = on {
+            self.auth_on.store(on, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+}

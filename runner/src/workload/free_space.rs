@@ -1,0 +1,53 @@
+//! Frees space in a store that has reached its quota, where that is possible.
+
+use checker::history::{MaintenanceRequest, Purpose, Request, StatusResponse};
+use scenarios::plan::Plan;
+
+use crate::workload::admin::Admin;
+
+/// The bytes that one write may add to the database.
+const PAGE: i64 = 4096;
+
+/// Recovers from an exceeded quota as etcd's maintenance guide describes: compacts, defragments each member and
+/// clears the alarms. Traffic may have filled the store with its very last request.
+pub(crate) async fn make_room(admin: &Admin, voter: &str) -> anyhow::Result<()> {
+    let ask = async |member: &str, request| admin.ask(Purpose::WindDown, 0, member, request).await;
+    if let Some(status) = admin.status(Purpose::WindDown, 0, voter).await? {
+        let revision = status.header.revision;
+        let physical = true;
+        ask(voter, Request::Compact { revision, physical }).await?;
+    }
+    let members = admin.cluster().serving().await;
+    for member in &members {
+        let defragment = Request::Maintenance(MaintenanceRequest::Defragment);
+        ask(member, defragment).await?;
+    }
+    for member in &members {
+        let member = admin.cluster().id(member).await;
+        let clear = Request::Maintenance(MaintenanceRequest::AlarmClear {
+            member,
+            corrupt: false,
+        });
+        ask(voter, clear).await?;
+    }
+    Ok(())
+}
+
+/// Whether a member's database has no room within the quota, so that retrying a write cannot succeed.
+pub(crate) async fn is_over_quota(
+    admin: &Admin,
+    plan: &Plan,
+    member: &str,
+) -> anyhow::Result<bool> {
+    let status = admin.status(Purpose::WindDown, 0, member).await?;
+    let over = |(status, quota): (StatusResponse, i64)| status.db_size + PAGE > quota;
+    Ok(status.zip(quota(plan)).is_some_and(over))
+}
+
+/// The backend quota that the plan's flags set. `None` for 0 (the store's default) and for negative values (no
+/// quota).
+pub(crate) fn quota(plan: &Plan) -> Option<i64> {
+    let flags = plan.cluster.flags.iter().rev();
+    let mut given = flags.filter_map(|flag| flag.strip_prefix("--quota-backend-bytes="));
+    given.next()?.parse().ok().filter(|quota| *quota > 0)
+}

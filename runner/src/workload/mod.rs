@@ -1,0 +1,9 @@
+//! The requests of a run: [`setup`], client [`traffic`], the [`admin`] requests of faults, and the final reads of
+//! [`wind_down`].
+
+pub mod admin;
+pub(crate) mod free_space;
+pub mod setup;
+pub(crate) mod status_poller;
+pub mod traffic;
+pub mod wind_down;

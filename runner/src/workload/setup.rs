@@ -1,0 +1,170 @@
+//! Prepares a cluster for traffic.
+
+use std::time::Duration;
+
+use checker::history::{
+    Access, AuthRequest, Bytes, Outcome, Purpose, PutRequest, RangeRequest, Request,
+};
+use client::rpc::Credentials;
+use futures_util::future::try_join_all;
+use scenarios::plan::Plan;
+use scenarios::stores::{Feature, lacks};
+
+use crate::workload::admin::Admin;
+
+/// Number of concurrent puts when preloading keys.
+const PRELOADED_AT_ONCE: usize = 64;
+
+/// How long members may take to serve for the first time.
+const START_LIMIT: Duration = Duration::from_secs(60);
+
+/// How often starting members are checked for an exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits for every member, then creates the plan's keys, users, roles and permissions. Fails if the cluster does not
+/// start or rejects a request.
+pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    wait_for_members(admin).await?;
+    if !lacks(plan, Feature::Membership) {
+        admin.learn_members(START_LIMIT).await?;
+    }
+    // Learn the leader now, in case the plan's first step takes away the quorum.
+    for member in admin.cluster().names().await.iter().take(1) {
+        admin.status(Purpose::Setup, 0, member).await?;
+    }
+    if lacks(plan, Feature::EmptyStart)
+        && let Some(member) = admin.cluster().names().await.first()
+    {
+        let content = Request::Range(content(plan));
+        admin.ask(Purpose::Setup, 0, member, content).await?;
+    }
+    preload(admin, plan).await?;
+    let Some(auth) = &plan.auth else {
+        return Ok(());
+    };
+    let change = async |change| admin.change_auth(Purpose::Setup, change, START_LIMIT).await;
+    let add = |user: &str| AuthRequest::UserAdd {
+        user: user.to_owned(),
+        password: Credentials::of(user).password_name(),
+    };
+    change(add("root")).await?;
+    let role = "root".to_owned();
+    change(AuthRequest::UserGrantRole {
+        user: role.clone(),
+        role,
+    })
+    .await?;
+    for user in &auth.users {
+        let name = user.name.clone();
+        change(AuthRequest::RoleAdd { role: name.clone() }).await?;
+        for prefix in &user.prefixes {
+            change(grant(&name, prefix, Access::ReadWrite)).await?;
+        }
+        for prefix in &user.write_only {
+            change(grant(&name, prefix, Access::Write)).await?;
+        }
+        change(add(&name)).await?;
+        change(AuthRequest::UserGrantRole {
+            user: name.clone(),
+            role: name,
+        })
+        .await?;
+    }
+    change(AuthRequest::Enable).await
+}
+
+/// Waits until every member serves. Fails as soon as any has exited, since the others may be waiting for it.
+async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
+    let members = admin.cluster().names().await;
+    let all_ready = async {
+        for member in &members {
+            admin.wait_ready(member, START_LIMIT).await?;
+        }
+        Ok(())
+    };
+    let first_exit = async {
+        loop {
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+            for member in &members {
+                if let Some(exit) = admin.cluster().unexpected_end(member).await {
+                    return exit;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        ready = all_ready => ready,
+        exit = first_exit => Err(exit.into()),
+    }
+}
+
+/// The request that grants a role `access` to a prefix.
+pub fn grant(role: &str, prefix: &str, access: Access) -> AuthRequest {
+    let key = Bytes::from(prefix);
+    let range_end = key.prefix_end();
+    AuthRequest::RoleGrantPermission {
+        role: role.to_owned(),
+        access,
+        key,
+        range_end,
+    }
+}
+
+/// Writes the plan's initial keys, spreading the puts over the voters.
+async fn preload(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    let voters = admin.cluster().voters().await;
+    let numbers: Vec<u32> = (0..plan.traffic.preload_keys).collect();
+    for some in numbers.chunks(PRELOADED_AT_ONCE) {
+        let puts = some
+            .iter()
+            .zip(voters.iter().cycle())
+            .map(|(number, member)| preload_one(admin, plan, member, *number));
+        try_join_all(puts).await?;
+    }
+    Ok(())
+}
+
+async fn preload_one(admin: &Admin, plan: &Plan, member: &str, number: u32) -> anyhow::Result<()> {
+    let traffic = &plan.traffic;
+    let bytes = traffic.preload_bytes.unwrap_or(traffic.value_bytes);
+    let padding = "x".repeat(bytes as usize);
+    let put = PutRequest {
+        key: Bytes::from(format!("preload/{number:06}")),
+        value: Bytes::from(format!("p{number}{padding}")),
+        ..Default::default()
+    };
+    // A put without a response is not retried. It stays in the history with an unknown outcome.
+    let put = admin.ask(Purpose::Setup, 0, member, Request::Put(put));
+    if let Outcome::Error { code, message, .. } = put.await? {
+        let note = format!("preload {number}: code {code}: {message}");
+        admin.recorder().note(note).await?;
+    }
+    Ok(())
+}
+
+/// A read of all keys or, if the store does not support that, of the range that spans the traffic's prefixes.
+pub(crate) fn content(plan: &Plan) -> RangeRequest {
+    let prefixes = plan
+        .traffic
+        .profile
+        .prefixes
+        .iter()
+        .map(|prefix| Bytes::from(prefix.as_str()));
+    let all = || (Bytes::from([0]), Bytes::from([0]));
+    let (key, range_end) = if lacks(plan, Feature::AllKeys) {
+        let ends = prefixes.clone().map(|prefix| prefix.prefix_end());
+        prefixes.min().zip(ends.max()).unwrap_or_else(all)
+    } else {
+        all()
+    };
+    RangeRequest {
+        key,
+        range_end,
+        ..Default::default()
+    }
+}
+
+/// Returns the name of user `number`, and the name from which its final password is derived.
+pub fn account(number: u32) -> (String, String) {
+    (format!("user-{number}"), format!("user-{number} later"))
+}

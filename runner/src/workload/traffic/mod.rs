@@ -1,0 +1,113 @@
+//! Recorded client traffic: many concurrent clients, each pinned to one member.
+//!
+//! A client sends one unary request at a time, optionally rate-limited. Requests are generated from the client's own
+//! seed and the responses it has seen, and are recorded before they are sent. A client never retries. After an
+//! unknown outcome it only reads until a read succeeds, so an outage causes at most one indeterminate write per
+//! client.
+
+mod client;
+mod compaction;
+mod draw;
+mod gate;
+mod kubernetes;
+mod lists;
+mod tombstone;
+mod watcher;
+mod watchers;
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use checker::history::{Outcome, Request};
+use tokio::sync::watch;
+
+pub use self::client::{Client, ClientEnd};
+pub(crate) use self::draw::sorted_reads;
+pub use self::gate::Gate;
+pub use self::watchers::Watcher;
+
+/// Counters shared by the clients, for the progress line.
+#[derive(Debug, Default)]
+pub struct Counters {
+    pub ok: AtomicU64,
+    /// Operations that ended in an error of any kind.
+    pub errors: AtomicU64,
+}
+
+impl Counters {
+    fn count(&self, ok: bool) {
+        let counter = if ok { &self.ok } else { &self.errors };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// The newest revision and compaction revision that any client has seen.
+#[derive(Debug, Default)]
+pub struct Seen {
+    revision: AtomicI64,
+    compacted: AtomicI64,
+}
+
+impl Seen {
+    fn saw(&self, revision: i64) {
+        self.revision.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    fn compacted(&self, revision: i64) {
+        self.compacted.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    /// Returns the newest revision seen, and the newest compaction revision (0 if none).
+    fn revisions(&self) -> (i64, i64) {
+        let newest = self.revision.load(Ordering::Relaxed).max(1);
+        (newest, self.compacted.load(Ordering::Relaxed))
+    }
+}
+
+#[derive(Clone)]
+pub struct Shared {
+    /// Becomes true when traffic ends or the client's member is removed.
+    pub stop: watch::Receiver<bool>,
+    /// The gate that every client request must pass.
+    pub gate: Gate,
+    pub counters: Arc<Counters>,
+    /// Every requested lease, whether or not the grant was acknowledged. They are revoked at the end of the run.
+    pub leases: Arc<Mutex<Vec<i64>>>,
+    /// The most recently revoked lease.
+    pub revoked: watch::Sender<i64>,
+    /// Revisions, for watchers to start from.
+    pub seen: Arc<Seen>,
+    /// Whether the store is believed to support KV.RangeStream. If so, the Kubernetes workload lists with it.
+    pub streams: Arc<AtomicBool>,
+}
+
+impl Shared {
+    /// Remembers a lease. Ignores ID 0, which asks the store to choose the ID.
+    fn track_lease(&self, lease: i64) {
+        if let Ok(mut leases) = self.leases.lock()
+            && lease != 0
+        {
+            leases.push(lease);
+        }
+    }
+
+    /// Stops using RangeStream if the store responds with `Unimplemented`.
+    fn count(&self, request: &Request, outcome: &Outcome) {
+        const UNIMPLEMENTED: i32 = 12;
+        if let (Request::Range(range), Outcome::Error { code, .. }) = (request, outcome)
+            && (range.stream, *code) == (true, UNIMPLEMENTED)
+        {
+            self.streams.store(false, Ordering::Relaxed);
+        }
+    }
+
+    pub fn stopped(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    /// Waits until traffic has ended.
+    pub async fn wait_stopped(&self) {
+        let mut stop = self.stop.clone();
+        let _ = stop.wait_for(|stopped| *stopped).await;
+    }
+}

@@ -1,0 +1,371 @@
+//! Runs the watches of one stream, and records each response with its arrival time.
+
+use std::time::Duration;
+
+use api::pb::etcdserverpb as pb;
+use api::pb::etcdserverpb::watch_request::RequestUnion;
+use checker::history::{
+    ErrorOrigin, Meanwhile, Outcome, Request, Response, WatchRequest, WatchResponse,
+};
+use client::recorder::{Recorder, RecorderGone};
+use client::rpc::{Session, watch_create, watch_response};
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::time::{Instant, timeout_at};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataValue;
+
+use super::Shared;
+
+/// Capacity of the request queue in addition to the create requests. It is used for progress requests.
+const OUTGOING_MAX: usize = 4;
+
+/// The watch ID of a response that applies to all watches on the stream.
+const BROADCAST_WATCH_ID: i64 = -1;
+
+/// How long a stream is read after its last watch was canceled, so that messages after the cancellation are recorded.
+const LINGER: Duration = Duration::from_millis(50);
+
+/// The client that opens a watch, and its session.
+pub(super) struct WatchClient<'a> {
+    pub(super) client: u32,
+    pub(super) member: &'a str,
+    pub(super) user: Option<&'a str>,
+    pub(super) session: Session,
+    /// Notified when a watch is open.
+    pub(super) opened: Option<&'a tokio::sync::watch::Sender<bool>>,
+}
+
+/// How a watch stream is used and read.
+#[derive(Clone, Copy)]
+pub(super) struct WatchOptions {
+    /// How long it stays open. `None` means until traffic ends.
+    pub(super) lives: Option<Duration>,
+    /// The interval between progress requests.
+    pub(super) progress: Option<Duration>,
+    /// How long it is read slowly after it opens, and the delay between two reads during that time.
+    pub(super) slow: Option<(Duration, Duration)>,
+    /// Whether the store should close it if the member has no leader.
+    pub(super) needs_leader: bool,
+}
+
+pub(super) struct WatchResult {
+    pub(super) outcome: Outcome,
+    /// The revision from which to resume: one past the last event or progress notification. 0 if that was compacted.
+    pub(super) next: i64,
+    /// When the last watch of the stream ended.
+    pub(super) at: Instant,
+}
+
+/// A watch on a stream.
+struct StreamWatch {
+    /// The ID of its invocation in the history.
+    id: u64,
+    /// The ID that the store assigned.
+    watch_id: Option<i64>,
+    messages: u64,
+    next: i64,
+    meanwhile: Meanwhile,
+    outcome: Option<Outcome>,
+}
+
+impl StreamWatch {
+    fn is_open(&self) -> bool {
+        self.outcome.is_none()
+    }
+
+    fn is_canceling(&self) -> bool {
+        self.meanwhile.taken_back > 0
+    }
+
+    /// Every second watch is canceled at the end of its lifetime. The others end with the stream.
+    fn should_cancel(&self) -> bool {
+        self.id.is_multiple_of(2) && self.watch_id.is_some() && !self.is_canceling()
+    }
+
+    fn ended(&self) -> Outcome {
+        let response = Response::WatchEnd {
+            messages: self.messages,
+            meanwhile: self.meanwhile,
+        };
+        Outcome::Ok { response }
+    }
+
+    /// Records a message. One that arrives after the end of the watch, or is for an unknown ID, changes nothing else.
+    async fn record(
+        &mut self,
+        recorder: &Recorder,
+        mut response: WatchResponse,
+        is_addressee: bool,
+    ) -> Result<(), RecorderGone> {
+        self.messages += u64::from(self.is_open());
+        if !self.is_open() || !is_addressee {
+            return recorder.delivered(self.id, response).await;
+        }
+        self.next = match response.compact_revision {
+            0 => self.next.max(complete_revision(&response) + 1),
+            _ => 0,
+        };
+        let canceled = response.canceled;
+        response.meanwhile = std::mem::take(&mut self.meanwhile);
+        if !canceled {
+            self.meanwhile.taken_back = response.meanwhile.taken_back;
+        }
+        recorder.delivered(self.id, response).await?;
+        if canceled {
+            let outcome = self.ended();
+            recorder.returned(self.id, outcome.clone()).await?;
+            self.outcome = Some(outcome);
+        }
+        Ok(())
+    }
+}
+
+/// The watches of one stream. As with etcd's client, the store assigns their IDs, and one response to a progress
+/// request is for all of them.
+struct Watches {
+    recorder: Recorder,
+    shared: Shared,
+    all: Vec<StreamWatch>,
+}
+
+impl Watches {
+    fn open(&mut self) -> impl Iterator<Item = &mut StreamWatch> {
+        self.all.iter_mut().filter(|watch| watch.is_open())
+    }
+
+    /// Records a message for the watches that it is addressed to. A message for an unknown ID is recorded for the
+    /// first watch.
+    async fn take(&mut self, message: pb::WatchResponse) -> Result<(), RecorderGone> {
+        let response = watch_response(message);
+        self.shared.seen.saw(response.header.revision);
+        self.shared.seen.compacted(response.compact_revision);
+        if response.watch_id == BROADCAST_WATCH_ID && !response.created {
+            // The store may already have removed a watch that is being canceled, so its progress does not cover that
+            // watch.
+            let is_addressee = |watch: &&mut StreamWatch| {
+                watch.is_open() && watch.watch_id.is_some() && !watch.is_canceling()
+            };
+            for watch in self.all.iter_mut().filter(is_addressee) {
+                watch.record(&self.recorder, response.clone(), true).await?;
+            }
+        } else if let Some(index) = self.addressee(&response) {
+            let watch = &mut self.all[index];
+            watch.watch_id = Some(response.watch_id);
+            watch.record(&self.recorder, response, true).await?;
+        } else if let Some(first) = self.all.first_mut() {
+            first.record(&self.recorder, response, false).await?;
+        }
+        // The confirmation of a cancellation waits behind the stream's other messages.
+        let now = self.recorder.clock().now();
+        for watch in self.open().filter(|watch| watch.is_canceling()) {
+            watch.meanwhile.read_from = now;
+        }
+        Ok(())
+    }
+
+    /// The index of the watch that a message is for. Creations are confirmed in the order of the requests.
+    fn addressee(&self, response: &WatchResponse) -> Option<usize> {
+        let watch_id = (!response.created).then_some(response.watch_id);
+        let has_id = |watch: &StreamWatch| watch.watch_id == watch_id;
+        // The response to a rejected creation may carry the ID of another watch.
+        let is_open = |watch: &StreamWatch| has_id(watch) && watch.is_open();
+        let open = self.all.iter().position(is_open);
+        open.or_else(|| self.all.iter().position(has_id))
+    }
+
+    /// Ends the watches that are still open, with this error or normally.
+    async fn end(&mut self, error: Option<&Outcome>) -> Result<(), RecorderGone> {
+        for watch in self.all.iter_mut().filter(|watch| watch.is_open()) {
+            let outcome = error.cloned().unwrap_or_else(|| watch.ended());
+            self.recorder.returned(watch.id, outcome.clone()).await?;
+            watch.outcome = Some(outcome);
+        }
+        let outcomes = self.all.iter().filter_map(|watch| watch.outcome.as_ref());
+        outcomes.for_each(|outcome| self.shared.counters.count(outcome.response().is_some()));
+        Ok(())
+    }
+}
+
+/// Opens these watches on one stream and records the responses, until their lifetime ends, the store closes them or
+/// traffic stops. A slow reader leaves responses unread, so HTTP/2 flow control applies backpressure to the store.
+/// Returns the result of the first watch.
+pub(super) async fn watch(
+    (recorder, shared): (Recorder, Shared),
+    who: WatchClient<'_>,
+    requests: Vec<WatchRequest>,
+    options: WatchOptions,
+) -> Result<WatchResult, RecorderGone> {
+    let (messages, outgoing) = mpsc::channel(OUTGOING_MAX + requests.len());
+    let clock = recorder.clock();
+    let mut watches = Watches {
+        recorder,
+        shared: shared.clone(),
+        all: Vec::with_capacity(requests.len()),
+    };
+    for mut request in requests {
+        request.stream = watches.all.first().map(|first| first.id);
+        let (create, next) = (watch_create(&request), request.start_revision);
+        let request = Request::Watch(request);
+        let invoked = watches
+            .recorder
+            .invoke(who.client, who.member, who.user, request);
+        let id = invoked.await?;
+        // The channel has capacity for all create requests.
+        let _ = messages.try_send(create);
+        watches.all.push(StreamWatch {
+            id,
+            watch_id: None,
+            messages: 0,
+            next,
+            meanwhile: Meanwhile::default(),
+            outcome: None,
+        });
+    }
+    let session = who.session;
+    let mut stub = session.watch_client();
+    let began = Instant::now();
+    let mut deadline = options.lives.map(|lives| began + lives);
+    let slow_until = options.slow.map(|(slow, _)| began + slow);
+    let mut progress_ticks = options.progress.map(|every| {
+        let mut progress_ticks = tokio::time::interval_at(began + every, every);
+        progress_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        progress_ticks
+    });
+    let mut read_from = began;
+    let mut pausing = false;
+
+    let mut call = session.with_token(ReceiverStream::new(outgoing));
+    if options.needs_leader {
+        let wanted = MetadataValue::from_static("true");
+        call.metadata_mut().insert("hasleader", wanted);
+    }
+    let unopened = || tonic::Status::deadline_exceeded("gauntlet: the watch did not open");
+    let opened = tokio::select! {
+        opened = stub.watch(call) => opened,
+        () = sleep_until_some(deadline) => Err(unopened()),
+        () = shared.wait_stopped() => Err(unopened()),
+    };
+    let mut ended_at = None;
+    let error = match opened {
+        Err(status) => Some(client::rpc::error_outcome(&status)),
+        Ok(stream) => {
+            let mut stream = stream.into_inner();
+            loop {
+                let leaving = options.lives.is_some() && deadline.is_none();
+                if watches.open().next().is_none() {
+                    let now = Instant::now();
+                    ended_at = Some(now);
+                    let until = now + options.lives.map_or(LINGER, |lives| LINGER.min(lives / 4));
+                    while Instant::now() < until
+                        && let Ok(Ok(Some(message))) = timeout_at(until, stream.message()).await
+                    {
+                        watches.take(message).await?;
+                    }
+                    break None;
+                }
+                let awaited = |watch: &mut StreamWatch| !leaving || watch.is_canceling();
+                if !watches.open().any(awaited) {
+                    break None;
+                }
+                let readable = Instant::now() >= read_from;
+                if readable && std::mem::take(&mut pausing) {
+                    let now = clock.now();
+                    watches
+                        .open()
+                        .for_each(|watch| watch.meanwhile.read_from = now);
+                }
+                tokio::select! {
+                    biased;
+                    message = stream.message(), if readable => match message {
+                        Ok(Some(message)) => {
+                            if let Some(opened) = who.opened.filter(|_| message.created) {
+                                opened.send_replace(true);
+                            }
+                            watches.take(message).await?;
+                            if let Some((_, pause)) = options.slow
+                                && slow_until.is_some_and(|until| Instant::now() < until)
+                            {
+                                read_from = Instant::now() + pause;
+                                pausing = true;
+                            }
+                        }
+                        Ok(None) => break None,
+                        Err(status) => break Some(client::rpc::error_outcome(&status)),
+                    },
+                    () = tokio::time::sleep_until(read_from), if !readable => {}
+                    () = next(&mut progress_ticks) => {
+                        let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+                        // Under backpressure the request is sent later, or dropped.
+                        if let Err(TrySendError::Closed(_)) = messages.try_send(wrap_request(progress)) {
+                            break Some(Outcome::Error {
+                                code: tonic::Code::Unavailable as i32,
+                                message: "gauntlet: the watch stream takes no more requests".into(),
+                                origin: ErrorOrigin::Client,
+                            });
+                        }
+                        let now = clock.now();
+                        for Meanwhile { asked_first, asked_last, .. } in watches.open().map(|watch| &mut watch.meanwhile) {
+                            *asked_last = now;
+                            if *asked_first == 0 {
+                                *asked_first = now;
+                            }
+                        }
+                    }
+                    () = sleep_until_some(deadline) => {
+                        deadline = None;
+                        let now = clock.now();
+                        // A slow reader closes the stream instead.
+                        for watch in watches.open().filter(|watch| !pausing && watch.should_cancel()) {
+                            let watch_id = watch.watch_id.unwrap_or_default();
+                            let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
+                            if messages.try_send(wrap_request(cancel)).is_ok() {
+                                watch.meanwhile.taken_back = now;
+                            }
+                        }
+                    }
+                    () = shared.wait_stopped() => break None,
+                }
+            }
+        }
+    };
+    watches.end(error.as_ref()).await?;
+    let first = watches.all.swap_remove(0);
+    let ended = first.ended();
+    Ok(WatchResult {
+        outcome: first.outcome.unwrap_or(ended),
+        next: first.next,
+        at: ended_at.unwrap_or_else(Instant::now),
+    })
+}
+
+/// The revision up to which a watch has every event after this message; 0 if the message does not say.
+fn complete_revision(message: &WatchResponse) -> i64 {
+    match message.events.last() {
+        Some(last) => last.kv.mod_revision,
+        None if !message.created && !message.canceled => message.header.revision,
+        None => 0,
+    }
+}
+
+fn wrap_request(request: RequestUnion) -> pb::WatchRequest {
+    pb::WatchRequest {
+        request_union: Some(request),
+    }
+}
+
+/// Sleeps until `at`, or forever if it is `None`.
+async fn sleep_until_some(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits for the next progress tick, or forever if there is no interval.
+async fn next(progress_ticks: &mut Option<tokio::time::Interval>) {
+    match progress_ticks {
+        Some(progress_ticks) => drop(progress_ticks.tick().await),
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,252 @@
+//! A watcher opens one watch after another on its own channel, alongside the clients.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use checker::history::{Bytes, RangeRequest, Request, Response, WatchRequest};
+use client::recorder::{Recorder, RecorderGone};
+use client::rpc::{Endpoint, Session};
+use futures_util::future::try_join_all;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha20Rng;
+use scenarios::plan::{Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan};
+
+use super::kubernetes::TURNS;
+use super::watcher::{WatchClient, WatchOptions, watch};
+use super::{ClientEnd, Shared};
+
+/// Delay after a watch that failed or that the store closed.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Maximum number of keys in a watch cache's list request.
+const LIST_MAX: i64 = 10_000;
+
+/// A watcher, ready to run.
+pub struct Watcher {
+    plan: WatcherPlan,
+    profile: Profile,
+    rng: ChaCha20Rng,
+    client: UnaryClient,
+    /// The request with which a watch cache resumes.
+    next: Option<WatchRequest>,
+    opened: tokio::sync::watch::Sender<bool>,
+}
+
+/// Sends one request at a time as one client.
+#[derive(Clone)]
+struct UnaryClient {
+    id: u32,
+    member: String,
+    limit: Duration,
+    session: Session,
+    recorder: Recorder,
+    shared: Shared,
+}
+
+impl UnaryClient {
+    /// Sends a request, and returns the response if it succeeded.
+    async fn ask(&mut self, request: Request) -> Result<Option<Response>, RecorderGone> {
+        let sending = tokio::select! {
+            sending = self.shared.gate.pass() => sending,
+            () = self.shared.wait_stopped() => return Ok(None),
+        };
+        let (session, limit) = (&mut self.session, self.limit);
+        let call = async |r: &Request| session.call(r, limit).await;
+        let recorder = &self.recorder;
+        let asked = recorder.operation(self.id, &self.member, None, request.clone(), call);
+        let outcome = asked.await?;
+        self.shared.count(&request, &outcome);
+        drop(sending);
+        self.shared.counters.count(outcome.response().is_some());
+        Ok(outcome.response().cloned())
+    }
+
+    async fn pause(&self) {
+        self.pause_from(tokio::time::Instant::now()).await;
+    }
+
+    async fn pause_from(&self, start: tokio::time::Instant) {
+        tokio::select! {
+            () = tokio::time::sleep_until(start + PAUSE) => {}
+            () = self.shared.wait_stopped() => {}
+        }
+    }
+}
+
+impl Watcher {
+    /// Creates the planned watcher, pinned to `endpoint`. Fails if the endpoint or the watcher's seed is invalid.
+    pub fn new(
+        plan: &WatcherPlan,
+        traffic: &TrafficPlan,
+        endpoint: &Endpoint,
+        recorder: Recorder,
+        shared: Shared,
+    ) -> anyhow::Result<Self> {
+        let session = match plan.slow_ms {
+            0 => Session::new(endpoint)?,
+            _ => Session::with_small_window(endpoint)?,
+        };
+        Ok(Self {
+            plan: plan.clone(),
+            profile: traffic.profile.clone(),
+            rng: ChaCha20Rng::seed_from_u64(plan.seed.parse()?),
+            client: UnaryClient {
+                id: plan.id,
+                member: plan.member.clone(),
+                limit: Duration::from_millis(traffic.request_timeout_ms),
+                session,
+                recorder,
+                shared,
+            },
+            next: None,
+            opened: tokio::sync::watch::Sender::new(false),
+        })
+    }
+
+    /// Runs the watches and the accompanying readers until traffic ends.
+    pub async fn run(self) -> ClientEnd {
+        let readers = self.plan.ids().skip(1);
+        let readers = try_join_all(readers.map(|id| self.reader(id)));
+        tokio::try_join!(readers, self.watch()).map(|_| ())
+    }
+
+    /// Lists all keys repeatedly, starting after the first watch is open so that caches are filled first. The values
+    /// are not recorded, because they would make the history far too large.
+    fn reader(&self, id: u32) -> impl Future<Output = ClientEnd> + use<> {
+        let list = Request::Range(RangeRequest {
+            key: Bytes::from([0]),
+            range_end: Bytes::from([0]),
+            keys_only: true,
+            values_dropped: true,
+            ..Default::default()
+        });
+        let mut client = UnaryClient {
+            id,
+            ..self.client.clone()
+        };
+        let mut opened = self.opened.subscribe();
+        async move {
+            tokio::select! {
+                _ = opened.wait_for(|opened| *opened) => {}
+                () = client.shared.wait_stopped() => {}
+            }
+            while !client.shared.stopped() {
+                if client.ask(list.clone()).await?.is_none() {
+                    client.pause().await;
+                }
+            }
+            Ok(())
+        }
+    }
+
+    async fn watch(mut self) -> ClientEnd {
+        let millis = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
+        while !self.client.shared.stopped() {
+            let (start, request) = self.draw();
+            let is_cache = start == WatchStart::Listed;
+            let request = match self.next.take() {
+                _ if !is_cache => Some(request),
+                None => self.list(request).await?,
+                next => next,
+            };
+            let Some(request) = request else {
+                self.client.pause().await;
+                continue;
+            };
+            let mut together = vec![request.clone()];
+            together.extend((1..self.plan.together).map(|_| self.draw().1));
+            let options = WatchOptions {
+                lives: millis(self.plan.lives_ms),
+                progress: millis(self.plan.progress_ms),
+                slow: millis(self.plan.slow_ms).zip(millis(self.plan.pause_ms)),
+                needs_leader: is_cache,
+            };
+            let who = WatchClient {
+                client: self.plan.id,
+                member: &self.plan.member,
+                user: None,
+                session: self.client.session.clone(),
+                opened: Some(&self.opened),
+            };
+            let parts = (self.client.recorder.clone(), self.client.shared.clone());
+            let began = tokio::time::Instant::now();
+            let ended = watch(parts, who, together, options).await?;
+            self.next = (is_cache && ended.next > 0).then_some(WatchRequest {
+                start_revision: ended.next,
+                ..request
+            });
+            let whole = matches!(ended.outcome.response(), Some(Response::WatchEnd { .. }))
+                && options.lives.is_some_and(|lives| ended.at - began >= lives);
+            if !whole {
+                self.client.pause_from(ended.at).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the keys for a watch cache, and returns the watch that continues from there. `None` if the list failed.
+    async fn list(&mut self, watch: WatchRequest) -> Result<Option<WatchRequest>, RecorderGone> {
+        let is_turns = watch.key.as_slice() == TURNS.as_bytes();
+        let streams = self.client.shared.streams.load(Ordering::Relaxed) && !is_turns;
+        let list = Request::Range(RangeRequest {
+            key: watch.key.clone(),
+            range_end: watch.range_end.clone(),
+            limit: if streams { 0 } else { LIST_MAX },
+            stream: streams,
+            ..Default::default()
+        });
+        let response = self.client.ask(list).await?;
+        let header = response.as_ref().and_then(Response::header);
+        Ok(header.map(|header| WatchRequest {
+            // A watch of the compaction key starts at the list's revision, so that it sees the last compaction again.
+            start_revision: header.revision + i64::from(!is_turns),
+            prev_kv: !is_turns,
+            progress_notify: !is_turns,
+            filter_put: false,
+            filter_delete: false,
+            ..watch
+        }))
+    }
+
+    fn draw(&mut self) -> (WatchStart, WatchRequest) {
+        let of = self.plan.of[self.rng.random_range(0..self.plan.of.len())];
+        let start = self.plan.starts[self.rng.random_range(0..self.plan.starts.len())];
+        let back = self.rng.random_range(0..i64::from(self.plan.past.max(1)));
+        let ahead = self
+            .rng
+            .random_range(1..=i64::from(self.plan.future.max(1)));
+        let prefix = self.rng.random_range(0..self.profile.prefixes.len());
+        let number = self.rng.random_range(0..self.profile.keys);
+        let prefix = &self.profile.prefixes[prefix];
+        let (key, range_end) = match of {
+            WatchOf::Key => (Bytes::from(format!("{prefix}{number}")), Bytes::default()),
+            WatchOf::Prefix => {
+                let key = Bytes::from(prefix.as_str());
+                let end = key.prefix_end();
+                (key, end)
+            }
+            WatchOf::All => (Bytes::from([0]), Bytes::from([0])),
+            WatchOf::Turns => (Bytes::from(TURNS), Bytes::default()),
+        };
+        let (newest, compacted) = self.client.shared.seen.revisions();
+        let start_revision = match start {
+            WatchStart::Now | WatchStart::Listed => 0,
+            WatchStart::Future => newest + ahead,
+            WatchStart::Compacted if compacted > 0 => compacted,
+            WatchStart::Past | WatchStart::Compacted => (newest - back).max(1),
+        };
+        let filter = self.rng.random_range(0..10);
+        let request = WatchRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv: self.rng.random_bool(0.5),
+            progress_notify: self.rng.random_bool(0.5),
+            filter_put: filter == 0,
+            filter_delete: filter == 1,
+            fragment: self.rng.random_bool(0.5),
+            stream: None,
+        };
+        (start, request)
+    }
+}

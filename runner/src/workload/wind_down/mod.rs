@@ -1,0 +1,501 @@
+//! The end of a run: heals all faults, probes liveness and auth, waits for the store to settle, and reads every
+//! member's state. This module only records; the checker evaluates the records.
+
+mod leases;
+
+use std::time::{Duration, Instant};
+
+use api::errors::{
+    is_auth_failed, is_corrupt, is_invalid_auth_token, is_no_space, is_permission_denied,
+    is_user_empty,
+};
+use checker::history::{
+    AccountsRequest, AuthRequest, Bytes, ClusterRequest, Compare, CompareResult, CompareTarget,
+    MaintenanceRequest, ObservationRecord, Outcome, Phase, Purpose, PutRequest, RangeRequest,
+    Request, Response, Service, StatusResponse, TxnOp, TxnRequest,
+};
+use futures_util::future::try_join_all;
+use scenarios::plan::{Action, Plan, Step, StoreKind, UserPlan};
+use scenarios::stores::{Feature, lacks};
+
+use crate::workload::admin::Admin;
+use crate::workload::free_space::{is_over_quota, make_room};
+use crate::workload::setup::{account, content};
+
+/// Time after healing within which every voter must serve and every member must catch up.
+pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
+
+/// How long a store may keep rejecting writes with NOSPACE after space was freed.
+const FULL_LIMIT: Duration = Duration::from_secs(3);
+
+/// Time limit of the final administrative changes.
+const CHANGE_LIMIT: Duration = Duration::from_secs(20);
+
+/// How long to poll Status until two consecutive rounds are equal.
+const REST_LIMIT: Duration = Duration::from_secs(20);
+
+/// The lease ID used for lock requests.
+const LOCK_LEASE: i64 = 0x6761_756e_746c_6574;
+
+const ROUND: Duration = Duration::from_millis(100);
+
+/// Maximum rounds of HashKV while the hashes differ.
+const HASH_ROUNDS: u32 = 2;
+
+/// Delay between HashKV rounds: long enough to compact a run's few thousand revisions.
+const HASH_PAUSE: Duration = Duration::from_millis(1100);
+
+/// Maximum attempts of an auth probe that gets no conclusive response.
+const AUTH_ROUNDS_MAX: u32 = 10;
+
+/// Number of leases revoked concurrently. A long run leaves thousands.
+const REVOKED_AT_ONCE: usize = 256;
+
+/// Undoes every fault: resumes paused members, heals links and restarts members that are down. A member that cannot
+/// be started is recorded as a note. Fails if the recorder has stopped.
+pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
+    let cluster = admin.cluster();
+    cluster.heal_disks().await?;
+    let (paused, _) = cluster.broken().await;
+    for member in paused {
+        cluster.resume(&member).await?;
+    }
+    cluster.heal_all_links().await?;
+    let (_, down) = cluster.broken().await;
+    for member in down {
+        if let Err(error) = cluster.restart(&member, None).await {
+            admin
+                .recorder()
+                .note(format!("{member} could not be started: {error:#}"))
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Probes each voter with a write and a linearizable read, and waits for each member to catch up, for at most
+/// [`LIVENESS_LIMIT`].
+pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    let start = Instant::now();
+    let waits = admin.cluster().waits().await;
+    let mut voters = admin.cluster().voters().await;
+    let mut room: Option<Instant> = None;
+    for round in 0.. {
+        let mut left = Vec::new();
+        for voter in voters {
+            let put = Request::Put(PutRequest {
+                key: Bytes::from(format!("gauntlet/live/{voter}")),
+                value: Bytes::from(format!("live-{voter}-{round}")),
+                ..Default::default()
+            });
+            let get = Request::Range(RangeRequest {
+                key: Bytes::from(format!("gauntlet/live/{voter}")),
+                ..Default::default()
+            });
+            let wrote = admin
+                .ask(Purpose::LivenessWrite, round, &voter, put)
+                .await?;
+            let read = admin.ask(Purpose::LivenessRead, round, &voter, get).await?;
+            let (full, corrupt) = (
+                is_refusal(&wrote, is_no_space),
+                is_refusal(&wrote, is_corrupt),
+            );
+            if full || corrupt {
+                // An alarm request that timed out earlier may have taken effect by now.
+                admin.take_back_alarms().await?;
+            }
+            if full && room.is_none() {
+                make_room(admin, &voter).await?;
+                room = Some(Instant::now());
+            }
+            let stays_full = full
+                && room.is_some_and(|made| made.elapsed() > FULL_LIMIT)
+                && is_over_quota(admin, plan, &voter).await?;
+            let served = serves(&wrote) && serves(&read);
+            // A member that crashed is not restarted, so there is no point in waiting for it.
+            if !served && !stays_full && admin.cluster().is_running(&voter).await {
+                left.push(voter);
+            }
+        }
+        voters = left;
+        let over = voters.is_empty() || start.elapsed() > LIVENESS_LIMIT;
+        if over || !admin.cluster().has_quorum().await {
+            break;
+        }
+        tokio::time::sleep(ROUND).await;
+    }
+    for member in admin.cluster().names().await {
+        let left = if admin.cluster().is_running(&member).await {
+            LIVENESS_LIMIT.saturating_sub(start.elapsed())
+        } else {
+            Duration::ZERO
+        };
+        admin
+            .wait_caught_up(Purpose::LivenessCatchUp, &member, left)
+            .await?;
+    }
+    // Starvation is only meaningful over a long interval, since any member waits briefly.
+    if start.elapsed() > LIVENESS_LIMIT / 2 {
+        if start.elapsed() > LIVENESS_LIMIT {
+            admin.cluster().record_exhaustion().await?;
+        }
+        let (at, members) = (admin.recorder().clock().now(), waits.starved());
+        if !members.is_empty() {
+            let starved = ObservationRecord::Starved { at, members };
+            admin.recorder().observe(starved).await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_refusal(outcome: &Outcome, known: fn(i32, &str) -> bool) -> bool {
+    matches!(outcome, Outcome::Error { code, message, .. } if known(*code, message))
+}
+
+/// Whether a request succeeded or failed with an auth error. Auth errors are checked as auth, not as liveness.
+fn serves(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Ok { .. } => true,
+        Outcome::Error { code, message, .. } => {
+            api::errors::is_invalid_auth_token(*code, message)
+                || api::errors::is_permission_denied(*code, message)
+        }
+    }
+}
+
+/// On every voter, authenticates as each user, tries a permitted and a forbidden request, and lists all users and
+/// roles. Does nothing if auth is disabled.
+pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    let Some(auth) = plan.auth.as_ref().filter(|_| admin.auth_is_on()) else {
+        return Ok(());
+    };
+    for voter in admin.cluster().voters().await {
+        let log_in = async |purpose, user: &str, owner: &str| {
+            for round in 0..AUTH_ROUNDS_MAX {
+                let who = (user, owner);
+                if conclusive(&admin.log_in(purpose, round, &voter, who).await?) {
+                    break;
+                }
+                tokio::time::sleep(ROUND).await;
+            }
+            anyhow::Ok(())
+        };
+        log_in(Purpose::AuthDenied, "root", "somebody else").await?;
+        log_in(Purpose::AuthLogin, "root", "root").await?;
+        let makes_accounts = |step: &Step| matches!(step.action, Action::Accounts { .. });
+        if plan.steps.iter().any(makes_accounts) {
+            let (user, owner) = account(0);
+            log_in(Purpose::AuthLogin, &user, &owner).await?;
+        }
+        list_accounts(admin, &voter).await?;
+        for user in &auth.users {
+            log_in(Purpose::AuthLogin, &user.name, &user.name).await?;
+            for prefix in prefixes_at_the_end(plan, &user.name) {
+                let put = Request::Put(PutRequest {
+                    key: Bytes::from(format!("{prefix}gauntlet-allowed")),
+                    value: Bytes::from(format!("allowed-{voter}-{}-{prefix}", user.name)),
+                    ..Default::default()
+                });
+                ask_until(admin, Purpose::AuthAllowed, &voter, &user.name, put).await?;
+            }
+            let get = Request::Range(RangeRequest {
+                key: Bytes::from("gauntlet/root-only"),
+                ..Default::default()
+            });
+            ask_until(admin, Purpose::AuthDenied, &voter, &user.name, get).await?;
+        }
+        // Other stores need not have these services.
+        if plan.store.kind == StoreKind::Etcd {
+            ask_for_locks(admin, &voter, &auth.users).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends a voter Lock and Campaign requests for which no user has permission.
+async fn ask_for_locks(admin: &Admin, voter: &str, users: &[UserPlan]) -> anyhow::Result<()> {
+    let id = LOCK_LEASE;
+    let grant = Request::LeaseGrant { id, ttl: 60 };
+    admin.ask(Purpose::WindDown, 0, voter, grant).await?;
+    for user in users {
+        for by in [Service::Lock, Service::Election] {
+            let lock = lock("gauntlet/root-only", id, by);
+            ask_until(admin, Purpose::AuthDenied, voter, &user.name, lock).await?;
+        }
+    }
+    let revoke = Request::LeaseRevoke { id };
+    admin.ask(Purpose::WindDown, 0, voter, revoke).await?;
+    Ok(())
+}
+
+/// A Lock or Campaign request, represented as the transaction that etcd executes for it.
+fn lock(name: &str, lease: i64, by: Service) -> Request {
+    let key = Bytes::from(format!("{name}/{lease:x}"));
+    Request::Txn(TxnRequest {
+        compare: vec![Compare {
+            key: key.clone(),
+            range_end: Bytes::EMPTY,
+            result: CompareResult::Equal,
+            target: CompareTarget::Create(0),
+        }],
+        success: vec![TxnOp::Put(PutRequest {
+            key,
+            lease,
+            ..Default::default()
+        })],
+        failure: Vec::new(),
+        by,
+    })
+}
+
+/// Lists all users with their roles, and all roles with their permissions, on one voter.
+async fn list_accounts(admin: &Admin, voter: &str) -> anyhow::Result<()> {
+    let list = async |question| {
+        let question = Request::Accounts(question);
+        let outcome = admin.ask(Purpose::Accounts, 0, voter, question).await?;
+        anyhow::Ok(match outcome {
+            Outcome::Ok {
+                response: Response::Accounts { listed, .. },
+            } => listed,
+            _ => Vec::new(),
+        })
+    };
+    for user in list(AccountsRequest::Users).await? {
+        list(AccountsRequest::User { user }).await?;
+    }
+    for role in list(AccountsRequest::Roles).await? {
+        list(AccountsRequest::Role { role }).await?;
+    }
+    Ok(())
+}
+
+async fn ask_until(
+    admin: &Admin,
+    purpose: Purpose,
+    voter: &str,
+    user: &str,
+    request: Request,
+) -> anyhow::Result<()> {
+    for round in 0..AUTH_ROUNDS_MAX {
+        let outcome = admin
+            .ask_as(purpose, round, voter, Some(user), request.clone())
+            .await?;
+        if conclusive(&outcome) {
+            break;
+        }
+        tokio::time::sleep(ROUND).await;
+    }
+    Ok(())
+}
+
+/// Whether the outcome shows an auth decision: success or an auth error.
+fn conclusive(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::Ok { .. } => true,
+        Outcome::Error { code, message, .. } => {
+            is_permission_denied(*code, message)
+                || is_invalid_auth_token(*code, message)
+                || is_user_empty(*code, message)
+                || is_auth_failed(*code, message)
+        }
+    }
+}
+
+/// The prefixes that a user's role may access after all steps.
+fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
+    let auth = plan.auth.iter().flat_map(|auth| &auth.users);
+    let mut prefixes: Vec<String> = auth
+        .filter(|planned| planned.name == user)
+        .flat_map(|planned| [planned.prefixes.as_slice(), &planned.write_only].concat())
+        .collect();
+    for step in &plan.steps {
+        match &step.action {
+            Action::GrantPermission {
+                user: whose,
+                prefix,
+            } if whose == user => {
+                prefixes.push(prefix.clone());
+            }
+            Action::RevokePermission {
+                user: whose,
+                prefix,
+            } if whose == user => {
+                prefixes.retain(|other| other != prefix);
+            }
+            _ => {}
+        }
+    }
+    prefixes.sort();
+    prefixes.dedup();
+    prefixes
+}
+
+/// Lets the store settle and reads every member's state. Disables auth, lets leases expire or revokes them, makes a
+/// final put, waits for two equal rounds of Status, and then reads hashes and contents. A step that fails is recorded
+/// as a note, and the checks that need it are inconclusive. Fails if the recorder has stopped.
+pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> anyhow::Result<()> {
+    if admin.auth_is_on() {
+        let off = admin
+            .change_auth(Purpose::WindDown, AuthRequest::Disable, CHANGE_LIMIT)
+            .await;
+        if let Err(error) = off {
+            admin
+                .recorder()
+                .note(format!("auth could not be switched off: {error:#}"))
+                .await?;
+        }
+    }
+    leases::wait_for_expiry(admin, plan, leases).await?;
+    revoke(admin, leases).await?;
+    let put = Request::Put(PutRequest {
+        key: Bytes::from("gauntlet/last"),
+        value: Bytes::from("last"),
+        ..Default::default()
+    });
+    // Without a quorum, retrying is pointless.
+    let limit = if admin.cluster().has_quorum().await {
+        CHANGE_LIMIT
+    } else {
+        Duration::ZERO
+    };
+    if let Err(error) = admin.insist(Purpose::WindDown, put, limit).await {
+        admin
+            .recorder()
+            .note(format!("the last put failed: {error:#}"))
+            .await?;
+    }
+    let members = admin.cluster().names().await;
+    let statuses = wait_at_rest(admin, &members).await?;
+    let common = statuses
+        .iter()
+        .flatten()
+        .map(|status| status.header.revision)
+        .min();
+    if let Some(revision) = common.filter(|_| !lacks(plan, Feature::HashKv)) {
+        read_hashes(admin, &members, revision).await?;
+    }
+    let voters = admin.cluster().voters().await;
+    if !lacks(plan, Feature::Membership) {
+        for voter in admin.cluster().voters().await {
+            let list = Request::Cluster(ClusterRequest::List { linearizable: true });
+            admin.ask(Purpose::MemberLists, 0, &voter, list).await?;
+        }
+    }
+    for member in &members {
+        // A learner does not serve linearizable reads.
+        let voter = voters.contains(member);
+        let own = !lacks(plan, Feature::Serializable);
+        for serializable in [voter.then_some(false), own.then_some(true)] {
+            let Some(serializable) = serializable else {
+                continue;
+            };
+            let content = Request::Range(RangeRequest {
+                serializable,
+                ..content(plan)
+            });
+            admin
+                .ask(Purpose::ConvergenceContent, 0, member, content)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads members' hashes, and reads them again a second later if they differ. A compaction in progress on one member
+/// makes them differ briefly.
+async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow::Result<()> {
+    for round in 0..HASH_ROUNDS {
+        let mut hashes = Vec::new();
+        for member in members {
+            let request = Request::Maintenance(MaintenanceRequest::HashKv { revision });
+            let outcome = admin
+                .ask(Purpose::ConvergenceHash, round, member, request)
+                .await?;
+            if let Some(Response::HashKv(answer)) = outcome.response() {
+                hashes.push((answer.hash, answer.compact_revision));
+            }
+        }
+        hashes.dedup();
+        if hashes.len() <= 1 {
+            break;
+        }
+        if round + 1 < HASH_ROUNDS {
+            tokio::time::sleep(HASH_PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+/// Revokes the traffic's leases, so that none expires between the reads of two members.
+async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
+    let serving = admin.cluster().serving().await;
+    let Some(member) = serving.first() else {
+        return Ok(());
+    };
+    let revoke = async |id: &i64| {
+        let request = Request::LeaseRevoke { id: *id };
+        let outcome = admin.ask(Purpose::WindDown, 0, member, request).await?;
+        if let Outcome::Error { code, message, .. } = outcome
+            && !api::errors::is_lease_not_found(code, &message)
+        {
+            let note = format!("lease {id} was not revoked: {message}");
+            admin.recorder().note(note).await?;
+        }
+        anyhow::Ok(())
+    };
+    if !admin.cluster().has_quorum().await {
+        let note = "leases were not revoked: a majority of the voters is down";
+        return Ok(admin.recorder().note(note).await?);
+    }
+    for some in leases.chunks(REVOKED_AT_ONCE) {
+        try_join_all(some.iter().map(revoke)).await?;
+    }
+    Ok(())
+}
+
+/// Polls Status on all members until two consecutive rounds report the same revisions and applied indexes, and all
+/// running members have the same applied index.
+async fn wait_at_rest(
+    admin: &Admin,
+    members: &[String],
+) -> anyhow::Result<Vec<Option<StatusResponse>>> {
+    let start = Instant::now();
+    let mut before: Vec<Option<StatusResponse>> = Vec::new();
+    for round in 0.. {
+        let mut now = Vec::new();
+        let mut all = true;
+        for member in members {
+            let status = admin
+                .status(Purpose::ConvergenceStatus, round, member)
+                .await?;
+            all &= status.is_some() || !admin.cluster().is_running(member).await;
+            now.push(status);
+        }
+        let figures = |statuses: &[Option<StatusResponse>]| {
+            statuses
+                .iter()
+                .map(|s| {
+                    s.as_ref()
+                        .map(|s| (s.header.revision, s.raft_applied_index))
+                })
+                .collect::<Vec<_>>()
+        };
+        let mut indexes: Vec<_> = now.iter().flatten().map(|s| s.raft_applied_index).collect();
+        indexes.dedup();
+        let at_rest = all && indexes.len() <= 1 && figures(&before) == figures(&now);
+        before = now;
+        if at_rest || start.elapsed() > REST_LIMIT {
+            break;
+        }
+        tokio::time::sleep(ROUND).await;
+    }
+    Ok(before)
+}
+
+/// Records the beginning of a phase.
+pub async fn enter(admin: &Admin, phase: Phase) -> anyhow::Result<()> {
+    let at = admin.recorder().clock().now();
+    let record = ObservationRecord::Phase { at, phase };
+    admin.recorder().observe(record).await?;
+    Ok(())
+}
