@@ -13,23 +13,22 @@ use crate::Error;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// A page's own header, and each of its elements.
+/// The sizes of a page header and of a page element.
 pub(crate) const HEADER: usize = 16;
 pub(crate) const ELEMENT: usize = 16;
-/// A meta page behind its header, without and with its checksum.
+/// The size of a meta page's fields, excluding the page header and the checksum.
 const META: usize = 56;
-/// Sizes of pages that machines have, where the first page does not say it.
+/// The page sizes to try if the first meta page is damaged.
 const PAGE_SIZES: [u64; 5] = [4096, 8192, 16384, 32768, 65536];
 pub(crate) const BRANCH: u16 = 1;
 pub(crate) const LEAF: u16 = 2;
-/// A value that is a bucket.
+/// The flag of a leaf element whose value is a bucket.
 pub(crate) const BUCKET: u32 = 1;
-/// No tree of bbolt is as deep.
+/// A tree deeper than this must be corrupt.
 pub(crate) const DEPTH_MAX: usize = 64;
-/// What `etcdctl snapshot save` puts behind a database.
+/// The size of the SHA-256 that `etcdctl snapshot save` appends to a database.
 const CHECKSUM: u64 = 32;
 
-/// What a meta page says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Meta {
     page_size: u64,
@@ -46,9 +45,9 @@ pub struct Database {
     file: File,
     length: u64,
     meta: Meta,
-    /// One of the two pages that say where the tree begins is damaged: the other is used.
+    /// One of the two meta pages is damaged, and the other is used.
     pub torn: bool,
-    /// The checksum of a snapshot, where it has one: whether it is right.
+    /// Whether the snapshot checksum is correct. `None` if the file has none.
     pub checksum: Option<bool>,
 }
 
@@ -70,7 +69,7 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(eight.unwrap_or_default())
 }
 
-/// FNV-1a, which bbolt checks its meta pages by.
+/// FNV-1a, the checksum of bbolt's meta pages.
 fn fnv(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -94,7 +93,6 @@ impl Meta {
     }
 }
 
-/// A page that says where the tree begins.
 pub(crate) fn meta_page(id: u64, page_size: usize, root: u64, high_water: u64) -> Vec<u8> {
     const META_PAGE: u64 = 0x4;
     const FREELIST: u64 = 2;
@@ -114,7 +112,7 @@ pub(crate) fn meta_page(id: u64, page_size: usize, root: u64, high_water: u64) -
 
 impl Database {
     /// Opens a database or a snapshot of one.
-    /// Fails when it is none, or both of its meta pages are damaged.
+    /// Fails if the file is not a bbolt database, or both meta pages are damaged.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let file = File::open(path).map_err(Error::io(path))?;
         let length = file.metadata().map_err(Error::io(path))?.len();
@@ -135,7 +133,7 @@ impl Database {
                 path: path.to_owned(),
                 why: match length {
                     0 => "the file is empty".into(),
-                    _ => "this is no database of etcd's, or its first two pages are damaged".into(),
+                    _ => "this is not an etcd database, or both meta pages are damaged".into(),
                 },
             });
         };
@@ -149,7 +147,7 @@ impl Database {
         };
         if length % meta.page_size == CHECKSUM {
             database.length -= CHECKSUM;
-            database.checksum = Some(database.is_as_saved()?);
+            database.checksum = Some(database.checksum_matches()?);
         }
         Ok(database)
     }
@@ -158,13 +156,12 @@ impl Database {
         &self.path
     }
 
-    /// Bytes of the database itself.
+    /// The database's size in bytes, excluding a snapshot checksum.
     pub fn size(&self) -> u64 {
         self.length
     }
 
-    /// Whether the content of a snapshot has the checksum behind it.
-    fn is_as_saved(&self) -> Result<bool, Error> {
+    fn checksum_matches(&self) -> Result<bool, Error> {
         let mut hash = Sha256::new();
         let mut chunk = vec![0; 1 << 20];
         let mut at = 0;
@@ -199,12 +196,11 @@ impl Database {
         self.damaged_page(id, why)
     }
 
-    /// The root page of the list of buckets.
     pub(crate) fn root(&self) -> u64 {
         self.meta.root
     }
 
-    /// What is wrong with the file as a whole.
+    /// Reports damaged meta pages, a wrong checksum and a wrong file size.
     pub(crate) fn file_defects(&self) -> Vec<Error> {
         let size = self.meta.page_size;
         let is_cut = !self.length.is_multiple_of(size) || self.length / size < self.meta.high_water;
@@ -234,14 +230,14 @@ impl Database {
         let size = self.meta.page_size;
         let at = id.saturating_mul(size);
         if id >= self.meta.high_water || at.saturating_add(size) > self.length {
-            let why = format!("page {id} is behind the end; the file was cut short");
+            let why = format!("page {id} is past the end of the file, which is truncated");
             return Err(self.damaged(self.length, why));
         }
         let mut bytes = vec![0; size as usize];
         let read = self.file.read_exact_at(&mut bytes, at);
         read.map_err(Error::io(&self.path))?;
         if u64_at(&bytes, 0) != id {
-            return Err(self.damaged(at, format!("page {id} is another one")));
+            return Err(self.damaged(at, format!("page {id} has the wrong ID in its header")));
         }
         let overflow = u64::from(u32_at(&bytes, 12));
         if overflow > 0 {
@@ -258,7 +254,7 @@ impl Database {
         Ok(Rc::new(bytes))
     }
 
-    /// The keys and values of a bucket, in order; nothing where there is no such bucket.
+    /// Iterates over a bucket in key order. A missing bucket has no rows.
     pub fn rows(&self, bucket: &str) -> Result<Rows<'_>, Error> {
         for row in Rows::from(self, self.page(self.meta.root)?) {
             let row = row?;
@@ -267,7 +263,7 @@ impl Database {
             }
             let root = u64_at(row.value(), 0);
             return Ok(match root {
-                // A small bucket is a page within its value.
+                // A small bucket is stored inline, as a page inside its value.
                 0 => Rows::from(
                     self,
                     Rc::new(row.value().get(HEADER..).unwrap_or_default().to_vec()),
@@ -283,7 +279,7 @@ impl Database {
     }
 }
 
-/// A key with its value. Clones share the page that they are on.
+/// A key and its value. Clones share the underlying page.
 #[derive(Clone, Debug)]
 pub struct Row {
     page: Page,
@@ -306,13 +302,13 @@ impl Row {
     }
 }
 
-/// The rows of a bucket, in the order of their keys. After an error there are no more.
+/// An iterator over a bucket in key order. It ends after the first error.
 #[derive(Debug)]
 pub struct Rows<'d> {
     database: &'d Database,
-    /// Pages from the root down, and the next element of each.
+    /// The path of pages from the root, each with the index of its next element.
     open: Vec<(Page, usize)>,
-    /// A tree has each page once.
+    /// Detects cycles and pages that are referenced twice.
     visited: HashSet<u64>,
 }
 
@@ -325,13 +321,13 @@ impl<'d> Rows<'d> {
         }
     }
 
-    /// A part of an element that has to lie on its page.
+    /// Checks that a key or value lies within its page, and returns its range.
     fn within(&self, page: &Page, from: usize, length: usize) -> Result<Range<usize>, Error> {
         let end = from.checked_add(length).filter(|end| *end <= page.len());
         let wrong = || {
             let at = u64_at(page, 0).saturating_mul(self.database.meta.page_size);
             self.database
-                .damaged(at, "a key or value ends behind its page")
+                .damaged(at, "a key or value extends past its page")
         };
         end.map(|end| from..end).ok_or_else(wrong)
     }
@@ -373,7 +369,7 @@ impl<'d> Rows<'d> {
                     let id = u64_at(&page, at + 8);
                     let place = u64_at(&page, 0).saturating_mul(self.database.meta.page_size);
                     if self.open.len() > DEPTH_MAX {
-                        return Err(self.database.damaged(place, "pages lead in a circle"));
+                        return Err(self.database.damaged(place, "the page tree has a cycle"));
                     }
                     if !self.visited.insert(id) {
                         return Err(self.database.reached_twice(id));
@@ -382,7 +378,7 @@ impl<'d> Rows<'d> {
                 }
                 kind => {
                     let place = u64_at(&page, 0).saturating_mul(self.database.meta.page_size);
-                    let why = format!("a page of kind {kind:#x} stands where keys should");
+                    let why = format!("expected a branch or leaf page, found type {kind:#x}");
                     return Err(self.database.damaged(place + 8, why));
                 }
             }

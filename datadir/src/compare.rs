@@ -1,4 +1,4 @@
-//! Compares members revision by revision, each as it stands in its database.
+//! Compares members' databases revision by revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
@@ -12,15 +12,15 @@ pub struct Compared {
     pub revisions: Vec<i64>,
     /// The first revision in which they differ.
     pub first: Option<Difference>,
-    /// The places of those that differ from what most have.
+    /// The indexes of the members that differ from the majority.
     diverged: BTreeSet<usize>,
 }
 
-/// A revision that members have otherwise, or that one lacks.
+/// A revision that differs between members, or that some member lacks.
 #[derive(Debug)]
 pub struct Difference {
     pub revision: i64,
-    /// What each wrote there: key and value; nothing where it lacks it.
+    /// The keys and values that each member has at this revision; empty if it lacks the revision.
     pub written: Vec<Vec<(Vec<u8>, Vec<u8>)>>,
 }
 
@@ -29,28 +29,27 @@ impl Compared {
         self.first.is_some()
     }
 
-    /// The places of the members that agree, if they are most.
+    /// The indexes of the members that agree, if they are a majority.
     pub fn majority(&self) -> Option<Vec<usize>> {
-        let places = 0..self.revisions.len();
-        let most: Vec<_> = places
-            .filter(|place| !self.diverged.contains(place))
+        let indexes = 0..self.revisions.len();
+        let most: Vec<_> = indexes
+            .filter(|index| !self.diverged.contains(index))
             .collect();
         (2 * most.len() > self.revisions.len()).then_some(most)
     }
 }
 
-/// The places that have something else than most of these; all, where none is had by most of `members`.
+/// The indexes whose value is not shared by a majority of `members`.
 fn minority<T: Ord>(held: impl Iterator<Item = (usize, T)>, members: usize) -> Vec<usize> {
     let mut groups: BTreeMap<T, Vec<usize>> = BTreeMap::new();
-    for (place, what) in held {
-        groups.entry(what).or_default().push(place);
+    for (index, what) in held {
+        groups.entry(what).or_default().push(index);
     }
-    let is_most = |places: &Vec<usize>| 2 * places.len() > members;
-    let others = groups.into_values().filter(|places| !is_most(places));
+    let is_majority = |indexes: &Vec<usize>| 2 * indexes.len() > members;
+    let others = groups.into_values().filter(|indexes| !is_majority(indexes));
     others.flatten().collect()
 }
 
-/// The keys and values of rows.
 fn written(rows: &[Revision]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let kvs = rows.iter().filter_map(Revision::key_value);
     kvs.map(|kv| (kv.key, kv.value)).collect()
@@ -60,13 +59,14 @@ fn content(rows: &[Revision]) -> impl Iterator<Item = (i64, bool, &[u8])> {
     rows.iter().map(|row| (row.sub, row.is_delete, row.bytes()))
 }
 
-/// Goes through all members at once, in the order of revisions. What one has compacted and another has not is no
-/// difference, unless a key would be missing. Nor is it one that a member is behind.
+/// Compares all members in one pass, in revision order. A lagging member is not a difference. Neither is a revision
+/// that only some members have compacted, unless a key is missing as a result.
 pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared, Error> {
     let members: Vec<&Member> = members.collect();
     let metas = members.iter().map(|member| &member.meta);
-    let compacted_each = metas.map(|meta| meta.scheduled_compaction.max(meta.finished_compaction));
-    let compacted_each: Vec<i64> = compacted_each.collect();
+    let compacted_each: Vec<i64> = metas
+        .map(|meta| meta.scheduled_compaction.max(meta.finished_compaction))
+        .collect();
     let compacted = compacted_each.iter().copied().max().unwrap_or(0);
     let rows = members
         .iter()
@@ -75,7 +75,7 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
     let mut revisions = vec![1; members.len()];
     let mut first: Option<Difference> = None;
     let mut diverged = BTreeSet::new();
-    // Keys that some lack at a compacted revision, until a later one is seen.
+    // Keys that some members lack at a compacted revision. A later revision of the key clears the entry.
     let mut lacking: BTreeMap<Vec<u8>, Difference> = BTreeMap::new();
     let mut held: Vec<Vec<Revision>> = vec![Vec::new(); members.len()];
     loop {
@@ -98,22 +98,22 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
             revision,
             written: held.iter().map(|rows| written(rows)).collect(),
         };
-        // Those that end before are behind.
+        // A member with no further revisions is lagging, not diverged.
         let mut here = Vec::with_capacity(members.len());
-        for (place, row) in rows.iter_mut().enumerate() {
-            let has_ended = held[place].is_empty() && row.peek().is_none();
-            if !has_ended && !diverged.contains(&place) {
-                here.push(place);
+        for (index, row) in rows.iter_mut().enumerate() {
+            let has_ended = held[index].is_empty() && row.peek().is_none();
+            if !has_ended && !diverged.contains(&index) {
+                here.push(index);
             }
         }
         let same = here
             .iter()
-            .all(|place| content(&held[*place]).eq(content(&held[here[0]])));
+            .all(|index| content(&held[*index]).eq(content(&held[here[0]])));
         if revision > compacted {
             if !same {
                 let contents = here
                     .iter()
-                    .map(|place| (*place, content(&held[*place]).collect::<Vec<_>>()));
+                    .map(|index| (*index, content(&held[*index]).collect::<Vec<_>>()));
                 diverged.extend(minority(contents, members.len()));
                 first.get_or_insert_with(|| at(&held));
             }
@@ -131,17 +131,17 @@ pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared
             }
         }
     }
-    // A deletion needs no trace once it is compacted, and a lagging member does not know it yet.
+    // Compaction removes tombstones, and a lagging member may not have the deletion yet.
     let kept = lacking.into_values().filter(|first| {
-        let has = |place: &usize| {
-            let mut written = first.written[*place].iter();
+        let has = |index: &usize| {
+            let mut written = first.written[*index].iter();
             written.any(|(_, value)| !value.is_empty())
         };
-        let places = 0..first.written.len();
-        places.clone().filter(has).any(|one| {
-            let mut others = places.clone().filter(|place| !has(place));
+        let indexes = 0..first.written.len();
+        indexes.clone().filter(has).any(|holder| {
+            let mut others = indexes.clone().filter(|index| !has(index));
             others.any(|other| {
-                revisions[other] >= first.revision && revisions[one] >= compacted_each[other]
+                revisions[other] >= first.revision && revisions[holder] >= compacted_each[other]
             })
         })
     });
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use crate::Writer;
 
-    /// A member that holds these revisions: key and value, or no value where it was deleted.
+    /// Builds a member from `(revision, key, value)` rows. A missing value is a tombstone.
     fn member(dir: &Path, compacted: i64, rows: &[(i64, &str, Option<&str>)]) -> Member {
         let path = tempfile::tempdir_in(dir).unwrap().keep().join("db");
         let mut writer = Writer::create(&path).unwrap();
@@ -210,7 +210,7 @@ mod tests {
         ];
         let whole = member(dir.path(), 0, &all);
         let behind = member(dir.path(), 0, &all[..2]);
-        // At 5 the deletion goes, and what came before it.
+        // Compacting at 5 removes the tombstone and the key's earlier revisions.
         let compacted = member(dir.path(), 5, &all[3..]);
         assert_eq!(compared(&[whole, behind, compacted]).0, None);
     }
@@ -227,13 +227,14 @@ mod tests {
         let lacks = [all[0], all[2]];
         for odd in [other.as_slice(), &lacks] {
             let odd = member(dir.path(), 0, odd);
-            let [one, two] = [1, 2].map(|_| member(dir.path(), 0, &all));
-            assert_eq!(compared(&[one, odd, two]), (Some(3), Some(vec![0, 2])));
+            let [holder, two] = [1, 2].map(|_| member(dir.path(), 0, &all));
+            assert_eq!(compared(&[holder, odd, two]), (Some(3), Some(vec![0, 2])));
         }
-        let each = ["x", "y", "z"].map(|value| [all[0], (3, "b", Some(value))]);
-        let each = each.map(|rows| member(dir.path(), 0, &rows));
+        let each = ["x", "y", "z"]
+            .map(|value| [all[0], (3, "b", Some(value))])
+            .map(|rows| member(dir.path(), 0, &rows));
         assert_eq!(compared(&each), (Some(3), None));
-        // A key that is gone at a compacted revision, though nobody has deleted it.
+        // A key that is missing at a compacted revision, although it was never deleted.
         let whole = [(2, "a", Some("1")), (5, "b", Some("1"))];
         let members = [&whole[..], &whole[1..], &whole[..]];
         let members = members.map(|rows| member(dir.path(), 4, rows));

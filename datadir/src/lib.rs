@@ -1,13 +1,12 @@
-//! Reads the files of etcd's members, of every release since 3.4, and never writes to them. What can be read of a
-//! damaged database can be [written to another file](salvage), by a [`Writer`] of such files.
+//! Reads the data files of etcd 3.4 and later, without modifying them. The readable part of a damaged database can be
+//! [copied to a new file](salvage), which a [`Writer`] creates.
 //!
-//! A [`Member`] is what somebody has: a data directory, a bare database, or a snapshot. Its [`Database`] is a file of
-//! bbolt: [`Database::rows`] walks a bucket's keys in order, a page at a time, so that a large store takes little
-//! memory. Its [`Log`] is the entries that members agreed on.
-//! [`compare`] goes through several members at once.
+//! A [`Member`] is opened from a data directory, a bare database or a snapshot. Its [`Database`] is a bbolt file:
+//! [`Database::rows`] iterates over a bucket one page at a time, so a large store needs little memory. Its [`Log`] is
+//! the WAL. [`compare`] compares several members in one pass.
 //!
-//! Files may come from strangers, be damaged, or be copied while a member wrote to them: every length is held to the
-//! file's, and what is wrong is an [`Error`] with file and byte.
+//! Files may be untrusted, damaged, or copied while a member was writing to them. Every length is checked against the
+//! file's size, and damage is reported as an [`Error`] with the path and byte offset.
 //!
 //! Sources: bbolt's `page.go`, `node.go` and `db.go`; etcd's `server/storage/wal` and `server/storage/schema`.
 #![forbid(unsafe_code)]
@@ -36,7 +35,7 @@ pub enum Error {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// It is no file or directory of etcd's.
+    /// The path is not an etcd database or data directory.
     #[error("{}: {why}", path.display())]
     NotEtcd { path: PathBuf, why: String },
     #[error("{}: damaged at byte {at}: {why}", path.display())]

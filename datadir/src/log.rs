@@ -11,58 +11,58 @@ use prost::Message as _;
 
 use crate::Error;
 
-/// Kinds of records.
+/// WAL record types.
 const METADATA: i64 = 1;
 pub(crate) const ENTRY: i64 = 2;
 pub(crate) const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// No record of etcd's is as long: requests are held to 1.5 MiB, and may be allowed some more.
+/// A longer record must be corrupt: etcd limits requests to 1.5 MiB by default, though that can be raised.
 const RECORD_MAX: u64 = 512 << 20;
 
-/// An entry of the log.
+/// A raft entry in the WAL.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
     pub term: u64,
     pub index: u64,
-    /// Not a request, but a change of members.
+    /// Whether the entry is a membership change rather than a request.
     pub is_change: bool,
     data: Vec<u8>,
 }
 
 impl Entry {
-    /// The request, where it is one for keys, leases, alarms or auth. Releases before 3.6 have others in the log, of a
-    /// store that is gone, without a header.
+    /// Decodes a v3 request: keys, leases, alarms or auth. Returns `None` for other entries, such as the v2 requests
+    /// of releases before 3.6, which have no header.
     pub fn request(&self) -> Option<InternalRequest> {
         let request = InternalRequest::decode(self.data.as_slice()).ok()?;
         (!self.is_change && request.header.is_some()).then_some(request)
     }
 }
 
-/// What the files of a log hold.
+/// The content of a WAL.
 #[derive(Debug, Default)]
 pub struct Log {
-    /// By index; those that a later term replaced are left out.
+    /// The entries by index, without those that a later term overwrote.
     pub entries: BTreeMap<u64, Entry>,
-    /// The last entry that is known to be agreed on.
+    /// The commit index.
     pub commit: u64,
     pub term: u64,
-    /// The last snapshot that it names.
+    /// The index of the latest snapshot record.
     pub snapshot: u64,
-    /// Its cluster began with a snapshot that was restored: the database has what no entry wrote.
+    /// The cluster was restored from a snapshot, so the database has data that no entry wrote.
     pub restored: bool,
     pub member_id: u64,
     pub cluster_id: u64,
-    /// The first thing that is wrong. What stands behind it is not read, as at a start.
+    /// The first damaged record. As in etcd, nothing after it is read.
     pub damage: Option<Error>,
-    /// The last record is cut short, as a crash leaves it; a start repairs that.
+    /// The last record is incomplete, as after a crash. etcd repairs this on startup.
     pub torn: bool,
 }
 
 impl Log {
-    /// Reads the files of a directory, in order.
-    /// Fails when there are none, or the first cannot be read. Damage is no failure: see [`Log::damage`].
+    /// Reads the WAL files in a directory, in order.
+    /// Fails if there are none, or one cannot be opened. Damage is reported in [`Log::damage`] instead.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         Ok(Self::read(dir, false)?.0)
     }
@@ -78,7 +78,7 @@ impl Log {
         if files.is_empty() {
             return Err(Error::NotEtcd {
                 path: dir.to_owned(),
-                why: "there is no log (*.wal)".into(),
+                why: "there is no WAL file (*.wal)".into(),
             });
         }
         let mut log = Self::default();
@@ -87,7 +87,7 @@ impl Log {
         for (number, path) in files.iter().enumerate() {
             let file = File::open(path).map_err(Error::io(path))?;
             let length = file.metadata().map_err(Error::io(path))?.len();
-            let mut reader = Frames {
+            let mut reader = FrameReader {
                 path,
                 file: BufReader::with_capacity(1 << 20, file),
                 at: 0,
@@ -100,8 +100,8 @@ impl Log {
                         return Ok((log, reader.verify_end().err()));
                     }
                     Ok(false) => break,
-                    // What a crash leaves has nothing behind it; a start cuts off all that is behind a flipped bit.
-                    Err(Problem::Torn) if number == last && !reader.is_flipped(crc) => {
+                    // Nothing follows a torn write. After a flipped length bit, etcd would drop valid records.
+                    Err(RecordError::Torn) if number == last && !reader.is_flipped(crc) => {
                         log.torn = true;
                         return Ok((
                             log,
@@ -118,7 +118,7 @@ impl Log {
         Ok((log, None))
     }
 
-    /// The last entry.
+    /// The index of the last entry, or 0.
     pub fn last(&self) -> u64 {
         self.entries.keys().next_back().copied().unwrap_or(0)
     }
@@ -127,25 +127,25 @@ impl Log {
         self.entries.keys().next().copied().unwrap_or(0)
     }
 
-    /// Takes in the next record. False at the end of the file.
-    fn take(&mut self, frames: &mut Frames<'_>, crc: &mut u32) -> Result<bool, Problem> {
+    /// Reads and applies the next record. Returns false at the end of the file.
+    fn take(&mut self, frames: &mut FrameReader<'_>, crc: &mut u32) -> Result<bool, RecordError> {
         let Some(record) = frames.next()? else {
             return Ok(false);
         };
         if record.r#type == CRC {
             // Each file begins with the checksum so far.
             if *crc != 0 && record.crc != *crc {
-                return Err(Problem::Checksum);
+                return Err(RecordError::Checksum);
             }
             *crc = record.crc;
             return Ok(true);
         }
         *crc = crc32c::crc32c_append(*crc, &record.data);
         if record.crc != *crc {
-            return Err(Problem::Checksum);
+            return Err(RecordError::Checksum);
         }
         let data = record.data.as_slice();
-        let unreadable = |_| Problem::Unreadable;
+        let unreadable = |_| RecordError::Unreadable;
         match record.r#type {
             METADATA => {
                 let metadata = storagepb::Metadata::decode(data).map_err(unreadable)?;
@@ -153,7 +153,7 @@ impl Log {
             }
             ENTRY => {
                 let entry = storagepb::Entry::decode(data).map_err(unreadable)?;
-                // A new leader replaces what was not agreed on.
+                // A new leader overwrites uncommitted entries.
                 self.entries.split_off(&entry.index);
                 self.entries.insert(
                     entry.index,
@@ -172,17 +172,17 @@ impl Log {
             SNAPSHOT => {
                 let mark = storagepb::SnapshotMark::decode(data).map_err(unreadable)?;
                 self.snapshot = self.snapshot.max(mark.index);
-                // A snapshot of a running member has requests before it.
+                // Unlike a restored snapshot, one taken by a running member is preceded by requests.
                 let mut before = self.entries.range(..=mark.index);
                 self.restored |= mark.index > 0 && before.all(|(_, entry)| entry.is_change);
             }
-            _ => return Err(Problem::Unreadable),
+            _ => return Err(RecordError::Unreadable),
         }
         Ok(true)
     }
 }
 
-enum Problem {
+enum RecordError {
     /// The file ends within a record.
     Torn,
     Checksum,
@@ -190,20 +190,20 @@ enum Problem {
     Io(std::io::Error),
 }
 
-struct Frames<'p> {
+struct FrameReader<'p> {
     path: &'p Path,
     file: BufReader<File>,
     at: u64,
     length: u64,
 }
 
-impl Frames<'_> {
-    fn damaged(&self, problem: Problem) -> Error {
+impl FrameReader<'_> {
+    fn damaged(&self, problem: RecordError) -> Error {
         let why = match problem {
-            Problem::Torn => "the length of a record is wrong",
-            Problem::Checksum => "the checksum of a record is wrong",
-            Problem::Unreadable => "a record is none of etcd's",
-            Problem::Io(source) => return Error::io(self.path)(source),
+            RecordError::Torn => "the length of a record is wrong",
+            RecordError::Checksum => "the checksum of a record is wrong",
+            RecordError::Unreadable => "a record cannot be decoded",
+            RecordError::Io(source) => return Error::io(self.path)(source),
         };
         self.damaged_by(why)
     }
@@ -237,7 +237,7 @@ impl Frames<'_> {
         }
     }
 
-    /// Whether the record here would be whole if one bit of its length were another.
+    /// Whether flipping one bit of the current record's length would make the record valid.
     fn is_flipped(&self, crc: u32) -> bool {
         let file = self.file.get_ref();
         let mut head = [0; 8];
@@ -260,36 +260,35 @@ impl Frames<'_> {
         })
     }
 
-    /// The next record; none where the rest of the file was not written yet.
-    fn next(&mut self) -> Result<Option<storagepb::Record>, Problem> {
+    /// Reads the next record. Returns `None` at the end of the written part of the file.
+    fn next(&mut self) -> Result<Option<storagepb::Record>, RecordError> {
         if self.length - self.at < 8 {
             return Ok(None);
         }
         let mut head = [0; 8];
-        self.file.read_exact(&mut head).map_err(Problem::Io)?;
+        self.file.read_exact(&mut head).map_err(RecordError::Io)?;
         let head = u64::from_le_bytes(head);
         if head == 0 {
             return Ok(None);
         }
-        // 56 bits of length, and in the last byte by how much it is padded.
+        // The low 56 bits are the length, and the top byte encodes the padding.
         let length = head & ((1 << 56) - 1);
         let padding = if head >> 63 == 1 { (head >> 56) & 7 } else { 0 };
         let whole = length + padding;
         if length > RECORD_MAX || self.at + 8 + whole > self.length {
-            return Err(Problem::Torn);
+            return Err(RecordError::Torn);
         }
         let mut data = vec![0; whole as usize];
-        self.file.read_exact(&mut data).map_err(Problem::Io)?;
+        self.file.read_exact(&mut data).map_err(RecordError::Io)?;
         data.truncate(length as usize);
-        let record = storagepb::Record::decode(data.as_slice());
-        let record =
-            record.map_err(
-                |_| match data.iter().rev().take(512).all(|byte| *byte == 0) {
-                    // A sector that did not reach the disk.
-                    true => Problem::Torn,
-                    false => Problem::Unreadable,
-                },
-            )?;
+        let record = storagepb::Record::decode(data.as_slice()).map_err(|_| {
+            // Trailing zeros are a sector that did not reach the disk.
+            if data.iter().rev().take(512).all(|byte| *byte == 0) {
+                RecordError::Torn
+            } else {
+                RecordError::Unreadable
+            }
+        })?;
         self.at += 8 + whole;
         Ok(Some(record))
     }
@@ -299,7 +298,7 @@ impl Frames<'_> {
 pub(crate) mod tests {
     use super::*;
 
-    /// A log's file with these records, each behind its length and padded to eight bytes.
+    /// Encodes a WAL file: each record follows its length and is padded to eight bytes.
     pub(crate) fn file(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
         let (mut bytes, mut crc) = (Vec::new(), 0);
         for (kind, data) in records {
@@ -361,7 +360,7 @@ pub(crate) mod tests {
         assert!(flipped.damage.is_some() && flipped.last() < 50);
     }
 
-    /// Whatever is wrong with a file, it is read to an end.
+    /// Reading terminates whatever the damage.
     #[test]
     fn damaged_logs_end_in_entries_or_damage() {
         use rand::{RngExt as _, SeedableRng as _};

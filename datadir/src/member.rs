@@ -10,8 +10,7 @@ use prost::Message as _;
 
 use crate::{Database, Error, Log, Row};
 
-/// Where a database lies below what people name: a data directory, what is in it, or the place of one that others
-/// start etcd with.
+/// The paths at which to look for a database, relative to a data directory, one of its subdirectories, or a parent.
 const DATABASES: &[&str] = &[
     "member/snap/db",
     "snap/db",
@@ -22,24 +21,24 @@ const DATABASES: &[&str] = &[
     "default.etcd/member/snap/db",
 ];
 
-/// What somebody has of a member.
+/// The available files of one member.
 #[derive(Debug)]
 pub struct Member {
-    /// As it is called: by its path, without what all paths have.
+    /// The display name: its path, without the part that all members' paths share.
     pub name: String,
     pub database: Database,
-    /// None of a snapshot or a bare database.
+    /// The WAL. `None` for a snapshot or a bare database.
     pub log: Option<Log>,
     pub meta: Meta,
 }
 
-/// What a database says of itself.
+/// The metadata stored in a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// The last entry of the log that it notes as applied.
+    /// The index of the last raft entry applied to the database.
     pub consistent_index: u64,
     pub term: u64,
-    /// The revision that a compaction was begun at last, and the one that was finished.
+    /// The revisions of the last compaction that was started, and of the last that finished.
     pub scheduled_compaction: i64,
     pub finished_compaction: i64,
     /// Since 3.6.
@@ -53,7 +52,7 @@ pub struct Meta {
 #[derive(Clone, Debug)]
 pub struct Revision {
     pub main: i64,
-    /// The place within a transaction.
+    /// The sub revision: the position within a transaction.
     pub sub: i64,
     pub is_delete: bool,
     row: Row,
@@ -74,20 +73,20 @@ impl Revision {
         })
     }
 
-    /// The key with its value and numbers.
+    /// Decodes the row's key-value.
     pub fn key_value(&self) -> Option<KeyValue> {
         KeyValue::decode(self.row.value()).ok()
     }
 
-    /// Everything that was written, to compare it.
+    /// The encoded key-value, for comparison.
     pub fn bytes(&self) -> &[u8] {
         self.row.value()
     }
 }
 
 impl Member {
-    /// Opens what is at a path: a data directory, its `member`, a database, or a snapshot.
-    /// Fails when there is no database, or it cannot be read at all.
+    /// Opens a data directory, its `member` subdirectory, a database or a snapshot.
+    /// Fails if there is no database, or it cannot be read at all.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let database = find(path)?;
         let database = Database::open(&database)?;
@@ -101,7 +100,7 @@ impl Member {
         })
     }
 
-    /// Every revision that it holds, in order.
+    /// Iterates over the stored revisions, in order.
     pub fn revisions(&self) -> Result<impl Iterator<Item = Result<Revision, Error>>, Error> {
         let rows = self.database.rows("key")?;
         let path = self.database.path().to_owned();
@@ -109,41 +108,42 @@ impl Member {
             Revision::of(row?).ok_or_else(|| Error::Damaged {
                 path: path.clone(),
                 at: 0,
-                why: "a key of the bucket \"key\" is no revision".into(),
+                why: "a key of the bucket \"key\" is not a revision".into(),
             })
         }))
     }
 
-    /// What the member answers to HashKV at its newest revision: the CRC-32C of what its next compaction would keep, and
-    /// of all revisions since the last. None while a compaction is under way. Source: etcd's `mvcc/hash.go`.
+    /// Computes the member's HashKV at its latest revision: the CRC-32C of the rows that its next compaction would keep,
+    /// and of all revisions since the last one. `None` during a compaction. Source: etcd's `mvcc/hash.go`.
     pub fn hash(&self) -> Result<Option<u32>, Error> {
         let compacted = self.meta.finished_compaction;
         if self.meta.scheduled_compaction > compacted {
             return Ok(None);
         }
-        // Keys that were written since, and how many live there are.
+        // Hashes of the keys written since the compaction, and of the keys that still exist.
         let hasher = RandomState::new();
         let (mut later, mut live) = (HashSet::new(), HashSet::new());
         if compacted > 0 {
             for row in self.revisions()? {
                 let row = row?;
                 let key = row.key_value().map(|kv| hasher.hash_one(kv.key));
-                match row.is_delete {
-                    true => key.map(|key| live.remove(&key)),
-                    false => key.map(|key| live.insert(key)),
-                };
+                match key {
+                    Some(key) if row.is_delete => _ = live.remove(&key),
+                    Some(key) => _ = live.insert(key),
+                    None => {}
+                }
                 later.extend(key.filter(|_| row.main > compacted));
             }
         }
         let mut hash = crc32c::crc32c(b"key");
         for row in self.database.rows("key")? {
             let row = row?;
-            let is_left_out = |one: Revision| {
+            let is_left_out = |revision: Revision| {
                 let superseded = || {
-                    let key = one.key_value().map(|kv| hasher.hash_one(kv.key));
+                    let key = revision.key_value().map(|kv| hasher.hash_one(kv.key));
                     !live.is_empty() && key.is_some_and(|key| later.contains(&key))
                 };
-                one.main <= compacted && (one.is_delete || superseded())
+                revision.main <= compacted && (revision.is_delete || superseded())
             };
             if compacted == 0 || !Revision::of(row.clone()).is_some_and(is_left_out) {
                 hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, row.key()), row.value());
@@ -152,7 +152,7 @@ impl Member {
         Ok(Some(hash))
     }
 
-    /// How many voters its cluster has, as it knows.
+    /// The number of voting members, according to this member's database.
     pub fn voters(&self) -> Result<usize, Error> {
         let removed: Result<Vec<_>, Error> = self
             .database
@@ -181,13 +181,13 @@ impl Member {
     }
 }
 
-/// Whether a directory is a member's, by the places where those have their database.
+/// Whether a directory contains a member's database at one of the usual paths.
 pub fn is_member(dir: &Path) -> bool {
     DATABASES.iter().any(|place| dir.join(place).is_file())
 }
 
 impl Database {
-    /// Opens only the database of what [`Member::open`] takes, whatever state its WAL and its buckets are in.
+    /// Like [`Member::open`], but opens only the database, so it works even if the WAL or the buckets are damaged.
     pub fn find(path: &Path) -> Result<Self, Error> {
         Self::open(&find(path)?)
     }
@@ -206,14 +206,17 @@ fn find(path: &Path) -> Result<PathBuf, Error> {
     }
     let mut places = DATABASES.iter().map(|place| path.join(place));
     places.find(|place| place.is_file()).ok_or_else(|| {
-        not(match path.join("state.db").exists() || path.join("db/state.db").exists() {
-            true => "this is SQLite's, as k3s has it with one server; it is no store of etcd's",
-            false => "there is no database of etcd's in it: give a data directory, which has member/snap/db",
-        })
+        not(
+            if path.join("state.db").exists() || path.join("db/state.db").exists() {
+                "this is a SQLite datastore, as used by single-server k3s, not an etcd database"
+            } else {
+                "no etcd database found: pass a data directory that contains member/snap/db"
+            },
+        )
     })
 }
 
-/// The log of the member whose database this is.
+/// The WAL directory that belongs to a database file, if it exists.
 pub(crate) fn log_beside(database: &Path) -> Option<PathBuf> {
     let snap = database.parent().filter(|dir| dir.ends_with("snap"))?;
     Some(snap.parent()?.join("wal")).filter(|dir| dir.is_dir())

@@ -1,7 +1,7 @@
-//! Writes databases of bbolt, as `etcdctl snapshot save` ends them: with their SHA-256.
+//! Writes bbolt databases with a trailing SHA-256, like `etcdctl snapshot save`.
 //!
-//! A new file has no free pages: two pages that say where the tree begins, an empty list of free ones, and each bucket
-//! as leaves in a row with branches above them. Sources: bbolt's `page.go`, `node.go` and `meta.go`.
+//! A new file has two meta pages, an empty freelist, and for each bucket consecutive leaves with branches above them.
+//! Sources: bbolt's `page.go`, `node.go` and `meta.go`.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
@@ -15,12 +15,12 @@ use crate::bolt::{self, BRANCH, BUCKET, ELEMENT, HEADER, LEAF};
 pub(crate) const PAGE: usize = 4096;
 const FREELIST: u16 = 0x10;
 
-/// A new database. Buckets, and the keys of each, are added in order.
+/// Writes a new database. Buckets, and the keys of each, must be added in sorted order.
 pub struct Writer {
-    pages: Pages,
-    /// The names of finished buckets, and where they begin.
-    buckets: Tree,
-    open: Option<(String, Tree)>,
+    pages: PageWriter,
+    /// The root bucket: the names and root pages of the finished buckets.
+    buckets: TreeBuilder,
+    open: Option<(String, TreeBuilder)>,
 }
 
 impl Writer {
@@ -34,18 +34,18 @@ impl Writer {
     /// Writes to an empty file that is open for reading and writing.
     pub(crate) fn new(file: File) -> io::Result<Self> {
         let mut file = BufWriter::new(file);
-        // The first three pages are written when all else is known.
+        // Reserve the meta and freelist pages, which are written last.
         file.write_all(&[0; 3 * PAGE])?;
         Ok(Self {
-            pages: Pages { file, next: 3 },
-            buckets: Tree::default(),
+            pages: PageWriter { file, next: 3 },
+            buckets: TreeBuilder::default(),
             open: None,
         })
     }
 
-    /// Begins a bucket: what is added goes there.
+    /// Starts a bucket, which receives the keys added after this call.
     pub fn bucket(&mut self, name: &str) -> io::Result<()> {
-        if let Some((name, tree)) = self.open.replace((name.to_owned(), Tree::default())) {
+        if let Some((name, tree)) = self.open.replace((name.to_owned(), TreeBuilder::default())) {
             self.close(&name, tree)?;
         }
         Ok(())
@@ -59,7 +59,7 @@ impl Writer {
         tree.add(&mut self.pages, 0, key, value)
     }
 
-    fn close(&mut self, name: &str, tree: Tree) -> io::Result<()> {
+    fn close(&mut self, name: &str, tree: TreeBuilder) -> io::Result<()> {
         let root = tree.finish(&mut self.pages)?;
         let header = [root.to_le_bytes(), [0; 8]].concat();
         let pages = &mut self.pages;
@@ -91,13 +91,13 @@ impl Writer {
     }
 }
 
-struct Pages {
+struct PageWriter {
     file: BufWriter<File>,
     next: u64,
 }
 
-impl Pages {
-    /// Writes a page, with as much room behind it as it needs, and gives its number.
+impl PageWriter {
+    /// Writes a page with any overflow pages that it needs, and returns its ID.
     fn write(&mut self, kind: u16, count: usize, body: &[u8]) -> io::Result<u64> {
         let id = self.next;
         let overflow = (HEADER + body.len()).div_ceil(PAGE) - 1;
@@ -119,12 +119,11 @@ fn page(id: u64, kind: u16, count: usize, overflow: usize, body: &[u8]) -> Vec<u
     page
 }
 
-/// The rows of a page that is not full yet.
 #[derive(Default)]
-struct Rows(Vec<([u8; 8], Vec<u8>, Vec<u8>)>, usize);
+struct PendingPage(Vec<([u8; 8], Vec<u8>, Vec<u8>)>, usize);
 
-impl Rows {
-    /// The elements, then what they point at.
+impl PendingPage {
+    /// Encodes the page body: the element headers, then the keys and values.
     fn body(&self, kind: u16) -> Vec<u8> {
         let (mut elements, mut data) = (Vec::new(), Vec::<u8>::new());
         for (number, (extra, key, value)) in self.0.iter().enumerate() {
@@ -149,19 +148,25 @@ impl Rows {
     }
 }
 
-/// A bucket under way: the page of each level that is being filled, leaves first.
+/// A B+tree under construction: the unfinished page of each level, starting with the leaves.
 #[derive(Default)]
-struct Tree(Vec<Rows>);
+struct TreeBuilder(Vec<PendingPage>);
 
-impl Tree {
-    fn add(&mut self, pages: &mut Pages, flags: u32, key: &[u8], value: &[u8]) -> io::Result<()> {
+impl TreeBuilder {
+    fn add(
+        &mut self,
+        pages: &mut PageWriter,
+        flags: u32,
+        key: &[u8],
+        value: &[u8],
+    ) -> io::Result<()> {
         let extra = u64::from(flags).to_le_bytes();
         self.put(pages, 0, extra, key, value)
     }
 
     fn put(
         &mut self,
-        pages: &mut Pages,
+        pages: &mut PageWriter,
         level: usize,
         extra: [u8; 8],
         key: &[u8],
@@ -169,21 +174,21 @@ impl Tree {
     ) -> io::Result<()> {
         let size = ELEMENT + key.len() + value.len();
         if self.0.len() == level {
-            self.0.push(Rows::default());
+            self.0.push(PendingPage::default());
         }
-        let Rows(rows, bytes) = &self.0[level];
-        // bbolt wants two keys on a branch at least.
+        let PendingPage(rows, bytes) = &self.0[level];
+        // bbolt requires at least two keys per branch page.
         if rows.len() > 1 && HEADER + bytes + size > PAGE {
             self.flush(pages, level)?;
         }
-        let Rows(rows, bytes) = &mut self.0[level];
+        let PendingPage(rows, bytes) = &mut self.0[level];
         rows.push((extra, key.to_vec(), value.to_vec()));
         *bytes += size;
         Ok(())
     }
 
-    /// Writes the page of a level, and notes it in the one above.
-    fn flush(&mut self, pages: &mut Pages, level: usize) -> io::Result<u64> {
+    /// Writes the unfinished page of a level, and adds it to its parent.
+    fn flush(&mut self, pages: &mut PageWriter, level: usize) -> io::Result<u64> {
         let rows = std::mem::take(&mut self.0[level]);
         let kind = if level == 0 { LEAF } else { BRANCH };
         let id = pages.write(kind, rows.0.len(), &rows.body(kind))?;
@@ -193,16 +198,16 @@ impl Tree {
         Ok(id)
     }
 
-    /// Writes what is left, and gives the root.
-    fn finish(mut self, pages: &mut Pages) -> io::Result<u64> {
+    /// Writes the remaining pages, and returns the root's ID.
+    fn finish(mut self, pages: &mut PageWriter) -> io::Result<u64> {
         if self.0.is_empty() {
             return pages.write(LEAF, 0, &[]);
         }
         let mut level = 0;
         loop {
             let is_top = level + 1 == self.0.len();
-            let Rows(rows, _) = &self.0[level];
-            // One page below needs no branch above it.
+            let PendingPage(rows, _) = &self.0[level];
+            // A branch with one child is unnecessary: the child is the root.
             if is_top && level > 0 && rows.len() == 1 {
                 return Ok(u64::from_le_bytes(rows[0].0));
             }

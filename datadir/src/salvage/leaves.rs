@@ -91,7 +91,6 @@ impl<'d> TreeWalker<'d> {
     }
 }
 
-/// The rows of one leaf page.
 pub(super) fn readable_rows(
     database: &Database,
     leaf: Page,

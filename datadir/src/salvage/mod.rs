@@ -1,4 +1,4 @@
-//! Writes what can still be read of a database into a new one, as a snapshot that `etcdutl snapshot restore` takes.
+//! Copies the readable part of a database to a new snapshot that `etcdutl snapshot restore` accepts.
 //!
 //! The new file gets a valid checksum whatever it holds, so everything that is lost or doubtful must be reported.
 
@@ -21,7 +21,6 @@ use crate::bolt::{HEADER, LEAF, Page, u16_at, u64_at};
 use crate::writer::Writer;
 use crate::{Database, Error, Meta, Row};
 
-/// The buckets that etcd has.
 const BUCKETS: [&str; 10] = [
     "alarm",
     "auth",
@@ -34,15 +33,14 @@ const BUCKETS: [&str; 10] = [
     "members_removed",
     "meta",
 ];
-/// Errors that are listed.
 const LISTED_MAX: usize = 10;
 
 /// The result of a salvage.
 #[derive(Debug, Default)]
 pub struct Salvaged {
-    /// Revisions of keys that were written.
+    /// The number of key revisions copied.
     pub revisions: u64,
-    /// What is lost or doubtful: the first errors, and how many there are.
+    /// The first errors about lost or doubtful data, and their total count.
     pub damaged: Vec<Error>,
     pub damages: u64,
 }

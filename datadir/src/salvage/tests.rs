@@ -153,7 +153,7 @@ fn damage_is_named_and_costs_only_the_rows_that_it_touches() {
     let fewer = vec![fixture.bytes[leaf + 10] - 1];
     let meta_name = fixture.offset_of(b"meta");
     for (changes, expected, lost_max) in [
-        (vec![(leaf, vec![0xff; PAGE])], "is another one", 50),
+        (vec![(leaf, vec![0xff; PAGE])], "has the wrong ID", 50),
         (vec![(child(2), child_id(9))], "is referenced twice", 50),
         (
             vec![(child(2), child_id(9)), (child(9), child_id(2))],

@@ -1,4 +1,4 @@
-//! Finds what a member's WAL has, or may have, that its database lacks.
+//! Finds writes that are, or may be, in a member's WAL but not in its database.
 
 use api::pb::storagepb::InternalRequest;
 
