@@ -66,7 +66,7 @@ fn look(browser: &mut Browser, page: &Path) {
         browser.shoot(&page.with_file_name(format!("{name}-{width}.png")));
         let printed = browser.run(CLICK_THROUGH);
         assert_eq!(
-            printed["note"], "Point at anything; drag to zoom.",
+            printed["note"], "Hover for details; drag to zoom.",
             "{name}"
         );
         assert_eq!(

@@ -1,4 +1,4 @@
-// Where everything stands on a sheet: time to the right, then curves, leader, events, and a lane a client.
+// The figure's layout. Time runs left to right; from the top: curves, leader, events, and one lane per client.
 const ROOM = { top: 44, right: 8 };
 
 function layout(run, [from, until], width, plot) {
@@ -23,10 +23,10 @@ function layout(run, [from, until], width, plot) {
   };
 }
 
-// The smallest of 1, 2, 5, 10, … that is at least as large.
+// Rounds up to the next of 1, 2, 5, 10, 20, …
 function round(least) {
   const power = 10 ** Math.floor(Math.log10(least));
-  return power * [1, 2, 5, 10].find((one) => one * power >= least * 0.999);
+  return power * [1, 2, 5, 10].find((factor) => factor * power >= least * 0.999);
 }
 const minutes = [30, 60, 120, 300, 600, 1200, 1800, 3600].map((seconds) => seconds * 1e6);
 const timeStep = (least) => (least <= 20e6 ? round(least) : minutes.find((step) => step >= least) ?? 3600e6 * round(least / 3600e6));
@@ -43,25 +43,25 @@ function drawAxes(sheet, paint) {
   ctx.textAlign = "left";
 }
 
-// Shades the time in which a member was away: all over where it is the one that differs.
+// Shades the periods in which a member was unavailable; at full height for a diverged member.
 function drawAway(sheet, paint) {
   const { run, lane, lanes, height } = sheet;
-  for (const one of run.away) {
-    if (!sheet.shows(one.from, one.until)) continue;
-    const x = sheet.x(one.from), width = Math.max(sheet.x(one.until) - x, 1);
-    const odd = one.members.find((member) => run.odd.includes(member));
+  for (const outage of run.away) {
+    if (!sheet.shows(outage.from, outage.until)) continue;
+    const x = sheet.x(outage.from), width = Math.max(sheet.x(outage.until) - x, 1);
+    const odd = outage.members.find((member) => run.odd.includes(member));
     if (odd !== undefined) {
       paint.fill(paint.colour.fill, x, ROOM.top - 22, width, height - ROOM.top + 22);
-      if (width > 90) paint.text(`${run.members[odd]} ${one.why}`, x + 8, ROOM.top - 6);
+      if (width > 90) paint.text(`${run.members[odd]} ${outage.why}`, x + 8, ROOM.top - 6);
       continue;
     }
     run.lanes.forEach(({ member }, i) => {
-      if (one.members.includes(member)) paint.fill(paint.colour.fill, x, lanes[i] - lane / 2, width, lane);
+      if (outage.members.includes(member)) paint.fill(paint.colour.fill, x, lanes[i] - lane / 2, width, lane);
     });
   }
 }
 
-// Who led, what was done, what was compacted.
+// Draws the rows for leaders, faults and compactions.
 function drawEvents(sheet, paint) {
   const { run, left, right, narrow } = sheet, { ctx, colour } = paint;
   if (!narrow) {
@@ -81,7 +81,7 @@ function drawEvents(sheet, paint) {
   for (const [at] of run.compactions) {
     if (sheet.shows(at, at)) paint.fill(colour.soft, sheet.x(at), sheet.compacted - 9, 1, 10);
   }
-  // Events that touch share their words; words that have no room are left to the pointer.
+  // Adjacent events share one label. A label that does not fit appears only on hover.
   const groups = [];
   for (const { at, what } of run.events) {
     if (!sheet.shows(at, at)) continue;

@@ -1,12 +1,12 @@
-// What has come since: the page asks for itself again, and takes over the parts that changed.
+// Live updates: refetches the page and replaces the parts that changed.
 const main = document.querySelector("main");
-const again = async () => {
+const refresh = async () => {
   if (document.hidden) return;
-  const answer = await fetch(location, { redirect: "manual" }).catch(() => null);
-  // Where a run was, there is its report now.
-  if (answer?.type === "opaqueredirect") return location.reload();
-  if (!answer?.ok) return;
-  const fresh = new DOMParser().parseFromString(await answer.text(), "text/html");
+  const response = await fetch(location, { redirect: "manual" }).catch(() => null);
+  // A run that has finished redirects to its report.
+  if (response?.type === "opaqueredirect") return location.reload();
+  if (!response?.ok) return;
+  const fresh = new DOMParser().parseFromString(await response.text(), "text/html");
   for (const part of document.querySelectorAll("[data-live]")) {
     const next = fresh.getElementById(part.id);
     if (!next || next.innerHTML === part.innerHTML) continue;
@@ -15,5 +15,5 @@ const again = async () => {
     part.replaceWith(next);
   }
 };
-const look = () => setTimeout(() => again().finally(look), main.dataset.again * 1000);
-if (main.dataset.again) look();
+const scheduleRefresh = () => setTimeout(() => refresh().finally(scheduleRefresh), main.dataset.again * 1000);
+if (main.dataset.again) scheduleRefresh();

@@ -1,4 +1,4 @@
-// A command is copied whole; where the browser does not allow it, it is selected.
+// Copies a command to the clipboard, or selects it if the browser does not allow that.
 for (const copy of document.querySelectorAll(".copy")) {
   const command = copy.previousElementSibling;
   copy.hidden = false;

@@ -1,4 +1,4 @@
-// The revision of each member. A member that differs is coloured from then on.
+// Draws each member's revision over time. A member is highlighted from the time it diverged.
 function drawCurves(sheet, paint) {
   const { run, from, until, floor, plot, left, right } = sheet, { ctx, colour } = paint;
   let lowest = Infinity, highest = 0;
@@ -34,8 +34,7 @@ function drawCurves(sheet, paint) {
     draw();
     ctx.stroke();
   };
-  // Where a member rose while it answered nobody, nobody knows how: a dotted line joins both ends, as
-  // it does the lives of two processes.
+  // A dotted line bridges periods without data: a restart, or a revision that rose while the member did not respond.
   const silence = Math.max(250e3, (run.view[1] - run.view[0]) / 1000);
   const dotted = (member, from, until) => stroke(differs(member, until[0]), () => {
     ctx.moveTo(x(from[0]), y(from[1]));
@@ -66,7 +65,7 @@ function drawCurves(sheet, paint) {
   nameCurves(sheet, paint, y);
 }
 
-// Members with their last revision, at the right end; those whose lines meet share their words.
+// Labels each curve with its member and last revision. Curves that end close together share a label.
 function nameCurves(sheet, paint, y) {
   const { run, until, right } = sheet;
   const ends = run.members.map((_, member) => ({ member, revision: revisionAt(run, member, until) }));
@@ -82,7 +81,7 @@ function nameCurves(sheet, paint, y) {
     const [lowest, highest] = [group[0].revision, group.at(-1).revision];
     const revisions = lowest === highest ? count(lowest) : `${count(lowest)} to ${count(highest)}`;
     const odd = group.every(({ member }) => run.odd.includes(member));
-    // Above its line, or below where others stand closely above.
+    // The label goes above its curve, or below if another curve is just above.
     const crowded = groups[i + 1] && y(highest) - y(groups[i + 1][0].revision) < 32;
     paint.name(`${listed(names)} ${revisions}`, right, crowded ? y(lowest) + 17 : y(highest) - 8, odd);
   });

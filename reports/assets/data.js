@@ -1,5 +1,5 @@
-// The run: columns of JSON, compressed, which the browser unpacks by itself. Times are microseconds.
-async function unpacked(text) {
+// Decodes the run's data: gzipped JSON in columns. Times are in microseconds.
+async function unpack(text) {
   const packed = atob(text);
   const bytes = new Uint8Array(packed.length);
   for (let i = 0; i < packed.length; i++) bytes[i] = packed.charCodeAt(i);
@@ -7,8 +7,8 @@ async function unpacked(text) {
   return new Response(plain).json();
 }
 
-// Columns hold differences to the entry before: they are added up once.
-function prepared(run) {
+// Turns the delta-encoded columns into absolute values.
+function decodeColumns(run) {
   const { bars } = run, total = bars.gap.length;
   bars.from = new Float64Array(total);
   bars.until = new Float64Array(total);
@@ -37,7 +37,7 @@ function prepared(run) {
   return run;
 }
 
-// The first place between `first` and `end` whose value is above the limit; values never fall.
+// Binary search in sorted `values`: the first index in `first..end` whose value exceeds `limit`.
 function above(values, limit, first = 0, end = values.length) {
   while (first < end) {
     const middle = (first + end) >> 1;
@@ -47,10 +47,10 @@ function above(values, limit, first = 0, end = values.length) {
   return first;
 }
 
-// A member's revision, as the answer before that time said; nothing while its process was not there.
+// The revision in a member's last response before `time`, or undefined if it had not responded yet.
 function revisionAt(run, member, time) {
-  const curve = run.curves.findLast((one) => one.member === member && one.at[0] <= time);
+  const curve = run.curves.findLast((curve) => curve.member === member && curve.at[0] <= time);
   return curve?.revision[above(curve.at, time) - 1];
 }
 const isAway = (run, member, time) =>
-  run.away.find((one) => one.members.includes(member) && one.from <= time && time < one.until);
+  run.away.find((outage) => outage.members.includes(member) && outage.from <= time && time < outage.until);

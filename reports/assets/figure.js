@@ -5,10 +5,10 @@ const canvas = figure.appendChild(document.createElement("canvas"));
 const overlay = { cursor: null, range: null, picked: null };
 for (const name in overlay) overlay[name] = figure.appendChild(element("i", "", name));
 
-// What is seen: `view` is a stretch of time, `picked` a request.
+// `view` is the visible time range, and `picked` the index of the selected request.
 const state = { run: null, sheet: null, view: null, picked: -1 };
 
-// What the parts draw with: colours come from the style, so that dark and paper are defined once.
+// Drawing helpers. Colours come from the stylesheet, so that the dark and print themes are defined once.
 function painter(ctx) {
   const style = getComputedStyle(document.documentElement);
   const colour = {};
@@ -27,7 +27,7 @@ function painter(ctx) {
       ctx.fillStyle = colour.soft;
       ctx.fillText(words, x, y);
     },
-    // A member's name, legible on whatever is below it.
+    // Draws a member's name with an outline, so that it is legible on any background.
     name(words, x, y, odd) {
       ctx.font = `600 12px ${family}`;
       ctx.lineWidth = 4;
@@ -57,7 +57,7 @@ function draw(width = figure.clientWidth, plot = width > 900 ? 260 : 190, densit
   outline();
 }
 
-// Many changes within a frame are drawn once.
+// Coalesces redraws to one per animation frame.
 let waiting = 0;
 function redraw() {
   waiting ||= requestAnimationFrame(() => {
@@ -80,10 +80,10 @@ function outline() {
 }
 
 // One line above the figure says what is under the cursor.
-function tell(time, bar = -1) {
+function showDetails(time, bar = -1) {
   const { run, sheet } = state;
   place("cursor", time === null ? null : { left: sheet.x(time), top: ROOM.top - 22, height: sheet.height - ROOM.top + 22 });
-  if (time === null) return note.replaceChildren(element("span", "Point at anything; drag to zoom."));
+  if (time === null) return note.replaceChildren(element("span", "Hover for details; drag to zoom."));
   if (bar >= 0) return note.replaceChildren(...aboutBar(run, bar));
   const near = run.events.filter(({ at }) => Math.abs(at - time) < 4 / sheet.scale).map(({ what }) => element("span", what));
   const members = run.members.map((name, member) => {
@@ -101,14 +101,14 @@ function aboutBar(run, bar) {
   const what = element("span", ""), many = bars.count[bar], open = many - bars.answered[bar];
   if (bars.asked[bar]) what.append(who, " " + bars.words[bars.asked[bar]] + through);
   else what.append(who, ` ${count(many)} ${many === 1 ? "request" : "requests"}${through}`);
-  const said = bars.asked[bar] ? bars.words[bars.answer[bar]] : open ? `${count(open)} not answered` : "answered";
+  const said = bars.asked[bar] ? bars.words[bars.answer[bar]] : open ? `${count(open)} did not succeed` : "succeeded";
   const revision = bars.revision[bar] ? `revision ${count(bars.revision[bar])}` : "";
   const took = `at ${moment(bars.from[bar], 100)}, ${lasting(bars.until[bar] - bars.from[bar])}`;
   return [what, ...[said, revision, took].filter(Boolean).map((words) => element("span", words))];
 }
 
-// Shows a stretch of time, as far as the run has it.
-function look(from, until) {
+// Shows a time range, clamped to the run.
+function setView(from, until) {
   const whole = state.run.view;
   const span = Math.min(Math.max(until - from, 200), whole[1] - whole[0]);
   const start = Math.min(Math.max(from, whole[0]), whole[1] - span);
@@ -127,14 +127,14 @@ const views = () => ({ whole: state.run.view, near: state.run.near });
 function zoom(factor, middle) {
   const [from, until] = state.view;
   const at = middle ?? (state.picked < 0 ? (from + until) / 2 : state.run.bars.from[state.picked]);
-  look(at - (at - from) * factor, at + (until - at) * factor);
+  setView(at - (at - from) * factor, at + (until - at) * factor);
 }
 
 function pick(bar) {
   const { bars } = state.run, [from, until] = state.view, span = until - from;
   state.picked = bar;
-  if (bar < 0) return tell(null), outline();
-  if (bars.from[bar] < from || bars.from[bar] > until) look(bars.from[bar] - span / 2, bars.from[bar] + span / 2);
+  if (bar < 0) return showDetails(null), outline();
+  if (bars.from[bar] < from || bars.from[bar] > until) setView(bars.from[bar] - span / 2, bars.from[bar] + span / 2);
   draw();
-  tell(bars.from[bar], bar);
+  showDetails(bars.from[bar], bar);
 }

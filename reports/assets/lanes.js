@@ -1,4 +1,4 @@
-// Every client's requests. Bars that touch at this scale are drawn as one, so that a million cost little.
+// Draws every client's requests. Bars that touch at this scale are merged, so that a million draw quickly.
 function drawLanes(sheet, paint) {
   const { run, from, until, lane, lanes } = sheet, { bars } = run, { ctx, colour } = paint;
   ctx.fillStyle = colour.faint;
@@ -13,7 +13,7 @@ function drawLanes(sheet, paint) {
   });
   for (const [i] of bars.named) {
     if (!sheet.shows(bars.from[i], bars.until[i])) continue;
-    // The whole request, or where it is long a line that ends in a mark.
+    // Highlights the whole bar, or for a long request a line with a marker at its end.
     const a = sheet.x(bars.from[i]), b = sheet.x(bars.until[i]), y = lanes[bars.lane[i]];
     const end = Math.max(b - 0.8, a + 3), mark = end - a < 16 ? end - a : 4;
     paint.fill(colour.odd, a, y - 1, end - a, 2);
@@ -24,7 +24,7 @@ function drawLanes(sheet, paint) {
   });
 }
 
-// Fills spans of one lane; called without one, it draws what is left.
+// Returns a function that draws a lane's spans, merging adjacent ones. Call it without arguments to flush.
 function pen(ctx, y, height) {
   let a = 0, b = -1;
   return (from, until) => {
@@ -34,7 +34,7 @@ function pen(ctx, y, height) {
   };
 }
 
-// The request at a place of the sheet, or −1.
+// The index of the request at a point in the figure, or −1.
 function barAt(sheet, x, y) {
   const { run, lane, lanes } = sheet, { bars } = run;
   const n = lanes.findIndex((middle) => Math.abs(middle - y) <= lane / 2 + 0.5);

@@ -1,10 +1,10 @@
 async function start() {
-  state.run = prepared(await unpacked(document.getElementById("run-data").textContent));
+  state.run = decodeColumns(await unpack(document.getElementById("run-data").textContent));
   state.view = state.run.view;
   for (const name in overlay) overlay[name].hidden = true;
   draw();
-  look(...state.view);
-  tell(null);
+  setView(...state.view);
+  showDetails(null);
   listen();
   document.querySelector(".views").hidden = false;
   new ResizeObserver(redraw).observe(figure);

@@ -1,4 +1,4 @@
-// Numbers and times as readers see them.
+// Formats numbers and times.
 const grouped = new Intl.NumberFormat("en");
 const count = (number) => grouped.format(number);
 
@@ -15,10 +15,10 @@ const lasting = (time) => (time < 1e6 ? (time / 1e3).toFixed(1) + " ms" : (time 
 // `m1`, `m1 and m2`, `m1, m2 and m3`.
 const listed = (names) => names.join(", ").replace(/, (?=[^,]*$)/, " and ");
 
-// Text of the run only ever becomes text.
+// Creates an element. Uses `textContent`, so that data from the run is never parsed as HTML.
 function element(name, text, kind = "") {
-  const made = document.createElement(name);
-  made.textContent = text;
-  made.className = kind;
-  return made;
+  const node = document.createElement(name);
+  node.textContent = text;
+  node.className = kind;
+  return node;
 }

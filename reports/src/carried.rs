@@ -5,12 +5,12 @@ use checker::verdict::{Guarantee, Judgement, Verdict};
 use maud::{Markup, html};
 use scenarios::plan::Plan;
 
-/// No text of a run can say this: in text and attributes every `<` is escaped.
+/// Data from a run cannot contain this marker, because every `<` in text and attributes is escaped.
 const OPEN: &str = r#"<pre id="plan-toml">"#;
 const CLOSE: &str = "</pre>";
 
-/// What stands for what in escaped text. The ampersand is last, so that `&amp;lt;` becomes `&lt;`.
-/// A browser that saves a page writes the last but one.
+/// HTML entities and their characters. The ampersand is last, so that `&amp;lt;` becomes `&lt;`.
+/// Browsers write `&nbsp;` when they save a page.
 const ESCAPES: [(&str, &str); 5] = [
     ("&lt;", "<"),
     ("&gt;", ">"),
@@ -19,7 +19,6 @@ const ESCAPES: [(&str, &str); 5] = [
     ("&amp;", "&"),
 ];
 
-/// `plan.toml` as text for readers, and for [`plan_in`].
 pub(crate) fn plan(plan: &Plan) -> Markup {
     html! { pre #plan-toml { (plan.to_toml()) } }
 }
@@ -28,7 +27,7 @@ const VERDICT: &str = r#"<data id="verdict" value=""#;
 
 const SHOWN: &str = r#"<data id="shown" value=""#;
 
-/// The verdict and the guarantees broken, by name, for [`verdict_in`], and what was found, for [`shown_in`].
+/// Embeds the verdict and violated guarantees for [`verdict_in`], and the failures for [`shown_in`].
 pub(crate) fn verdict(judgement: &Judgement) -> Markup {
     let names = judgement.broken().map(Guarantee::name);
     let words: Vec<_> = std::iter::once(judgement.verdict.name())
@@ -41,16 +40,16 @@ pub(crate) fn verdict(judgement: &Judgement) -> Markup {
     }
 }
 
-/// What the run of a `report.html` showed; nothing where the page is older than that.
+/// Extracts the failures from a `report.html`. Empty for older reports, which do not embed them.
 pub fn shown_in(html: &str) -> Vec<Failure> {
     let value = html
         .split_once(SHOWN)
         .and_then(|(_, rest)| rest.split_once('"'));
-    let shown = value.and_then(|(escaped, _)| serde_json::from_str(&plain(escaped)).ok());
+    let shown = value.and_then(|(escaped, _)| serde_json::from_str(&unescape(escaped)).ok());
     shown.unwrap_or_default()
 }
 
-/// The verdict of the run of a `report.html`, and the guarantees that it broke.
+/// Extracts the verdict and the violated guarantees from a `report.html`.
 pub fn verdict_in(html: &str) -> Option<(Verdict, Vec<Guarantee>)> {
     const VERDICTS: [Verdict; 4] = [
         Verdict::Holds,
@@ -61,21 +60,23 @@ pub fn verdict_in(html: &str) -> Option<(Verdict, Vec<Guarantee>)> {
     let (_, rest) = html.split_once(VERDICT)?;
     let mut words = rest.split_once('"')?.0.split(',');
     let first = words.next()?;
-    let verdict = VERDICTS.into_iter().find(|one| one.name() == first)?;
+    let verdict = VERDICTS
+        .into_iter()
+        .find(|verdict| verdict.name() == first)?;
     Some((
         verdict,
         words.filter_map(|word| word.parse().ok()).collect(),
     ))
 }
 
-/// The text of `plan.toml` out of a `report.html`; none where the page carries none.
+/// Extracts the text of `plan.toml` from a `report.html`, if it is there.
 pub fn plan_in(html: &str) -> Option<String> {
     let (_, rest) = html.split_once(OPEN)?;
     let (escaped, _) = rest.split_once(CLOSE)?;
-    Some(plain(escaped))
+    Some(unescape(escaped))
 }
 
-fn plain(escaped: &str) -> String {
+fn unescape(escaped: &str) -> String {
     let text = escaped.to_owned();
     ESCAPES
         .iter()

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A moment of the run: `2.36 s`, or `12:05 min`.
+/// Formats a time since the start of the run: `2.36 s`, or `12:05 min`.
 pub fn moment(ns: u64) -> String {
     moment_to(ns, u64::MAX)
 }
 
-/// The same, in as many digits as tell moments apart that are so far from each other.
+/// Like [`moment`], with enough digits to distinguish times that are `apart` nanoseconds apart.
 pub(crate) fn moment_to(ns: u64, apart: u64) -> String {
     let digits: usize = match apart {
         1_000_000_000.. if ns >= 119_995_000_000 => 0,
@@ -28,7 +28,6 @@ pub(crate) fn moment_to(ns: u64, apart: u64) -> String {
     }
 }
 
-/// A span, in the unit that suits it.
 pub(crate) fn span(ns: u64) -> String {
     #[expect(clippy::cast_precision_loss, reason = "shown with two decimals")]
     let at = |unit: u64| ns as f64 / unit as f64;
@@ -40,7 +39,7 @@ pub(crate) fn span(ns: u64) -> String {
     }
 }
 
-/// A span as one says it: `5 s`, `12 min`.
+/// Formats a duration, rounded up: `5 s`, `12 min`.
 pub(crate) fn about(ns: u64) -> String {
     let seconds = ns.div_ceil(1_000_000_000);
     match seconds {

@@ -4,12 +4,10 @@ use scenarios::plan::{Plan, StoreKind};
 
 use crate::Report;
 
-/// Why the same command need not give the same run.
-pub(crate) const HONEST: &str = "The same plan gives the same requests and faults at the same \
-     planned times, but real processes interleave differently each time: a single attempt may miss \
-     what this run showed.";
+pub(crate) const RERUN_CAVEAT: &str = "The same plan gives the same requests and faults at the same \
+    planned times, but real processes interleave differently each time: a single attempt may not \
+    reproduce this result.";
 
-/// Runs the plan of this directory again.
 pub(crate) fn reproduce(report: &Report<'_>) -> String {
     let plan = report.plan;
     if !plan.is_hunt() {
@@ -31,8 +29,8 @@ pub(crate) fn reproduce(report: &Report<'_>) -> String {
     )
 }
 
-/// Draws the plan anew from its seed; nothing where it names what is not run unasked, since such a
-/// command is not one to paste unread.
+/// The command that regenerates the plan from its seed. `None` if the plan needs the user's consent, since such a
+/// command should not be pasted unread.
 pub(crate) fn run_again(report: &Report<'_>) -> Option<String> {
     if report.plan.is_hunt() {
         return Some(reproduce(report));
@@ -40,7 +38,7 @@ pub(crate) fn run_again(report: &Report<'_>) -> Option<String> {
     report.plan.is_plain().then(|| typed(report.plan))
 }
 
-/// The command that draws this plan anew, with all that was typed: for the user who typed it.
+/// The command that regenerates this plan, with all original flags. Show it only to the user who typed them.
 pub fn typed(plan: &Plan) -> String {
     let (scenario, flags) = match plan.typed.split_first() {
         Some((scenario, flags)) => (scenario, flags),
@@ -53,7 +51,7 @@ pub fn typed(plan: &Plan) -> String {
     if let Some(planted) = &plan.planted {
         words.extend(["--bug", &planted.issue]);
     }
-    // A file with a command may say what its store lacks, and the plan has only the command.
+    // A store file may list unsupported features, but the plan keeps only its command, so pass them as a flag.
     let lacks = match plan.store.kind {
         StoreKind::Command => format!("--without={}", plan.store.without.join(",")),
         StoreKind::Etcd | StoreKind::Embedded => String::new(),
@@ -65,7 +63,7 @@ pub fn typed(plan: &Plan) -> String {
     words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
 }
 
-/// A word as a shell has to be given it.
+/// Quotes a word for the shell, if necessary.
 pub fn quoted(word: &str) -> String {
     let plain = |char: char| char.is_ascii_alphanumeric() || "/._-:=@+,%".contains(char);
     if !word.is_empty() && word.chars().all(plain) {

@@ -9,12 +9,11 @@ use sha2::{Digest as _, Sha256};
 
 pub(crate) struct Document<'a> {
     pub(crate) title: &'a str,
-    /// The build that wrote it.
+    /// The gauntlet build that wrote the page.
     pub(crate) build: &'a str,
     pub(crate) style: &'a str,
-    /// Empty where it needs none.
     pub(crate) script: &'a str,
-    /// Whether `gauntlet serve` gives it out, which it may then ask for more.
+    /// Whether `gauntlet serve` serves the page, which may then send requests to that server.
     pub(crate) served: bool,
 }
 
@@ -41,12 +40,13 @@ impl Document<'_> {
         document.into_string()
     }
 
-    /// Only this style and this script, and nothing from anywhere but the server that gave it.
+    /// The content security policy: allows only this style and script, and requests to the page's own server.
     fn policy(&self) -> String {
         let hash = |text: &str| STANDARD.encode(Sha256::digest(text.as_bytes()));
-        let more = match self.served {
-            true => "form-action 'self'; connect-src 'self'; frame-src 'self'",
-            false => "form-action 'none'",
+        let more = if self.served {
+            "form-action 'self'; connect-src 'self'; frame-src 'self'"
+        } else {
+            "form-action 'none'"
         };
         format!(
             "default-src 'none'; style-src 'sha256-{}'; script-src 'sha256-{}'; base-uri 'none'; {more}",
@@ -56,7 +56,7 @@ impl Document<'_> {
     }
 }
 
-/// A command to be copied whole; it breaks only before a flag.
+/// Renders a command with a copy button. Lines break only before a flag.
 pub(crate) fn command(command: &str) -> Markup {
     let command = printable(command);
     let mut parts = command.split(" --");
@@ -71,15 +71,13 @@ pub(crate) fn command(command: &str) -> Markup {
     }
 }
 
-/// A text as it stands in the address of a page.
-pub(crate) fn in_address(text: &str) -> String {
+pub(crate) fn url_encode(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// The address of a run's report, from the directory that the run's is named from. Names of scenarios
-/// become directories, and may hold anything.
+/// The relative URL of the report in `dir`. Directory names are encoded, since scenario names may contain anything.
 pub(crate) fn report(dir: &str) -> String {
-    let names: Vec<_> = dir.split('/').map(in_address).collect();
+    let names: Vec<_> = dir.split('/').map(url_encode).collect();
     format!("./{}/report.html", names.join("/"))
 }

@@ -6,16 +6,16 @@ use checker::history::{FaultPhase, FaultRecord, Phase};
 use checker::run::Run;
 use scenarios::plan::{About, Act, Action, Plan, about};
 
-/// One step, from its beginning to where its effect ends.
+/// A nemesis step, from its start until its effect ends.
 #[derive(Clone, Debug)]
 pub(crate) struct FaultSpan<'a> {
     pub(crate) step: usize,
     pub(crate) action: &'a str,
     pub(crate) targets: &'a [String],
     pub(crate) from: u64,
-    /// When the step itself ended; none while the file does not say.
+    /// When the step itself ended, if that was recorded.
     pub(crate) ended: Option<u64>,
-    /// Until when its effect lasts: for a pause until the resume, for a cut until it is healed.
+    /// When its effect ended: the resume for a pause, the heal for a network cut.
     pub(crate) until: u64,
     pub(crate) state: FaultState,
     pub(crate) details: Vec<&'a str>,
@@ -26,7 +26,7 @@ pub(crate) enum FaultState {
     Done,
     Skipped,
     Failed,
-    /// Begun, and no end in the file.
+    /// Started, with no end recorded.
     Open,
 }
 
@@ -42,7 +42,7 @@ impl FaultState {
 }
 
 impl FaultSpan<'_> {
-    /// Whether something was done: the rest only waits.
+    /// Whether the step acted on the cluster, rather than waiting or being skipped.
     pub(crate) fn was_done(&self) -> bool {
         self.state != FaultState::Skipped && !["sleep", "wait_caught_up"].contains(&self.action)
     }
@@ -54,7 +54,7 @@ impl FaultSpan<'_> {
     }
 }
 
-/// Pairs the records of each step. What nothing undoes lasts until `healed`.
+/// Pairs the start and end records of each step. A fault that no later step undoes lasts until `healed`.
 pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
     let mut spans: Vec<FaultSpan<'_>> = Vec::new();
     for record in faults {
@@ -183,7 +183,6 @@ impl FaultExposure {
 /// A start and an end, in nanoseconds since the start of the run.
 type Interval = (u64, u64);
 
-/// Counts the `intervals` that overlap at least one of `others`.
 fn count_overlapping(intervals: &[Interval], mut others: Vec<Interval>) -> usize {
     others.sort_unstable();
     // Each end becomes the latest end so far, so that one look-up decides.

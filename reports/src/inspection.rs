@@ -8,41 +8,40 @@ use crate::document::Document;
 use crate::text::Text;
 
 const WIDTH: usize = 80;
-/// Keys that are shown first.
 const KEYS: usize = 3;
 
-/// What was found in members' files, as data.
+/// The result of inspecting members' files.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Inspection {
     pub build: String,
     pub verdict: Verdict,
-    /// Members were asked, and no files were read.
+    /// Set if running members were queried and no files were read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub running: bool,
     pub members: Vec<Member>,
-    /// How many of them were held against what the log comes to.
+    /// The number of members that were compared with a replay of the WAL.
     pub replayed: usize,
-    /// Where they part.
+    /// The first revision at which members diverge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Since>,
-    /// The known bug that does just that.
+    /// The known bug whose symptoms match.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bug: Option<Bug>,
-    /// Their logs disagree about what was agreed on: acknowledged entries were replaced, and no member has all.
+    /// The WALs disagree on committed entries: acknowledged entries were replaced, and no member has them all.
     pub split: bool,
-    /// Most of the cluster's members are not here.
+    /// Set if the inspected members are not a quorum of their cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub left: Option<Left>,
     /// Keys that differ, with their values by member.
     pub keys: Vec<Key>,
-    /// How many there are in all, and how many keys the cluster should have.
+    /// The total number of differing keys, and the number of keys that the cluster should have.
     pub keys_differ: usize,
     pub keys_all: usize,
-    /// What the files cannot say, and what is missing for it.
+    /// Questions that the files leave open, each with the missing input.
     pub missing: Vec<String>,
 }
 
-/// What a cluster can begin anew with, where no majority is left.
+/// How to recover a cluster that has lost its quorum.
 #[derive(Clone, Debug, Serialize)]
 pub struct Left {
     /// Voters of the cluster.
@@ -61,7 +60,7 @@ pub struct Left {
 pub enum Verdict {
     Same,
     Differ,
-    /// They do not differ, and one cannot be read whole or will not start.
+    /// The members agree, but one is not fully readable or will not start.
     Damaged,
     #[default]
     Unknown,
@@ -70,59 +69,59 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Member {
     pub name: String,
-    /// The oldest release of its cluster, as it noted it.
+    /// The cluster version in its database.
     pub release: String,
     pub revision: i64,
-    /// As `etcdctl endpoint hashkv` has it.
+    /// The hash that `etcdctl endpoint hashkv` would return.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hash: Option<u32>,
-    /// The last entry of the log that its database notes.
+    /// The consistent index of its database.
     pub noted: u64,
-    /// The last entry of its log; 0 where there is none.
+    /// The index of the last WAL entry, or 0 if there is none.
     pub last_entry: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wrong: Option<Wrong>,
-    /// What is odd, and does no harm.
+    /// Harmless anomalies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
-/// What is wrong with a member.
+/// A defect in a member's data.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum Wrong {
-    /// Its database holds what later entries wrote than the one that it notes: they are applied again.
+    /// The database has the writes of entries after its consistent index, so a restart will apply them again.
     Twice {
         from: u64,
         to: u64,
         becomes: i64,
         instead: i64,
     },
-    /// It applied entries again from this revision on.
+    /// The member applied entries a second time, starting at this revision.
     Again {
         from: u64,
         revision: i64,
         instead: i64,
     },
-    /// It counts revisions too low, since a compaction or before it.
+    /// The member's revisions are too low, starting at or before a compaction.
     Behind {
         by: i64,
         compacted: i64,
     },
-    /// It notes an entry, and lacks what that wrote.
+    /// The consistent index covers an entry whose writes are missing.
     Lost {
         entry: u64,
     },
-    /// It applied something otherwise.
+    /// The member's data differs from a replay of the WAL in some other way.
     Otherwise {
-        /// The revision that the log comes to, where that is known.
+        /// The revision that replaying the WAL yields, if known.
         #[serde(skip_serializing_if = "Option::is_none")]
         instead: Option<i64>,
     },
     Damaged {
         why: String,
     },
-    /// It will not start.
+    /// The member will not start.
     Stuck {
         why: String,
     },
@@ -133,7 +132,7 @@ pub struct Since {
     pub revision: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub entry: Option<u64>,
-    /// The request that was agreed on there, and whose it was.
+    /// The request committed in that entry, and its user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
 }
@@ -142,7 +141,7 @@ pub struct Since {
 pub struct Bug {
     pub name: String,
     pub title: String,
-    /// Whether the release is known to have it, and not only its branch.
+    /// Whether the exact release is known to have the bug, rather than only its branch.
     pub certain: bool,
     pub state: String,
 }
@@ -150,12 +149,12 @@ pub struct Bug {
 #[derive(Clone, Debug, Serialize)]
 pub struct Key {
     pub key: String,
-    /// By member; none where it has no such key.
+    /// The value on each member, or `None` if the key is absent there.
     pub values: Vec<Option<String>>,
 }
 
-/// A value on one line: its beginning, and its end, which may say of which revision it is.
-fn shortened(value: &str) -> String {
+/// Shortens a value to one line. The end is kept, since it may state the revision.
+fn shorten(value: &str) -> String {
     const BEGINNING: usize = 28;
     const END: usize = 32;
     let letters: Vec<char> = value.chars().collect();
@@ -177,19 +176,19 @@ impl Inspection {
         some.map(|member| member.name.as_str()).collect()
     }
 
-    /// The answer in a sentence.
+    /// The verdict in one sentence.
     pub fn sentence(&self) -> String {
         let (odd, sound) = (self.names(true), self.names(false));
         match self.verdict {
             Verdict::Same if self.members.len() == 1 => {
                 format!(
-                    "{} can be read whole, and nothing is wrong with it.",
+                    "{} is fully readable, and nothing is wrong with it.",
                     and(&sound)
                 )
             }
-            Verdict::Same => format!("{} hold the same.", and(&sound)),
+            Verdict::Same => format!("{} hold the same data.", and(&sound)),
             Verdict::Differ if self.members.len() == 1 => {
-                format!("{} does not hold what its log says.", and(&odd))
+                format!("{} has data that does not match its WAL.", and(&odd))
             }
             Verdict::Differ if odd.is_empty() || sound.is_empty() => {
                 format!("{} hold different data.", and([odd, sound].concat()))
@@ -208,11 +207,13 @@ impl Inspection {
             }
             Verdict::Damaged => format!("{} will not start as it is.", and(&odd)),
             Verdict::Unknown if self.running => "These members could not all be compared.".into(),
-            Verdict::Unknown => "The files do not say whether these members hold the same.".into(),
+            Verdict::Unknown => {
+                "The files do not show whether these members hold the same data.".into()
+            }
         }
     }
 
-    /// What is wrong with each member, in a sentence or two.
+    /// Describes the defect of each faulty member.
     fn reasons(&self) -> Vec<String> {
         let of = |member: &Member| {
             let name = &member.name;
@@ -224,7 +225,7 @@ impl Inspection {
                     becomes,
                     instead,
                 } => format!(
-                    "{name}'s database holds what log entries {from} to {to} wrote, but notes entry {noted} as the last. When {name} starts, it applies them a second time: revision {becomes} instead of {instead}, and {} of {} keys differ.",
+                    "{name}'s database has the writes of WAL entries {from} to {to}, but its consistent index is {noted}. When {name} starts, it applies them a second time: revision {becomes} instead of {instead}, and {} of {} keys differ.",
                     self.keys_differ, self.keys_all
                 ),
                 Wrong::Again {
@@ -232,23 +233,23 @@ impl Inspection {
                     revision,
                     instead,
                 } => format!(
-                    "{name} applied log entries from {from} on a second time, from revision {revision} on: it has revision {}, and the log comes to {instead}.",
+                    "{name} applied the WAL a second time from entry {from}, starting at revision {revision}: it is at revision {}, but the WAL yields {instead}.",
                     member.revision
                 ),
                 Wrong::Behind { by, compacted } => format!(
-                    "{name} counts revisions {by} lower than the log does, from the compaction of revision {compacted} on or earlier: it lacks writes, or gave revisions twice."
+                    "{name}'s revisions are {by} lower than the WAL yields, since the compaction at revision {compacted} or earlier: it lost writes, or reused revisions."
                 ),
                 Wrong::Lost { entry } => format!(
-                    "{name}'s database notes log entry {noted} as applied, and lacks what entry {entry} wrote. It will never apply that again."
+                    "{name}'s database has consistent index {noted}, but lacks the writes of entry {entry}. It will never apply that entry again."
                 ),
                 Wrong::Otherwise { instead } => {
                     let revision = member.revision;
                     let comes_to = instead.filter(|instead| *instead != revision);
                     let comes_to = comes_to.map(|instead| {
-                        format!(": it has revision {revision}, and the log comes to {instead}")
+                        format!(": it is at revision {revision}, but the WAL yields {instead}")
                     });
                     format!(
-                        "{name} applied the log otherwise{}.",
+                        "{name} applied the WAL differently{}.",
                         comes_to.unwrap_or_default()
                     )
                 }
@@ -258,7 +259,6 @@ impl Inspection {
         self.members.iter().filter_map(of).collect()
     }
 
-    /// What to do, as label and text.
     fn advice(&self) -> Vec<(&'static str, String)> {
         let (odd, sound) = (self.names(true), self.names(false));
         let mut advice = Vec::new();
@@ -296,11 +296,12 @@ impl Inspection {
         let Bug {
             name, title, state, ..
         } = bug;
-        Some(match bug.certain {
-            true => format!("A known bug, {state}: {name}. The bug: {title}."),
-            false => format!(
-                "So does a known bug, {state}: {name}. Whether its release has it, --release VERSION says. The bug: {title}."
-            ),
+        Some(if bug.certain {
+            format!("A known bug, {state}: {name}. The bug: {title}.")
+        } else {
+            format!(
+                "This matches a known bug, {state}: {name}. Pass --release VERSION to check whether your release has it. The bug: {title}."
+            )
         })
     }
 
@@ -314,39 +315,40 @@ impl Inspection {
         } = self.left.as_ref()?;
         let here = self.members.len();
         let drops = match drops {
-            None => "It loses nothing that it has by a start with --force-new-cluster.".to_owned(),
+            None => "Starting it with --force-new-cluster drops none of its entries.".to_owned(),
             Some(first) => {
-                let which = match first == entry {
-                    true => format!("entry {entry}"),
-                    false => format!("entries {first} to {entry}"),
+                let which = if first == entry {
+                    format!("entry {entry}")
+                } else {
+                    format!("entries {first} to {entry}")
                 };
                 format!(
-                    "A start with --force-new-cluster drops {which}, though clients may have an answer: keep a copy."
+                    "Starting it with --force-new-cluster drops {which}, which may have been acknowledged: keep a copy."
                 )
             }
         };
         Some(format!(
-            "The cluster has {of} voters, and {here} of them cannot go on alone. If the others are gone for good, begin with {newest}, which has the newest entries (term {term}, entry {entry}). {drops}"
+            "The cluster has {of} voters, and {here} of them cannot form a quorum. If the others are permanently lost, recover from {newest}, which has the newest entries (term {term}, entry {entry}). {drops}"
         ))
     }
 
-    /// What is wrong, and where they part: some sentences.
+    /// Sentences that describe each defect and the point of divergence.
     pub fn findings(&self) -> Vec<String> {
         self.reasons()
             .into_iter()
-            .chain(self.where_they_part())
+            .chain(self.describe_divergence())
             .collect()
     }
 
-    fn where_they_part(&self) -> Option<String> {
+    fn describe_divergence(&self) -> Option<String> {
         let Since {
             revision,
             entry,
             request,
         } = self.since.as_ref()?;
-        let mut text = format!("They part at revision {revision}");
+        let mut text = format!("They diverge at revision {revision}");
         if let Some(entry) = entry {
-            text.push_str(&format!(", which log entry {entry} made"));
+            text.push_str(&format!(", written by WAL entry {entry}"));
         }
         if let Some(request) = request {
             text.push_str(&format!(": {request}"));
@@ -354,7 +356,7 @@ impl Inspection {
         Some(text + ".")
     }
 
-    /// The first screen; `all_keys` lists every difference.
+    /// Renders the result for a terminal. `all_keys` lists every differing key.
     pub fn text(&self, all_keys: bool) -> String {
         let mut text = Text::new(WIDTH);
         let mark = match self.verdict {
@@ -376,14 +378,14 @@ impl Inspection {
         let width = self
             .members
             .iter()
-            .map(|one| one.name.chars().count())
+            .map(|member| member.name.chars().count())
             .max();
         for key in self.keys.iter().take(shown) {
             text.paragraph(&" ".repeat(4 + width.unwrap_or(0)), &key.key);
             for (member, value) in self.members.iter().zip(&key.values) {
                 let label = format!("  {:width$}  ", member.name, width = width.unwrap_or(0));
                 let value = value.as_deref().unwrap_or("no such key");
-                text.paragraph(&label, &shortened(value));
+                text.paragraph(&label, &shorten(value));
             }
         }
         if self.keys.len() > KEYS && !all_keys {
@@ -410,7 +412,7 @@ impl Inspection {
         text.text(false)
     }
 
-    /// The page: the same, with every member's place in the log.
+    /// Renders the result as a page, which also shows each member's position in the WAL.
     pub fn html(&self) -> String {
         let document = Document {
             title: &format!("{} · gauntlet", self.sentence()),
@@ -425,7 +427,7 @@ impl Inspection {
         document.around(&html! {
             main {
                 p.small {
-                    @if self.running { "gauntlet asked " } @else { "gauntlet read the files of " }
+                    @if self.running { "gauntlet queried " } @else { "gauntlet read the files of " }
                     (self.members.len()) " members"
                 }
                 h1 { span.odd[self.verdict != Verdict::Same] { (self.sentence()) } }
@@ -442,14 +444,14 @@ impl Inspection {
     fn table(&self) -> Markup {
         html! {
             table {
-                thead { tr { th { "Member" } th { "Revision" } th { "Entry noted" } th { "Last entry" } th { "Release" } } }
+                thead { tr { th { "Member" } th { "Revision" } th { "Consistent index" } th { "Last entry" } th { "Release" } } }
                 tbody {
                     @for member in &self.members {
                         tr {
                             td { span.odd[member.wrong.is_some()] { (member.name) } }
                             td { (member.revision) }
                             td { (member.noted) }
-                            td { @if member.last_entry > 0 { (member.last_entry) } @else { "no log" } }
+                            td { @if member.last_entry > 0 { (member.last_entry) } @else { "no WAL" } }
                             td { (member.release) }
                         }
                     }
@@ -467,7 +469,7 @@ impl Inspection {
                         @for key in &self.keys {
                             tr {
                                 td { (key.key) }
-                                @for value in &key.values { td { (shortened(value.as_deref().unwrap_or("no such key"))) } }
+                                @for value in &key.values { td { (shorten(value.as_deref().unwrap_or("no such key"))) } }
                             }
                         }
                     }

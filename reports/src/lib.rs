@@ -1,18 +1,14 @@
-//! Explains a run for debugging: `report.html`, one page that opens from disk, and
-//! `witness.txt`, the same core for terminals and logs.
+//! Renders a run for debugging: `report.html`, a page that opens from disk, and `witness.txt`, a text version for
+//! terminals and logs.
 //!
-//! Both are functions of what the run directory holds, so a directory that a crash cut short is
-//! reported like any other: what is missing is reported, not guessed. Neither decides anything: the
-//! verdict is the checker's ([`checker::verdict::Judgement`]), here it is only laid out, in the
-//! order a reader needs it: what broke, the few operations that prove it, how to run it again, then
-//! everything around it.
+//! Both depend only on the run directory, so a run that crashed is reported like any other, and missing data is
+//! reported as missing. The verdict comes from the checker ([`checker::verdict::Judgement`]). Reports present the
+//! violation first, then the operations that prove it, the command that reproduces it, and the context.
 //!
-//! What a reader sees first is a [`Story`]: the sentence, the fix, the proof, the command. Everything
-//! that is about a run begins with it, and says it in the same words.
+//! Every report of a run starts with the same summary, the [`Story`].
 //!
-//! The page carries its data, style and script, loads nothing, and its Content-Security-Policy
-//! lets only that style and that script act, so a value in the store cannot become markup. It carries
-//! the whole plan too: [`plan_in`] reads it back, and `gauntlet reproduce` runs it.
+//! The page is self-contained. Its Content-Security-Policy allows only its own style and script, so a value in the
+//! store cannot inject markup. It also embeds the plan: [`plan_in`] extracts it, and `gauntlet reproduce` runs it.
 #![forbid(unsafe_code)]
 
 pub mod browse;
@@ -46,19 +42,17 @@ use checker::run::Run;
 use checker::verdict::Judgement;
 use scenarios::plan::Plan;
 
-/// Everything a report is made of. The streams of the run may be prefixes, or empty.
+/// The inputs of a report. The run's files may be truncated or empty.
 #[derive(Clone, Copy, Debug)]
 pub struct Report<'a> {
-    /// What was to be done.
     pub plan: &'a Plan,
     pub run: &'a Run<'a>,
-    /// What the checker says of it.
     pub judgement: &'a Judgement,
-    /// The run directory, as the reader should type it.
+    /// The run directory, as shown in commands.
     pub dir: &'a str,
 }
 
-/// A text as it can be shown: without control characters, and no longer than a reader would read.
+/// Escapes control characters and truncates long text.
 fn clip(text: &str) -> String {
     const CHARS_MAX: usize = 1_000;
     let start = text.chars().take(CHARS_MAX).collect::<String>();
@@ -66,7 +60,7 @@ fn clip(text: &str) -> String {
     printable(&start) + more
 }
 
-/// The text with a capital at its start, as a sentence has it. Names such as `m1` and `k/5` stay as they are.
+/// Capitalizes the first word, unless it is a name such as `m1` or `k/5`.
 pub fn capital(text: &str) -> String {
     let first = text.split(' ').next().unwrap_or_default();
     if first.contains(|char: char| char.is_ascii_digit()) {

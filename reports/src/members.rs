@@ -1,4 +1,4 @@
-//! Compares what the members held at the end.
+//! Compares the members' final states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -25,16 +25,16 @@ const AGREED: [bool; 8] = [false, false, true, true, true, true, true, true];
 #[derive(Clone, Debug)]
 pub(crate) struct MemberRow<'a> {
     pub(crate) name: &'a str,
-    /// A learner, or what hindered the reading.
+    /// Says if the member is a learner, or why reading it failed.
     pub(crate) note: String,
     pub(crate) cells: Vec<Cell>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
-    /// None where the member was not asked or did not answer.
+    /// `None` if the member was not queried or did not respond.
     pub(crate) text: Option<String>,
-    /// Differs from what most members say.
+    /// Whether the value differs from the majority's.
     pub(crate) odd: bool,
 }
 
@@ -44,16 +44,16 @@ impl MemberRow<'_> {
     }
 }
 
-/// The last answer of each kind from one member.
+/// A member's last response of each kind.
 #[derive(Default)]
-pub(crate) struct Last<'a> {
+pub(crate) struct FinalResponses<'a> {
     status: Option<&'a Asked>,
     hash: Option<&'a Asked>,
     pub(crate) content: Option<&'a Asked>,
 }
 
-pub(crate) fn last<'a>(recorded: &Recorded<'a>, name: &str) -> Last<'a> {
-    let mut last = Last::default();
+pub(crate) fn last<'a>(recorded: &Recorded<'a>, name: &str) -> FinalResponses<'a> {
+    let mut last = FinalResponses::default();
     for asked in recorded.run.asked().filter(|asked| asked.member == name) {
         match asked.purpose {
             Purpose::ConvergenceStatus => last.status = Some(asked),
@@ -65,7 +65,7 @@ pub(crate) fn last<'a>(recorded: &Recorded<'a>, name: &str) -> Last<'a> {
     last
 }
 
-/// A row a member; empty where the run did not get as far as asking.
+/// One row per member. Empty if the run ended before the final reads.
 pub(crate) fn rows<'a>(recorded: &Recorded<'a>) -> Vec<MemberRow<'a>> {
     let mut rows: Vec<_> = recorded
         .members
@@ -142,8 +142,7 @@ fn fill(cells: &mut [Option<String>], response: &Response) {
     }
 }
 
-/// A hash of the key-values: equal content, equal print. It only has to fit in a table; the checker
-/// compares the content itself.
+/// A short hash of the key-values, for display only. The checker compares the full content.
 fn fingerprint(kvs: &[KeyValue]) -> String {
     let mut print = DefaultHasher::new();
     for kv in kvs {
@@ -153,8 +152,7 @@ fn fingerprint(kvs: &[KeyValue]) -> String {
     format!("{:08x}", print.finish() >> 32)
 }
 
-/// Marks what differs from the value that more than half of the members give; without such a value
-/// every one stands alone.
+/// Marks the cells that differ from the majority's value, or all cells if there is no majority.
 fn mark_odd(rows: &mut [MemberRow<'_>], column: usize) {
     let texts: Vec<_> = rows
         .iter()
@@ -170,25 +168,22 @@ fn mark_odd(rows: &mut [MemberRow<'_>], column: usize) {
     }
 }
 
-/// The contents of all members that were read, compared.
 #[derive(Debug, Default)]
 pub(crate) struct Contents<'a> {
-    /// The members that were read.
     pub(crate) names: Vec<&'a str>,
-    /// Keys of any of them.
+    /// The number of distinct keys across all members.
     pub(crate) keys: usize,
-    /// Keys whose values differ, or that are missing somewhere; the first of them.
+    /// The first keys whose values differ or are missing on some member.
     pub(crate) values: Vec<Difference<'a>>,
     pub(crate) values_count: usize,
-    /// Keys of equal values whose revisions or leases differ.
+    /// The number of keys with equal values but different revisions or leases.
     pub(crate) revisions_count: usize,
 }
 
-/// A key that members hold differently.
 #[derive(Debug)]
 pub(crate) struct Difference<'a> {
     pub(crate) key: String,
-    /// What each of the members read holds; none where the key is absent.
+    /// The key-value on each member that was read, or `None` if the key is absent there.
     pub(crate) held: Vec<Option<&'a KeyValue>>,
 }
 
@@ -205,24 +200,35 @@ impl<'a> Contents<'a> {
                 contents.push(kvs.collect());
             }
         }
-        let keys = contents.iter().flat_map(|content| content.keys().copied());
-        let keys: BTreeSet<&[u8]> = keys.collect();
+        let keys: BTreeSet<&[u8]> = contents
+            .iter()
+            .flat_map(|content| content.keys().copied())
+            .collect();
         all.keys = keys.len();
         for key in keys {
-            let held = contents.iter().map(|content| content.get(key).copied());
-            let held: Vec<_> = held.collect();
-            if held.iter().all(|one| *one == held[0]) {
+            let held: Vec<_> = contents
+                .iter()
+                .map(|content| content.get(key).copied())
+                .collect();
+            if held.iter().all(|kv| *kv == held[0]) {
                 continue;
             }
             let values = held.iter().map(|held| held.map(|kv| &kv.value));
-            if values.clone().all(|one| one == held[0].map(|kv| &kv.value)) {
+            if values
+                .clone()
+                .all(|value| value == held[0].map(|kv| &kv.value))
+            {
                 all.revisions_count += 1;
                 continue;
             }
             all.values_count += 1;
             if all.values.len() < max {
-                let key = held.iter().flatten().next();
-                let key = key.map(|kv| Detail::SHORT.key(&kv.key)).unwrap_or_default();
+                let key = held
+                    .iter()
+                    .flatten()
+                    .next()
+                    .map(|kv| Detail::SHORT.key(&kv.key))
+                    .unwrap_or_default();
                 all.values.push(Difference { key, held });
             }
         }
@@ -234,7 +240,7 @@ impl Difference<'_> {
     /// The value, or its absence, that more than half of the members have.
     pub(crate) fn most(&self) -> Option<Option<&Bytes>> {
         let values = || self.held.iter().map(|held| held.map(|kv| &kv.value));
-        values().find(|one| values().filter(|other| other == one).count() * 2 > self.held.len())
+        values().find(|value| values().filter(|other| other == value).count() * 2 > self.held.len())
     }
 }
 

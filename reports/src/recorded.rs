@@ -18,12 +18,11 @@ pub(crate) struct Recorded<'a> {
     pub(crate) run: &'a Run<'a>,
     pub(crate) faults: Vec<FaultSpan<'a>>,
     pub(crate) phases: Vec<(u64, Phase)>,
-    /// The newest word on each member.
+    /// The latest membership information on each member.
     pub(crate) known: BTreeMap<&'a str, &'a MemberInfo>,
     pub(crate) notes: Vec<(u64, &'a str)>,
-    /// Names of all members that the run ever had.
     pub(crate) members: Vec<&'a str>,
-    /// The last moment that any record names.
+    /// The latest timestamp in any record.
     pub(crate) end: u64,
 }
 
@@ -84,7 +83,7 @@ impl<'a> Recorded<'a> {
             .chain(self.known.keys().copied())
             .chain(self.run.ops.iter().map(|op| op.member))
             .filter(|name| !name.is_empty());
-        // One by one: a few names come a million times, and `collect` would sort them all.
+        // Inserted one by one: a few names repeat a million times, and `collect` would sort them all.
         let mut names = BTreeSet::new();
         all.for_each(|name| _ = names.insert(name));
         let mut names: Vec<_> = names.into_iter().collect();
@@ -92,18 +91,20 @@ impl<'a> Recorded<'a> {
         names
     }
 
-    /// Ends of processes that the plan did not cause.
     pub(crate) fn unplanned_ends(&self) -> impl Iterator<Item = &'a ProcessEvent> {
         self.run
             .processes()
             .filter(|event| !event.is_planned() && event.event != ProcessEventKind::Started)
     }
 
-    /// The requests that a finding names, and how many of them are not among these: too many, or not in the files.
+    /// The requests that a finding cites, and the number omitted because of the limit or because they were not recorded.
     pub(crate) fn cited(&self, finding: &Finding) -> (Vec<&'a Op<'a>>, usize) {
         const MAX: usize = 24;
-        let found = finding.cited().filter_map(|id| self.run.op(id));
-        let found: Vec<_> = found.take(MAX).collect();
+        let found: Vec<_> = finding
+            .cited()
+            .filter_map(|id| self.run.op(id))
+            .take(MAX)
+            .collect();
         let left = finding.cited().count() - found.len();
         (found, left)
     }
@@ -120,7 +121,7 @@ pub(crate) fn who(op: &Op<'_>) -> String {
     }
 }
 
-/// The request, and what the harness asked it for.
+/// Describes a request, with its purpose if the harness sent it.
 pub(crate) fn asked(op: &Op<'_>) -> String {
     let asked = request(op.request, Detail::SHORT);
     match op.purpose {

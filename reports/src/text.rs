@@ -6,31 +6,29 @@ use checker::history::words::printable;
 
 use crate::{Part, Story};
 
-/// Lines of one paragraph that a reader of a terminal would read: values can be long.
+/// The maximum number of lines in a paragraph on a terminal, since values can be long.
 const LINES_MAX: usize = 6;
 
-/// How a piece of text stands out, on a terminal that shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum TextStyle {
     Plain,
     Bold,
-    /// What is wrong: red, and bold.
+    /// Bold red, for errors.
     Wrong,
-    /// What need not be read.
+    /// For secondary information.
     Dim,
-    /// It leads to this address.
+    /// A hyperlink to this URL.
     Link(String),
 }
 
-/// A text in lines. Its control characters are its own: those of what is added are escaped.
+/// Builds styled, line-wrapped text. Control characters in added text are escaped.
 #[derive(Clone, Debug)]
 pub struct Text<'s> {
     width: usize,
-    /// Of a paragraph.
     lines_max: usize,
-    /// Says which names stand out.
+    /// Determines which names are highlighted.
     story: Option<&'s Story>,
-    pieces: Vec<(Look, String)>,
+    pieces: Vec<(TextStyle, String)>,
 }
 
 impl<'s> Text<'s> {
@@ -43,7 +41,7 @@ impl<'s> Text<'s> {
         }
     }
 
-    /// A text in which members in the wrong and known bugs stand out.
+    /// Creates a text that highlights the story's faulty members and known bugs.
     pub(crate) fn of(story: &'s Story, width: usize) -> Self {
         Self {
             story: Some(story),
@@ -51,7 +49,7 @@ impl<'s> Text<'s> {
         }
     }
 
-    /// The same without a bound for paragraphs.
+    /// Removes the limit on paragraph length.
     pub(crate) fn whole(self) -> Self {
         Self {
             lines_max: usize::MAX,
@@ -59,38 +57,43 @@ impl<'s> Text<'s> {
         }
     }
 
-    pub(crate) fn add(&mut self, look: Look, text: &str) {
-        self.pieces.push((look, printable(text)));
+    pub(crate) fn add(&mut self, style: TextStyle, text: &str) {
+        self.pieces.push((style, printable(text)));
     }
 
     pub(crate) fn end(&mut self) {
-        self.pieces.push((Look::Plain, "\n".into()));
+        self.pieces.push((TextStyle::Plain, "\n".into()));
     }
 
     pub(crate) fn line(&mut self, line: &str) {
-        self.add(Look::Plain, line);
+        self.add(TextStyle::Plain, line);
         self.end();
     }
 
-    /// A text behind a label, in lines that begin below each other.
+    /// Adds a labelled paragraph with a hanging indent.
     pub(crate) fn paragraph(&mut self, label: &str, text: &str) {
-        self.styled((Look::Plain, label), text, &Look::Plain);
+        self.styled((TextStyle::Plain, label), text, &TextStyle::Plain);
     }
 
-    pub(crate) fn styled(&mut self, (look, label): (Look, &str), text: &str, of_text: &Look) {
+    pub(crate) fn styled(
+        &mut self,
+        (style, label): (TextStyle, &str),
+        text: &str,
+        of_text: &TextStyle,
+    ) {
         let indent = label.chars().count();
-        self.marked(label, &look);
-        for (place, line) in self.broken(text, indent).iter().enumerate() {
+        self.marked(label, &style);
+        for (place, line) in self.wrap_paragraph(text, indent).iter().enumerate() {
             if place > 0 {
-                self.add(Look::Plain, &" ".repeat(indent));
+                self.add(TextStyle::Plain, &" ".repeat(indent));
             }
             self.marked(line, of_text);
             self.end();
         }
     }
 
-    /// The lines of a paragraph that is indented so far.
-    fn broken(&self, text: &str, indent: usize) -> Vec<String> {
+    /// Wraps a paragraph to the width that remains after `indent`.
+    fn wrap_paragraph(&self, text: &str, indent: usize) -> Vec<String> {
         let width = self.width.saturating_sub(indent).max(20);
         let most = self.lines_max.saturating_mul(width);
         let start: String = text.chars().take(most).collect();
@@ -102,23 +105,23 @@ impl<'s> Text<'s> {
         lines
     }
 
-    pub(crate) fn marked(&mut self, text: &str, look: &Look) {
+    pub(crate) fn marked(&mut self, text: &str, style: &TextStyle) {
         let parts = match self.story {
             Some(story) => story.parts(text),
             None => vec![Part::Plain(text)],
         };
         for part in parts {
             match part {
-                Part::Plain(text) => self.add(look.clone(), text),
-                Part::Odd(name) => self.add(Look::Wrong, name),
-                Part::Bug(name, url) => self.add(Look::Link(printable(url)), name),
+                Part::Plain(text) => self.add(style.clone(), text),
+                Part::Odd(name) => self.add(TextStyle::Wrong, name),
+                Part::Bug(name, url) => self.add(TextStyle::Link(printable(url)), name),
             }
         }
     }
 
-    /// A command that can be pasted: it is broken with a backslash, and never in quotes.
+    /// Adds a command that can be pasted. It wraps with backslashes, unless it contains quotes.
     pub(crate) fn command(&mut self, label: &str, command: &str) {
-        self.add(Look::Dim, label);
+        self.add(TextStyle::Dim, label);
         if command.contains('\'') {
             return self.line(command);
         }
@@ -152,7 +155,7 @@ impl<'s> Text<'s> {
         }
     }
 
-    /// Rows under their heads, indented by two. Columns in `wrapping` share the room that the others leave.
+    /// Adds a table, indented by two spaces. The columns in `wrapping` share the width that the others leave.
     pub(crate) fn table(&mut self, heads: &[&str], rows: &[Vec<String>], wrapping: &[usize]) {
         const GAP: usize = 2;
         let length = |text: &str| text.chars().count();
@@ -169,8 +172,11 @@ impl<'s> Text<'s> {
             }
         }
         for row in all() {
-            let cells = row.iter().zip(&widths);
-            let cells: Vec<_> = cells.map(|(cell, width)| wrap(cell, *width)).collect();
+            let cells: Vec<_> = row
+                .iter()
+                .zip(&widths)
+                .map(|(cell, width)| wrap(cell, *width))
+                .collect();
             for place in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
                 let mut line = String::new();
                 for (lines, width) in cells.iter().zip(&widths) {
@@ -182,15 +188,15 @@ impl<'s> Text<'s> {
         }
     }
 
-    /// The text, with codes of the terminal only where these are wanted.
+    /// Renders the text, with ANSI escape codes if `codes` is set.
     pub fn text(&self, codes: bool) -> String {
         let mut text = String::new();
-        for (look, piece) in &self.pieces {
-            let _ = match look {
-                Look::Bold if codes => write!(text, "\u{1b}[1m{piece}\u{1b}[0m"),
-                Look::Wrong if codes => write!(text, "\u{1b}[1;31m{piece}\u{1b}[0m"),
-                Look::Dim if codes => write!(text, "\u{1b}[2m{piece}\u{1b}[0m"),
-                Look::Link(url) if codes => {
+        for (style, piece) in &self.pieces {
+            let _ = match style {
+                TextStyle::Bold if codes => write!(text, "\u{1b}[1m{piece}\u{1b}[0m"),
+                TextStyle::Wrong if codes => write!(text, "\u{1b}[1;31m{piece}\u{1b}[0m"),
+                TextStyle::Dim if codes => write!(text, "\u{1b}[2m{piece}\u{1b}[0m"),
+                TextStyle::Link(url) if codes => {
                     write!(text, "\u{1b}]8;;{url}\u{1b}\\{piece}\u{1b}]8;;\u{1b}\\")
                 }
                 _ => write!(text, "{piece}"),
@@ -200,7 +206,7 @@ impl<'s> Text<'s> {
     }
 }
 
-/// Breaks a text at spaces, and a word that is longer than a line within itself.
+/// Wraps text at spaces, and splits words that are longer than a line.
 pub fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut used = 0;
@@ -263,7 +269,7 @@ mod tests {
     fn nothing_that_is_added_steers_the_terminal() {
         let hostile = "a\u{1b}]52;c;eA==\u{7}b\u{9b}2J\r\u{202e}\u{7f}c\u{e9}";
         let mut text = Text::new(80);
-        text.add(Look::Link(printable("u\u{7}")), hostile);
+        text.add(TextStyle::Link(printable("u\u{7}")), hostile);
         let codes = text.text(true);
         assert_eq!(codes.matches('\u{1b}').count(), 4, "{codes:?}");
         assert!(!codes.contains('\u{7}') && !text.text(false).contains('\u{1b}'));

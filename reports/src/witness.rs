@@ -1,4 +1,4 @@
-//! A run in text: what a terminal shows of it, and `witness.txt`.
+//! Renders a run as text, for the terminal and for `witness.txt`.
 
 use checker::history::words::{Detail, answer, printable};
 use checker::verdict::{Finding, Judgement, Verdict};
@@ -6,15 +6,13 @@ use scenarios::Comparison;
 use scenarios::plan::{Expectation, ExpectedVerdict};
 
 use crate::recorded::{Recorded, asked, who};
-use crate::text::{Look, Text};
+use crate::text::{Text, TextStyle};
 use crate::{Proof, Report, Story, clock, commands, members};
 
-/// Columns of a terminal, and of a log.
 const TERMINAL: usize = 80;
 const LOG: usize = 100;
 
-/// What a reader sees first: the sentence, the fix, the proof, the report and the command. A run that
-/// holds is one line.
+/// Renders the terminal summary: headline, fix, proof, report path and command. A passing run takes one line.
 pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
     let mut text = Text::of(story, TERMINAL);
     if story.verdict == Verdict::Holds {
@@ -24,10 +22,10 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
             1 => "1 fault, ".to_owned(),
             faults => format!("{faults} faults, "),
         };
-        text.add(Look::Dim, "✓ ");
-        text.add(Look::Plain, &story.sentence);
+        text.add(TextStyle::Dim, "✓ ");
+        text.add(TextStyle::Plain, &story.sentence);
         text.add(
-            Look::Dim,
+            TextStyle::Dim,
             &format!(
                 "   {requests} requests, {faults}{:.1} s",
                 story.took as f64 / 1e9
@@ -41,7 +39,7 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
     }
     write_story(&mut text, story);
     text.end();
-    text.add(Look::Dim, "  Report     ");
+    text.add(TextStyle::Dim, "  Report     ");
     text.line(report);
     if !again.is_empty() {
         text.command("  Run again  ", again);
@@ -51,11 +49,11 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
 
 fn write_story(text: &mut Text<'_>, story: &Story) {
     let sign = match story.verdict {
-        Verdict::Holds => (Look::Dim, "✓ "),
-        _ if !story.fix.is_empty() => (Look::Wrong, "✕ "),
-        _ => (Look::Bold, "? "),
+        Verdict::Holds => (TextStyle::Dim, "✓ "),
+        _ if !story.fix.is_empty() => (TextStyle::Wrong, "✕ "),
+        _ => (TextStyle::Bold, "? "),
     };
-    text.styled(sign, &story.sentence, &Look::Bold);
+    text.styled(sign, &story.sentence, &TextStyle::Bold);
     if !story.fix.is_empty() {
         text.paragraph("  ", &story.fix);
     }
@@ -68,12 +66,12 @@ fn write_story(text: &mut Text<'_>, story: &Story) {
         if !proof.lead.is_empty() {
             text.paragraph("  ", &proof.lead);
         }
-        picture(text, proof);
+        proof_table(text, proof);
     }
 }
 
-/// Members are rows and time goes right, where that fits; else a line for each request.
-fn picture(text: &mut Text<'_>, proof: &Proof) {
+/// Renders the proof as a table of members by time, or as a list if the table is too wide.
+fn proof_table(text: &mut Text<'_>, proof: &Proof) {
     let members = proof.members();
     let names = members.iter().map(|name| name.chars().count());
     let name = names.max().unwrap_or(0);
@@ -81,7 +79,7 @@ fn picture(text: &mut Text<'_>, proof: &Proof) {
     let widths = columns.iter().map(|column| {
         let texts = column
             .iter()
-            .map(|one| printable(&one.text).chars().count());
+            .map(|request| printable(&request.text).chars().count());
         texts
             .max()
             .unwrap_or(0)
@@ -92,22 +90,27 @@ fn picture(text: &mut Text<'_>, proof: &Proof) {
     if !proof.question.is_empty() || name + 2 + widths.iter().sum::<usize>() > TERMINAL {
         return list(text, proof, name);
     }
-    let heads = columns.iter().zip(&widths);
-    let heads = heads.map(|(column, width)| format!("{:<width$}", clock::moment(column[0].from)));
+    let heads = columns
+        .iter()
+        .zip(&widths)
+        .map(|(column, width)| format!("{:<width$}", clock::moment(column[0].from)));
     let heads: String = heads.collect();
-    text.add(Look::Dim, &format!("  {:name$}   {}", "", heads.trim_end()));
+    text.add(
+        TextStyle::Dim,
+        &format!("  {:name$}   {}", "", heads.trim_end()),
+    );
     text.end();
     for member in members {
-        text.marked(&format!("  {member:<name$}"), &Look::Plain);
+        text.marked(&format!("  {member:<name$}"), &TextStyle::Plain);
         let mut gap = 3;
         for (column, width) in columns.iter().zip(&widths) {
-            let Some(one) = column.iter().find(|one| one.member == member) else {
+            let Some(request) = column.iter().find(|request| request.member == member) else {
                 gap += width;
                 continue;
             };
-            text.add(Look::Plain, &" ".repeat(gap));
-            text.add(look(one.odd), &one.text);
-            gap = width - printable(&one.text).chars().count();
+            text.add(TextStyle::Plain, &" ".repeat(gap));
+            text.add(request_style(request.odd), &request.text);
+            gap = width - printable(&request.text).chars().count();
         }
         text.end();
     }
@@ -117,20 +120,29 @@ fn list(text: &mut Text<'_>, proof: &Proof, name: usize) {
     if !proof.question.is_empty() {
         text.line(&format!("  {:name$}   {}", "", proof.question));
     }
-    for one in &proof.requests {
-        let label = format!("  {:<name$}   {}  ", one.member, clock::moment(one.from));
-        text.styled((Look::Plain, &label), &one.text, &look(one.odd));
+    for request in &proof.requests {
+        let label = format!(
+            "  {:<name$}   {}  ",
+            request.member,
+            clock::moment(request.from)
+        );
+        text.styled(
+            (TextStyle::Plain, &label),
+            &request.text,
+            &request_style(request.odd),
+        );
     }
 }
 
-fn look(odd: bool) -> Look {
-    match odd {
-        true => Look::Wrong,
-        false => Look::Plain,
+fn request_style(odd: bool) -> TextStyle {
+    if odd {
+        TextStyle::Wrong
+    } else {
+        TextStyle::Plain
     }
 }
 
-/// A judgement, check by check, with the first finding of each that does not hold.
+/// Renders each check's verdict, with the first finding of each violated or inconclusive check.
 pub fn checks_text(judgement: &Judgement) -> String {
     let mut text = Text::new(usize::MAX);
     each_check(&mut text, judgement, None);
@@ -139,12 +151,12 @@ pub fn checks_text(judgement: &Judgement) -> String {
         text.line(&format!("planted in the store for this run: {planted}"));
     }
     if !judgement.complete {
-        text.line("the run directory is a prefix: the run was cut short");
+        text.line("the recording is incomplete: the run was cut short");
     }
     text.text(false)
 }
 
-/// Every check; with the records also the requests that a finding names.
+/// Renders every check. With `recorded`, also lists the requests that findings cite.
 fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Recorded<'_>>) {
     for check in &judgement.checks {
         let (verdict, name) = (check.verdict.name(), check.guarantee.name());
@@ -166,9 +178,8 @@ fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Reco
     }
 }
 
-/// `witness.txt`: what the report begins with, then the verdict, the requests that prove it, what the members held
-/// and how to run it again, in at most 100 columns; only a single word that is longer, such as an address, goes
-/// beyond.
+/// Renders `witness.txt`: the summary, the verdict, the requests that prove it, the members' final state, and the
+/// commands that reproduce it. Lines have at most 100 columns, except for single longer words such as URLs.
 pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     let recorded = Recorded::new(report);
     let mut text = Text::of(story, LOG).whole();
@@ -195,7 +206,7 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     if let Some(command) = commands::run_again(report) {
         text.command("  ", &command);
     }
-    text.paragraph("  ", commands::HONEST);
+    text.paragraph("  ", commands::RERUN_CAVEAT);
     text.text(false)
 }
 
@@ -210,8 +221,8 @@ fn head(text: &mut Text<'_>, recorded: &Recorded<'_>) {
     text.line(&format!("{verdict}{of} (exit {exit}, {comparison})"));
     if let Some(guarantee) = judgement.guarantee {
         let whose = match judgement.verdict {
-            Verdict::Violated => "broken",
-            _ => "open",
+            Verdict::Violated => "violated",
+            _ => "guarantee",
         };
         text.paragraph("  ", &format!("{whose}: {}", guarantee.promise()));
     }
@@ -219,7 +230,7 @@ fn head(text: &mut Text<'_>, recorded: &Recorded<'_>) {
         text.paragraph("  ", &judgement.summary);
     }
     if !judgement.complete {
-        text.line("  The run directory is a prefix: the run did not end in order.");
+        text.line("  The recording is incomplete: the run was cut short.");
     }
     text.end();
     let mut fact = |name: &str, value: &str| text.paragraph(&format!("{name:<11}"), value);
@@ -271,13 +282,13 @@ fn requests(text: &mut Text<'_>, recorded: &Recorded<'_>, finding: &Finding) {
     let rows: Vec<_> = rows.collect();
     if !rows.is_empty() {
         let heads = [
-            "who", "member", "request", "answer", "revision", "start ms", "end ms",
+            "who", "member", "request", "response", "revision", "start ms", "end ms",
         ];
         text.table(&heads, &rows, &[2, 3]);
     }
     if left > 0 {
         text.line(&format!(
-            "  {left} more named by the finding, see verdict.json"
+            "  {left} more cited by the finding, see verdict.json"
         ));
     }
 }
@@ -287,7 +298,7 @@ fn end_state(text: &mut Text<'_>, recorded: &Recorded<'_>) {
     text.line("Members at the end");
     let rows = members::rows(recorded);
     if rows.is_empty() {
-        text.line("  The run did not get as far as asking them.");
+        text.line("  The run ended before the final reads.");
         return;
     }
     let mut heads = vec!["member"];
@@ -316,7 +327,7 @@ fn outcome(comparison: Comparison) -> &'static str {
     match comparison {
         Comparison::AsExpected => "as expected",
         Comparison::NotAsExpected => "not as expected",
-        Comparison::Undecided => "expectation undecided",
+        Comparison::Undecided => "expectation not verified",
         Comparison::Unstated => "no expectation stated",
     }
 }

@@ -74,11 +74,11 @@ fn on_a_terminal() {
 fn the_page_names_what_is_left_and_carries_no_markup_of_others() {
     let page = html(&coverage());
     for part in [
-        "44 % of etcd 3.7.4 is reached",
+        "44 % of etcd 3.7.4 is covered",
         "(*tokenJWT).assign",
-        "not 130, 135–139",
-        "And 1 reached whole.",
-        "Nothing ran of proxy/grpcproxy.",
+        "uncovered lines 130, 135–139",
+        "And 1 fully covered.",
+        "No coverage in proxy/grpcproxy.",
         "Members are &lt;killed&gt;",
         "it needs root and /dev/fuse",
     ] {

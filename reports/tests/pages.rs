@@ -56,7 +56,7 @@ fn a_prefix_says_so() {
     let page = synthetic::partial().html();
     assert!(page.contains("The recording ends early"));
     assert!(page.contains("the last line is cut short"));
-    assert!(page.contains("did not get as far as asking the members"));
+    assert!(page.contains("ended before the final reads"));
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn an_empty_directory_still_gives_a_report() {
     let mut made = synthetic::partial();
     made.recorded = Recorded::default();
     let page = made.html();
-    assert!(page.contains("The history holds no request."));
+    assert!(page.contains("The history has no requests."));
     assert_eq!(figure(&page)["requests"], 0);
     assert!(made.text().contains("INCONCLUSIVE"));
 }

@@ -6,23 +6,21 @@ use checker::history::{FaultRecord, ObservationRecord, Phase, ProcessEventKind, 
 use maud::{Markup, html};
 
 use super::{Entry, page};
-use crate::document::in_address;
+use crate::document::url_encode;
 use crate::{clip, clock, commands, faults};
 
-/// Things done to the cluster that are shown, the newest first.
-const DONE_MAX: usize = 12;
-/// Seconds until the page looks again.
-const AGAIN: u32 = 1;
-/// A member that has not answered for so long is shown as silent, in nanoseconds.
-const SILENT: u64 = 2_000_000_000;
+const FAULTS_MAX: usize = 12;
+const REFRESH_SECONDS: u32 = 1;
+/// A member that has not responded for this many nanoseconds is shown as unresponsive.
+const UNRESPONSIVE_NS: u64 = 2_000_000_000;
 
-/// What is known of it: the last lines of its streams.
+/// A run in progress, as described by the last lines of its files.
 #[derive(Clone, Copy, Debug)]
 pub struct Going<'a> {
     pub run: &'a Entry,
-    /// Its directory, as the reader should type it.
+    /// The run directory, as shown in commands.
     pub dir: &'a str,
-    /// How long clients are to run at least, in milliseconds.
+    /// The minimum duration of the traffic, in milliseconds.
     pub planned_ms: Option<u64>,
     /// The end of `faults.jsonl`.
     pub faults: &'a [FaultRecord],
@@ -30,13 +28,12 @@ pub struct Going<'a> {
     pub observations: &'a [ObservationRecord],
 }
 
-/// A member, by the last that is known of it.
 #[derive(Default)]
-struct Member {
-    answered: u64,
+struct MemberState {
+    last_response: u64,
     revision: i64,
     id: u64,
-    gone: bool,
+    is_down: bool,
 }
 
 pub fn going(going: &Going<'_>) -> String {
@@ -47,19 +44,18 @@ pub fn going(going: &Going<'_>) -> String {
         p.small { a href="/" { "All runs" } }
         div #now data-live {
             h1 { (on) small { (state(going)) } }
-            @if !under_way { p { "Nobody is writing to it any more, and it was not judged." } (judge(going.dir)) }
+            @if !under_way { p { "The run stopped before it was checked." } (check_command(going.dir)) }
             (members(going))
             (done(going))
         }
     };
-    page(&on, under_way.then_some(AGAIN), &body)
+    page(&on, under_way.then_some(REFRESH_SECONDS), &body)
 }
 
-fn judge(dir: &str) -> Markup {
+fn check_command(dir: &str) -> Markup {
     crate::document::command(&format!("gauntlet check {}", commands::quoted(dir)))
 }
 
-/// The newest moment that the files know of.
 fn now(going: &Going<'_>) -> u64 {
     let times = going.observations.iter().map(|record| match record {
         ObservationRecord::Header(header) => header.mark.as_ref().map_or(0, |mark| mark.at),
@@ -70,7 +66,6 @@ fn now(going: &Going<'_>) -> u64 {
     times.max().unwrap_or(0)
 }
 
-/// "in its traffic, at 12 s of 30 s".
 fn state(going: &Going<'_>) -> String {
     let mut records = going.observations.iter().rev();
     let phase = records.find_map(|record| match record {
@@ -80,9 +75,9 @@ fn state(going: &Going<'_>) -> String {
     let doing = match phase {
         Some(Phase::Setup) => "setting up",
         Some(Phase::Traffic) => "under traffic",
-        Some(Phase::Heal | Phase::Liveness) => "healed, and asked whether it serves again",
-        Some(Phase::Final) => "asked what it holds",
-        Some(Phase::Stop) => "being stopped and judged",
+        Some(Phase::Heal | Phase::Liveness) => "faults healed, checking liveness",
+        Some(Phase::Final) => "reading the final state",
+        Some(Phase::Stop) => "stopping and checking",
         None => "running",
     };
     let planned = going.planned_ms.map_or_else(String::new, |ms| {
@@ -95,7 +90,7 @@ fn state(going: &Going<'_>) -> String {
 }
 
 fn members(going: &Going<'_>) -> Markup {
-    let mut members: BTreeMap<(usize, &str), Member> = BTreeMap::new();
+    let mut members: BTreeMap<(usize, &str), MemberState> = BTreeMap::new();
     let mut leader = 0;
     for record in going.observations {
         match record {
@@ -103,14 +98,14 @@ fn members(going: &Going<'_>) -> Markup {
                 let member = members
                     .entry((event.member.len(), event.member.as_str()))
                     .or_default();
-                member.gone = event.event != ProcessEventKind::Started;
+                member.is_down = event.event != ProcessEventKind::Started;
             }
             ObservationRecord::Asked(asked) => {
                 if let Some(Response::Status(status)) = asked.outcome.response() {
                     let member = members
                         .entry((asked.member.len(), asked.member.as_str()))
                         .or_default();
-                    member.answered = asked.until;
+                    member.last_response = asked.until;
                     member.revision = status.header.revision;
                     member.id = status.header.member_id;
                     leader = status.leader;
@@ -120,11 +115,11 @@ fn members(going: &Going<'_>) -> Markup {
         }
     }
     let now = now(going);
-    let state = |member: &Member| match now.saturating_sub(member.answered) {
-        _ if member.gone => "down".into(),
-        silent if silent > SILENT => format!("no answer for {}", clock::about(silent)),
-        _ if member.id == leader => "leads".into(),
-        _ => String::from("follows"),
+    let state = |member: &MemberState| match now.saturating_sub(member.last_response) {
+        _ if member.is_down => "down".into(),
+        silent if silent > UNRESPONSIVE_NS => format!("no response for {}", clock::about(silent)),
+        _ if member.id == leader => "leader".into(),
+        _ => String::from("follower"),
     };
     html! {
         @if !members.is_empty() {
@@ -149,19 +144,19 @@ fn log(run: &Entry, member: &str) -> String {
     let names = run.dir.iter().flat_map(|dir| dir.split('/'));
     let names: Vec<_> = names
         .chain(["members", member, "log"])
-        .map(in_address)
+        .map(url_encode)
         .collect();
     format!("/{}", names.join("/"))
 }
 
 fn done(going: &Going<'_>) -> Markup {
-    let steps = faults::spans(going.faults, u64::MAX);
-    let steps: Vec<_> = steps.iter().filter(|step| step.was_done()).collect();
+    let spans = faults::spans(going.faults, u64::MAX);
+    let steps: Vec<_> = spans.iter().filter(|step| step.was_done()).collect();
     html! {
         @if !steps.is_empty() {
-            h2 { "What was done to it" }
+            h2 { "Faults" }
             table.done { tbody {
-                @for step in steps.iter().rev().take(DONE_MAX) {
+                @for step in steps.iter().rev().take(FAULTS_MAX) {
                     tr {
                         td { (clock::moment(step.from)) }
                         td { (clip(&step.words())) }

@@ -1,4 +1,4 @@
-//! Hunts for unknown bugs, and what each has found.
+//! Renders the list of hunts for unknown bugs, with their findings.
 
 use maud::{Markup, html};
 
@@ -6,25 +6,25 @@ use crate::document::report;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Hunt {
-    /// Its directory, from that which is served on.
+    /// The hunt directory, relative to the served directory.
     pub dir: String,
-    /// The stores, as they were given.
+    /// The stores, as passed on the command line.
     pub stores: String,
-    /// What it has done so far, in a line.
+    /// A one-line summary of its progress.
     pub done: String,
     pub finished: bool,
-    /// The worst first.
+    /// The findings, most severe first.
     pub finds: Vec<Find>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Find {
     pub title: String,
-    /// The known bug that it is.
+    /// The known bug that this finding matches, if any.
     pub known: Option<String>,
-    /// In how many sessions it was seen.
+    /// The number of sessions that reproduced it.
     pub times: u64,
-    /// The directory of a run that shows it, from that which is served on.
+    /// The directory of a run that reproduces it, relative to the served directory.
     pub run: Option<String>,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn section(hunts: &[Hunt]) -> Markup {
             @for hunt in hunts {
                 p {
                     code { (hunt.dir) } " on " (hunt.stores) ". " (hunt.done) "."
-                    @if !hunt.finished { " Not over." }
+                    @if !hunt.finished { " In progress." }
                     @if hunt.finds.is_empty() { " Nothing was found." }
                 }
                 @if !hunt.finds.is_empty() { table.runs { tbody { @for find in &hunt.finds { (row(find)) } } } }
@@ -59,7 +59,7 @@ fn row(find: &Find) -> Markup {
                     None => (find.title),
                 }
             }
-            td.took title="Sessions that showed it" { (find.times) "×" }
+            td.took title="Sessions that reproduced it" { (find.times) "×" }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The list of all runs, or of those that a search finds, and how often each scenario broke a guarantee.
+//! Renders the searchable list of runs, and how often each scenario violated a guarantee.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,24 +6,23 @@ use maud::{Markup, html};
 
 use super::{Entry, Hunt, Search, hunts, page};
 use crate::clock::{self, grouped};
-use crate::document::in_address;
+use crate::document::url_encode;
 use crate::suite::Outcome;
 
 const RUNS_MAX: usize = 100;
-/// What runs come to that show nothing new, in words that follow their number.
+/// Labels that follow the count of runs, for each outcome other than a new violation.
 const OTHERS: [(Outcome, &str); 6] = [
-    (Outcome::Known, "with known bugs alone"),
+    (Outcome::Known, "with only known bugs"),
     (Outcome::Passed, "passed"),
-    (Outcome::Absent, "without the known bug that always shows"),
-    (Outcome::Undecided, "undecided"),
+    (Outcome::Absent, "did not reproduce an expected bug"),
+    (Outcome::Undecided, "inconclusive"),
     (Outcome::Failed, "failed in the harness"),
     (Outcome::NotRun, "not run"),
 ];
-/// Seconds until the page looks for further runs.
-const AGAIN: u32 = 5;
+const REFRESH_SECONDS: u32 = 5;
 
-/// The page; `runs` are in order, the newest first. `place` is their directory, and `older` says that there
-/// are more than these.
+/// Renders the list. `runs` are sorted newest first, `place` is their directory, and `older` is set if older runs
+/// were omitted.
 pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older: bool) -> String {
     let found: Vec<&Entry> = runs
         .iter()
@@ -55,7 +54,7 @@ pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older
         p.small { "gauntlet in " code { (place) } }
         h1 #counts data-live {
             (title)
-            @if new > 0 { ", " span.odd { (grouped(new as u64)) " with something new" } }
+            @if new > 0 { ", " span.odd { (grouped(new as u64)) " with new violations" } }
             @if !others.is_empty() { small { (others.join(", ")) "." } }
         }
         form.search role="search" {
@@ -77,26 +76,26 @@ pub fn list(runs: &[&Entry], hunts: &[Hunt], search: &Search, place: &str, older
                 h2 #runs-head { "Runs" }
                 @if found.len() > 1 { form #pair { button.quiet { "Show two side by side" } } }
             }
-            @if runs.is_empty() { p { "There is none yet. " code { "gauntlet run steady" } " makes one." } }
-            @else if found.is_empty() { p { "No run has all of these words." } }
+            @if runs.is_empty() { p { "There are no runs yet. " code { "gauntlet run steady" } " creates one." } }
+            @else if found.is_empty() { p { "No run matches this search." } }
             @else {
                 table.runs { tbody { @for run in &found[from..until] { (row(run)) } } }
             }
             @if found.len() > RUNS_MAX {
                 p.pages {
                     (grouped(from as u64 + 1)) " to " (grouped(until as u64)) " of " (grouped(found.len() as u64)) ". "
-                    @if from > 0 { a href=(turned(search, search.page - 1)) { "Newer" } " " }
-                    @if until < found.len() { a href=(turned(search, search.page + 1)) { "Older" } }
+                    @if from > 0 { a href=(page_url(search, search.page - 1)) { "Newer" } " " }
+                    @if until < found.len() { a href=(page_url(search, search.page + 1)) { "Older" } }
                 }
             }
-            @if older { p.small { "Older runs than these " (grouped(runs.len() as u64)) " are left out." } }
+            @if older { p.small { "Only the newest " (grouped(runs.len() as u64)) " runs are listed." } }
         }
     };
-    page(&title, Some(AGAIN), &body)
+    page(&title, Some(REFRESH_SECONDS), &body)
 }
 
-fn turned(search: &Search, page: usize) -> String {
-    format!("/?q={}&page={page}", in_address(&search.text))
+fn page_url(search: &Search, page: usize) -> String {
+    format!("/?q={}&page={page}", url_encode(&search.text))
 }
 
 fn row(run: &Entry) -> Markup {
@@ -109,7 +108,7 @@ fn row(run: &Entry) -> Markup {
                 }
             }
             td.when title={ "Seed " (run.seed) } { (run.when()) }
-            td.of { a href={ "/?q=" (in_address(&Search::of(&run.scenario, &run.store))) } { (on) } }
+            td.of { a href={ "/?q=" (url_encode(&Search::of(&run.scenario, &run.store))) } { (on) } }
             td.trend {
                 (run.sign()) " "
                 @match run.address() {
@@ -124,9 +123,9 @@ fn row(run: &Entry) -> Markup {
 }
 
 const ROWS_MAX: usize = 24;
-const STRETCHES: u64 = 24;
+const BUCKETS: u64 = 24;
 
-/// Runs that reached a verdict, and how many of them broke a guarantee.
+/// Counts the runs that reached a verdict, and the known and new violations among them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Rate {
     runs: usize,
@@ -141,22 +140,22 @@ impl Rate {
         self.new += usize::from(outcome == Outcome::New);
     }
 
-    fn broke(self) -> usize {
+    fn violated(self) -> usize {
         self.known + self.new
     }
 
     fn words(self) -> String {
-        format!("{} of {}", self.broke(), self.runs)
+        format!("{} of {}", self.violated(), self.runs)
     }
 }
 
 #[derive(Default)]
 struct Rates {
     all: Rate,
-    stretches: [Rate; STRETCHES as usize],
+    buckets: [Rate; BUCKETS as usize],
 }
 
-/// The rates of scenarios that broke something on any store; none where nothing was broken.
+/// Renders violation rates for the scenarios that had a violation on any store. `None` if there were none.
 fn rates(runs: &[&Entry]) -> Option<Markup> {
     let decided = runs.iter().filter_map(|run| match run.outcome? {
         outcome @ (Outcome::New | Outcome::Known | Outcome::Passed | Outcome::Absent) => {
@@ -171,18 +170,18 @@ fn rates(runs: &[&Entry]) -> Option<Markup> {
     for (run, outcome) in &decided {
         let row = (run.scenario.as_str(), numbers(&run.store), &*run.store);
         let row = rows.entry(row).or_default();
-        let stretch = (run.began - first) * STRETCHES / (last - first + 1);
+        let bucket = (run.began - first) * BUCKETS / (last - first + 1);
         row.all.add(*outcome);
-        row.stretches[usize::try_from(stretch).unwrap_or(0)].add(*outcome);
+        row.buckets[usize::try_from(bucket).unwrap_or(0)].add(*outcome);
     }
-    let of = |broke: fn(Rate) -> bool| -> BTreeSet<&str> {
-        let rows = rows.iter().filter(|(_, row)| broke(row.all));
+    let of = |violated: fn(Rate) -> bool| -> BTreeSet<&str> {
+        let rows = rows.iter().filter(|(_, row)| violated(row.all));
         rows.map(|((scenario, ..), _)| *scenario).collect()
     };
-    let (broke, new) = (of(|rate| rate.broke() > 0), of(|rate| rate.new > 0));
+    let (violated, new) = (of(|rate| rate.violated() > 0), of(|rate| rate.new > 0));
     let mut shown: Vec<_> = rows
         .iter()
-        .filter(|((scenario, ..), _)| broke.contains(scenario))
+        .filter(|((scenario, ..), _)| violated.contains(scenario))
         .collect();
     shown.sort_by_key(|((scenario, ..), _)| !new.contains(scenario));
     let left = shown.len().saturating_sub(ROWS_MAX);
@@ -204,7 +203,7 @@ fn rates(runs: &[&Entry]) -> Option<Markup> {
                         td { (scenario) }
                         td { (store) }
                         td {
-                            a.odd[row.all.new > 0] href={ "/?q=" (in_address(&Search::of(scenario, store))) } {
+                            a.odd[row.all.new > 0] href={ "/?q=" (url_encode(&Search::of(scenario, store))) } {
                                 (row.all.words())
                             }
                         }
@@ -213,22 +212,26 @@ fn rates(runs: &[&Entry]) -> Option<Markup> {
                 }
             }
         }
-        @if left > 0 { p.small { (left) " more: a search shows those that it finds." } }
+        @if left > 0 { p.small { (left) " more: search to narrow the list." } }
     })
 }
 
-/// A bar for each stretch of time: as high as the share of its runs that broke a guarantee.
+/// Draws one bar per time bucket, whose height is the share of runs that violated a guarantee.
 fn trend(row: &Rates) -> Markup {
     const HEIGHT: usize = 20;
     let high = |count: usize, rate: &Rate| (count * HEIGHT).div_ceil(rate.runs);
-    let rates_shown = row.stretches.iter().filter(|rate| rate.runs > 0);
-    let rates_shown: Vec<_> = rates_shown.map(|rate| rate.words()).collect();
-    let width = STRETCHES * 6;
+    let rates_shown: Vec<_> = row
+        .buckets
+        .iter()
+        .filter(|rate| rate.runs > 0)
+        .map(|rate| rate.words())
+        .collect();
+    let width = BUCKETS * 6;
     html! {
         svg.trend viewBox={ "0 0 " (width) " " (HEIGHT + 1) } width=(width) height=(HEIGHT + 1) role="img"
             aria-label={ "Over time: " (rates_shown.join(", ")) } {
-            @for (place, rate) in row.stretches.iter().enumerate().filter(|(_, rate)| rate.runs > 0) {
-                @let (new, all) = (high(rate.new, rate), high(rate.broke(), rate));
+            @for (place, rate) in row.buckets.iter().enumerate().filter(|(_, rate)| rate.runs > 0) {
+                @let (new, all) = (high(rate.new, rate), high(rate.violated(), rate));
                 g {
                     title { (rate.words()) }
                     rect.ran x=(place * 6) y=(HEIGHT) width="5" height="1" {}
@@ -240,7 +243,7 @@ fn trend(row: &Rates) -> Markup {
     }
 }
 
-/// The numbers in a store's name, by which releases are in order.
+/// The numbers in a store's name, used to sort releases.
 fn numbers(store: &str) -> Vec<u64> {
     let parts = store.split(|char: char| !char.is_ascii_digit());
     parts.filter_map(|part| part.parse().ok()).collect()

@@ -1,8 +1,7 @@
-//! All runs of a directory, as `gauntlet serve` shows them: [`list()`] finds them and says how often each
-//! scenario broke a guarantee, [`pair()`] shows two side by side, [`going()`] one that is not over yet.
+//! The pages of `gauntlet serve`: [`list()`] lists runs and violation rates, [`pair()`] compares two runs, and
+//! [`going()`] shows a run in progress.
 //!
-//! The server of these pages reads the directories. A page asks its server for itself again while it is
-//! open, so that it shows what has come since.
+//! The server reads the run directories. An open page refetches itself periodically to show new results.
 
 mod going;
 mod hunts;
@@ -17,7 +16,7 @@ pub use hunts::{Find, Hunt};
 pub use list::list;
 pub use pair::{Side, pair};
 
-use crate::document::{Document, in_address, report};
+use crate::document::{Document, report, url_encode};
 use crate::suite::Outcome;
 use crate::{Story, clock};
 
@@ -29,37 +28,37 @@ const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/bro
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its directory, from that which is served on. None where only the results of a suite mention it.
+    /// The run directory, relative to the served directory. `None` if the run appears only in a suite's results.
     pub dir: Option<String>,
-    /// Whether it was judged: then it has a report.
+    /// Whether the run was checked, and so has a report.
     pub judged: bool,
-    /// When it began, in seconds since 1970.
+    /// The start time, in seconds since the Unix epoch.
     pub began: u64,
     pub scenario: String,
     /// The store, as `etcd 3.5.1`.
     pub store: String,
     pub seed: String,
-    /// Its outcome; none while it goes on.
+    /// `None` while the run is in progress.
     pub outcome: Option<Outcome>,
     pub sentence: String,
-    /// The known bugs that showed, as `#14685`.
+    /// The known bugs that reproduced, such as `#14685`.
     pub bugs: Vec<String>,
-    /// How long it took; 0 where nobody says.
+    /// The run's duration, or 0 if unknown.
     pub took_ms: u64,
 }
 
 impl Entry {
-    /// Where it is described: its report, or the page about a run without one. None where only the results of a
-    /// suite mention it.
+    /// The URL of the run's report, or of its status page if it has no report. `None` if the run has no directory.
     pub fn address(&self) -> Option<String> {
         let dir = self.dir.as_deref()?;
-        Some(match self.judged {
-            true => report(dir),
-            false => format!("/?run={}", in_address(dir)),
+        Some(if self.judged {
+            report(dir)
+        } else {
+            format!("/?run={}", url_encode(dir))
         })
     }
 
-    /// In words to search for.
+    /// The outcome as searchable keywords.
     fn verdict(&self) -> &'static str {
         match self.outcome {
             None => "running",
@@ -78,7 +77,6 @@ impl Entry {
         time.chars().take(16).collect()
     }
 
-    /// Its outcome as a sign, which needs no colour.
     fn sign(&self) -> Markup {
         let sign = match self.outcome {
             None => "…",
@@ -93,12 +91,12 @@ impl Entry {
 }
 
 impl Story {
-    /// The run's outcome, among others.
+    /// The run's outcome, as shown in lists of runs.
     pub fn outcome(&self) -> Outcome {
         match (self.verdict, Exit::of(self.exit)) {
             (Verdict::Holds, _) => Outcome::Passed,
             (_, Exit::HarnessFault) => Outcome::Failed,
-            // Known bugs explain all that is violated, whether or not the rest is decided.
+            // Known bugs explain every violation, even if other checks are inconclusive.
             (_, Exit::Known) | (Verdict::Violated, Exit::Inconclusive) => Outcome::Known,
             (Verdict::Violated, _) | (_, Exit::Liveness) => Outcome::New,
             (Verdict::Inconclusive, _) => Outcome::Undecided,
@@ -107,12 +105,12 @@ impl Story {
     }
 }
 
-/// A page that says what is wrong with what was asked for.
+/// Renders an error page for an invalid request.
 pub fn refusal(why: &str) -> String {
     page(why, None, &html! { h1 { (why) } })
 }
 
-/// A page, and after how many seconds it asks for itself again.
+/// Renders a page that refreshes itself every `again` seconds, if that is set.
 fn page(title: &str, again: Option<u32>, body: &Markup) -> String {
     let document = Document {
         title: &format!("{title} · gauntlet"),
@@ -124,10 +122,10 @@ fn page(title: &str, again: Option<u32>, body: &Markup) -> String {
     document.around(&html! { main data-again=[again] { (body) } })
 }
 
-/// Words that a run must have, and which page of those that do.
+/// A search query, and the page of results to show.
 #[derive(Clone, Debug, Default)]
 pub struct Search {
-    /// As it was typed: words, and names of scenarios and stores in quotes.
+    /// The query as typed: keywords, and exact scenario or store names in quotes.
     pub text: String,
     pub page: usize,
 }
@@ -149,20 +147,22 @@ impl Search {
             &entry.bugs.join(" "),
         ];
         let text = text.join(" ").to_lowercase();
-        // What stands between quotes is every second piece.
+        // Every second piece is a quoted phrase.
         let mut pieces = self.text.split('"').enumerate();
         pieces.all(|(place, piece)| match place % 2 {
             0 => {
                 let piece = piece.to_lowercase();
-                piece.split_whitespace().all(|word| has(&text, word))
+                piece
+                    .split_whitespace()
+                    .all(|word| contains_word(&text, word))
             }
             _ => entry.scenario == piece || entry.store == piece,
         })
     }
 }
 
-/// Whether a word of the text begins so. A number is whole: `3.5.1` does not find 3.5.16, and `3.5` does.
-fn has(text: &str, word: &str) -> bool {
+/// Whether a word in `text` starts with `word`. Numbers match in full: `3.5` matches 3.5.16, but `3.5.1` does not.
+fn contains_word(text: &str, word: &str) -> bool {
     let digit = |char: char| char.is_ascii_digit();
     text.match_indices(word).any(|(at, _)| {
         let within = text[..at].ends_with(|char: char| char.is_alphanumeric() || char == '.');
@@ -181,10 +181,10 @@ mod tests {
         for word in [
             "defrag", "crash", "3.5", "3.5.16", "2026-12", "#14685", "vio",
         ] {
-            assert!(has(text, word), "{word}");
+            assert!(contains_word(text, word), "{word}");
         }
         for word in ["3.5.1", "5.16", "rash", "2026-1", "1468"] {
-            assert!(!has(text, word), "{word}");
+            assert!(!contains_word(text, word), "{word}");
         }
     }
 }

@@ -15,17 +15,17 @@ const SETTINGS_MAX: usize = 40;
 #[derive(Clone, Copy, Debug)]
 pub struct Side<'a> {
     pub run: &'a Entry,
-    /// What the checks say, where it was judged.
+    /// The results of the checks, if the run was checked.
     pub judgement: Option<&'a Judgement>,
-    /// What was to be done, where this build can read it.
+    /// The run's plan, if this build can read it.
     pub plan: Option<&'a Plan>,
 }
 
 pub fn pair(sides: [Side<'_>; 2]) -> String {
     let runs = sides.map(|side| side.run);
     let title = match runs.map(|run| run.scenario.as_str()) {
-        [one, other] if one == other => format!("Two runs of {one}"),
-        [one, other] => format!("{one} and {other}"),
+        [left, right] if left == right => format!("Two runs of {left}"),
+        [left, right] => format!("{left} and {right}"),
     };
     let facts = [
         ("Began", runs.map(Entry::when)),
@@ -60,7 +60,7 @@ pub fn pair(sides: [Side<'_>; 2]) -> String {
             @for run in runs {
                 @if let (true, Some(dir)) = (run.judged, &run.dir) {
                     iframe src=(report(dir)) title={ "Report of " (run.scenario) " on " (run.store) } {}
-                } @else { p { "It was not judged, and has no report." } }
+                } @else { p { "This run was not checked, and has no report." } }
             }
         }
     };
@@ -82,7 +82,7 @@ fn requests(side: Side<'_>) -> String {
     clock::grouped(counts.map(|(_, count)| count).sum())
 }
 
-/// What both say of a guarantee; nothing where neither has checked it.
+/// Renders both runs' verdicts on a guarantee, or nothing if neither checked it.
 fn guarantee_row(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
     let checks = sides.map(|side| {
         let mut checks = side.judgement?.checks.iter();
@@ -103,9 +103,9 @@ fn guarantee_row(guarantee: Guarantee, sides: [Side<'_>; 2]) -> Markup {
     }
 }
 
-/// What was drawn or given otherwise, by its name in the plan; steps last, since there are many.
+/// The settings that differ, by their name in the plan. Steps come last, since there are many.
 fn settings(sides: [Side<'_>; 2]) -> Vec<(String, [String; 2])> {
-    let [Some(one), Some(other)] = sides.map(|side| side.plan) else {
+    let [Some(left), Some(right)] = sides.map(|side| side.plan) else {
         return Vec::new();
     };
     let mut all: BTreeMap<(bool, &str), [String; 2]> = BTreeMap::new();
@@ -113,7 +113,7 @@ fn settings(sides: [Side<'_>; 2]) -> Vec<(String, [String; 2])> {
         all.entry((str::starts_with(name, "steps."), name))
             .or_default()[side] = value;
     };
-    for (side, plan) in [one, other].into_iter().enumerate() {
+    for (side, plan) in [left, right].into_iter().enumerate() {
         note(side, "command line", plan.typed.join(" "));
         note(side, "store", plan.store.describe());
         note(side, "members", plan.cluster.members.to_string());
@@ -121,13 +121,13 @@ fn settings(sides: [Side<'_>; 2]) -> Vec<(String, [String; 2])> {
         note(
             side,
             "planted bug",
-            planted.map_or(String::new(), |one| one.issue.clone()),
+            planted.map_or(String::new(), |bug| bug.issue.clone()),
         );
         for (name, value) in &plan.drawn {
             note(side, name, value.clone());
         }
     }
-    let differ = all.into_iter().filter(|(_, [one, other])| one != other);
+    let differ = all.into_iter().filter(|(_, [left, right])| left != right);
     differ
         .map(|((_, name), values)| (name.to_owned(), values))
         .collect()

@@ -1,7 +1,6 @@
-//! The code of a store that was reached, by package, function and scenario.
+//! A store's code coverage, by package, function and scenario.
 //!
-//! [`Coverage`] is `coverage.json`, and everything else is made of it: [`text()`] for terminals, [`html()`]
-//! for people.
+//! [`Coverage`] is the content of `coverage.json`. [`text()`] and [`html()`] render it.
 
 mod page;
 
@@ -12,15 +11,15 @@ use crate::text::Text;
 
 pub use page::html;
 
-/// The format of `coverage.json`: a reader refuses a newer `major`, and ignores fields it does not know.
+/// The format version of `coverage.json`. Readers reject a newer `major` and ignore unknown fields.
 pub const MAJOR: u32 = 1;
 
 const WIDTH: usize = 80;
-/// Packages and functions that are listed.
+/// The maximum numbers of packages and functions listed on a terminal.
 const PACKAGES: usize = 20;
 const FUNCTIONS: usize = 10;
 
-/// What scenarios reached: `coverage.json`.
+/// The content of `coverage.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Coverage {
     pub major: u32,
@@ -28,26 +27,23 @@ pub struct Coverage {
     pub build: String,
     /// The store, as `etcd 3.7.4`.
     pub store: String,
-    /// When it began, in RFC 3339.
+    /// The start time, in RFC 3339 format.
     pub began: String,
     pub took_ms: u64,
     /// The scenarios, in the order they were named.
     pub scenarios: Vec<Scenario>,
-    /// The packages, the one with the most statements left first.
+    /// The packages, sorted by uncovered statements, most first.
     pub packages: Vec<Package>,
 }
 
-/// A scenario, and what it reached.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scenario {
     pub name: String,
-    /// What happens in it, in a line.
+    /// The scenario's one-line description.
     pub title: String,
-    /// Its runs that were measured.
     pub runs: u64,
-    /// The statements that it reached.
     pub reached: u64,
-    /// Those that no other reached.
+    /// The number of statements that only this scenario covered.
     pub alone: u64,
     /// Why it could not be run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,11 +52,11 @@ pub struct Scenario {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Package {
-    /// Its path, without what all packages of etcd share: `storage/mvcc`.
+    /// The import path without etcd's common prefix: `storage/mvcc`.
     pub name: String,
     pub statements: u64,
     pub reached: u64,
-    /// Its functions, the one with the most statements left first.
+    /// The functions, sorted by uncovered statements, most first.
     pub functions: Vec<Function>,
 }
 
@@ -73,35 +69,46 @@ pub struct Function {
     pub place: String,
     pub statements: u64,
     pub reached: u64,
-    /// Who reached some of it: places in [`Coverage::scenarios`].
+    /// The scenarios that covered part of it, as indexes into [`Coverage::scenarios`].
     pub by: Vec<usize>,
-    /// Where it was reached in part: the lines that were not, first and last of each stretch.
+    /// The inclusive ranges of uncovered lines, if the function is partly covered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<(u32, u32)>,
 }
 
 impl Coverage {
     fn statements(&self) -> u64 {
-        self.packages.iter().map(|one| one.statements).sum()
+        self.packages.iter().map(|package| package.statements).sum()
     }
 
     fn reached(&self) -> u64 {
-        self.packages.iter().map(|one| one.reached).sum()
+        self.packages.iter().map(|package| package.reached).sum()
     }
 
-    /// Packages of which something ran, and the names of the others.
-    fn entered(&self) -> (Vec<&Package>, Vec<&str>) {
-        let (entered, not): (Vec<_>, Vec<_>) =
-            self.packages.iter().partition(|one| one.reached > 0);
-        (entered, not.iter().map(|one| one.name.as_str()).collect())
+    /// The packages with any coverage, and the names of the others.
+    fn covered(&self) -> (Vec<&Package>, Vec<&str>) {
+        let (covered, uncovered): (Vec<_>, Vec<_>) = self
+            .packages
+            .iter()
+            .partition(|package| package.reached > 0);
+        (
+            covered,
+            uncovered
+                .iter()
+                .map(|package| package.name.as_str())
+                .collect(),
+        )
     }
 
-    /// Functions that were never reached, in packages of which something ran, the largest first.
-    fn never(&self) -> Vec<(&Package, &Function)> {
-        let (entered, _) = self.entered();
-        let all = entered.into_iter().flat_map(|package| {
-            let never = package.functions.iter().filter(|one| one.reached == 0);
-            never.map(move |one| (package, one))
+    /// The uncalled functions of packages with any coverage, largest first.
+    fn uncalled(&self) -> Vec<(&Package, &Function)> {
+        let (covered, _) = self.covered();
+        let all = covered.into_iter().flat_map(|package| {
+            let uncalled = package
+                .functions
+                .iter()
+                .filter(|function| function.reached == 0);
+            uncalled.map(move |function| (package, function))
         });
         let mut all: Vec<_> = all.collect();
         all.sort_by_key(|(_, function)| std::cmp::Reverse(function.statements));
@@ -110,24 +117,29 @@ impl Coverage {
 }
 
 impl Function {
-    /// `128, 135–139`; nothing where it is reached whole, or never.
+    /// The uncovered lines, such as `128, 135–139`. Empty unless the function is partly covered.
     fn lines(&self) -> String {
-        let lines = self.left.iter().map(|(first, last)| match first == last {
-            true => first.to_string(),
-            false => format!("{first}–{last}"),
+        let lines = self.left.iter().map(|(first, last)| {
+            if first == last {
+                first.to_string()
+            } else {
+                format!("{first}–{last}")
+            }
         });
         lines.collect::<Vec<_>>().join(", ")
     }
 }
 
 impl Package {
-    fn never(&self) -> usize {
-        let never = self.functions.iter().filter(|one| one.reached == 0);
-        never.count()
+    fn uncalled(&self) -> usize {
+        self.functions
+            .iter()
+            .filter(|function| function.reached == 0)
+            .count()
     }
 }
 
-/// A share in whole per cent; 100 only where nothing is left, and 0 only where nothing was reached.
+/// A rounded percentage, which is 100 only for full coverage and 0 only for none.
 fn percent(reached: u64, statements: u64) -> u64 {
     match (reached, statements) {
         (_, 0) => 0,
@@ -137,13 +149,13 @@ fn percent(reached: u64, statements: u64) -> u64 {
     }
 }
 
-/// The packages and the largest functions that were never reached, for the end. `place` is the directory of
-/// `coverage.html`, as the reader should type it.
+/// Renders the terminal summary: packages and the largest uncalled functions. `place` is the directory of
+/// `coverage.html`.
 pub fn text(coverage: &Coverage, place: &str) -> String {
     let (all, reached) = (coverage.statements(), coverage.reached());
     let mut text = Text::new(WIDTH).whole();
     text.line(&format!(
-        "{} % of {} is reached: {} of {} statements.",
+        "{} % of {} is covered: {} of {} statements.",
         percent(reached, all),
         coverage.store,
         grouped(reached),
@@ -156,55 +168,56 @@ pub fn text(coverage: &Coverage, place: &str) -> String {
         }
     }
 
-    let (entered, not) = coverage.entered();
-    let shown = &entered[..entered.len().min(PACKAGES)];
-    let longest = shown.iter().map(|one| one.name.len()).max();
+    let (covered, uncovered) = coverage.covered();
+    let shown = &covered[..covered.len().min(PACKAGES)];
+    let longest = shown.iter().map(|package| package.name.len()).max();
     let name = longest.unwrap_or(0).clamp(7, WIDTH - 46);
     text.end();
     text.line(&format!(
-        "  {:name$}  reached  statements left  functions never",
+        "  {:name$}  covered  statements left  never called",
         "package"
     ));
-    for one in shown {
+    for package in shown {
         text.line(&format!(
-            "  {:name$}  {:>5} %  {:>15}  {:>15}",
-            cut(&one.name, name),
-            percent(one.reached, one.statements),
-            grouped(one.statements - one.reached),
-            format!("{} of {}", one.never(), one.functions.len())
+            "  {:name$}  {:>5} %  {:>15}  {:>12}",
+            truncate_left(&package.name, name),
+            percent(package.reached, package.statements),
+            grouped(package.statements - package.reached),
+            format!("{} of {}", package.uncalled(), package.functions.len())
         ));
     }
-    if entered.len() > shown.len() {
-        text.line(&format!("  and {} more", entered.len() - shown.len()));
+    if covered.len() > shown.len() {
+        text.line(&format!("  and {} more", covered.len() - shown.len()));
     }
-    if !not.is_empty() {
+    if !uncovered.is_empty() {
         text.end();
-        text.paragraph("  ", &format!("Nothing ran of {}.", not.join(", ")));
+        text.paragraph("  ", &format!("No coverage in {}.", uncovered.join(", ")));
     }
 
-    let never = coverage.never();
-    if !never.is_empty() {
+    let uncalled = coverage.uncalled();
+    if !uncalled.is_empty() {
         text.end();
-        text.line("  The largest functions that were never reached:");
+        text.line("  The largest functions that were never called:");
     }
-    for (package, function) in never.iter().take(FUNCTIONS) {
-        let full = cut(&format!("{}.{}", package.name, function.name), WIDTH - 8);
+    for (package, function) in uncalled.iter().take(FUNCTIONS) {
+        let full = truncate_left(&format!("{}.{}", package.name, function.name), WIDTH - 8);
         text.line(&format!("  {:>4}  {full}", function.statements));
     }
     text.end();
-    text.line(&format!("  All of it  {place}/coverage.html"));
+    text.line(&format!("  Report     {place}/coverage.html"));
     text.text(false)
 }
 
-/// The end of a name says more than its beginning.
-fn cut(text: &str, width: usize) -> String {
+/// Truncates a name from the left, since its end is more informative.
+fn truncate_left(text: &str, width: usize) -> String {
     let chars = text.chars().count();
-    match chars <= width {
-        true => text.to_owned(),
-        false => "…"
+    if chars <= width {
+        text.to_owned()
+    } else {
+        "…"
             .chars()
             .chain(text.chars().skip(chars + 1 - width))
-            .collect(),
+            .collect()
     }
 }
 

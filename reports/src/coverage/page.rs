@@ -1,4 +1,4 @@
-//! `coverage.html`: packages with their functions, the worst first, and what each scenario adds.
+//! Renders `coverage.html`: coverage by package and function, and what each scenario contributes.
 
 use maud::{Markup, html};
 
@@ -11,16 +11,16 @@ const STYLE: &str = concat!(
     include_str!("../../assets/coverage.css"),
 );
 
-/// Scenarios that are named one by one.
+/// Up to this many scenarios are listed by name; more are only counted.
 const NAMES: usize = 3;
 
-/// The page. It needs no script.
+/// Renders the page, which needs no JavaScript.
 pub fn html(coverage: &Coverage) -> String {
     let (all, reached) = (coverage.statements(), coverage.reached());
-    let (entered, not) = coverage.entered();
-    let never: usize = entered.iter().map(|one| one.never()).sum();
+    let (covered, uncovered) = coverage.covered();
+    let uncalled: usize = covered.iter().map(|package| package.uncalled()).sum();
     let heading = format!(
-        "{} % of {} is reached",
+        "{} % of {} is covered",
         percent(reached, all),
         coverage.store
     );
@@ -40,33 +40,40 @@ pub fn html(coverage: &Coverage) -> String {
             h1 {
                 (heading) "."
                 small {
-                    (grouped(all - reached)) " of " (grouped(all)) " statements are left, and "
-                    (grouped(never as u64)) " functions are never called."
+                    (grouped(all - reached)) " of " (grouped(all)) " statements are not covered, and "
+                    (grouped(uncalled as u64)) " functions are never called."
                 }
             }
-            h2 { "Packages, with the most that is left first" }
+            h2 { "Packages, by uncovered statements" }
             div.row.head {
-                span { "Package" } span {} span { "Reached" } span { "Left" } span { "Never called" }
+                span { "Package" } span {} span { "Covered" } span { "Left" } span { "Never called" }
             }
-            @for package in &entered { (of_package(coverage, package)) }
-            @if !not.is_empty() { p.small.note { "Nothing ran of " (not.join(", ")) "." } }
-            h2 { "Scenarios, with the most that no other reaches first" }
+            @for package in &covered { (package_details(coverage, package)) }
+            @if !uncovered.is_empty() { p.small.note { "No coverage in " (uncovered.join(", ")) "." } }
+            h2 { "Scenarios, by unique coverage" }
             (scenarios(coverage))
         }
     })
 }
 
 fn ran(coverage: &Coverage) -> String {
-    let ran = coverage.scenarios.iter().filter(|one| one.runs > 0);
+    let ran = coverage
+        .scenarios
+        .iter()
+        .filter(|scenario| scenario.runs > 0);
     match ran.clone().count() {
-        1 => ran.map(|one| one.name.as_str()).collect(),
+        1 => ran.map(|scenario| scenario.name.as_str()).collect(),
         many => format!("{many} scenarios"),
     }
 }
 
-fn of_package(coverage: &Coverage, package: &Package) -> Markup {
+fn package_details(coverage: &Coverage, package: &Package) -> Markup {
     let left = |function: &&Function| function.reached < function.statements;
-    let whole = package.functions.iter().filter(|one| !left(one)).count();
+    let whole = package
+        .functions
+        .iter()
+        .filter(|function| !left(function))
+        .count();
     html! {
         details {
             summary.row {
@@ -74,7 +81,7 @@ fn of_package(coverage: &Coverage, package: &Package) -> Markup {
                 (bar(package.reached, package.statements))
                 span { (percent(package.reached, package.statements)) " %" }
                 span { (grouped(package.statements - package.reached)) }
-                span { (package.never()) " of " (package.functions.len()) }
+                span { (package.uncalled()) " of " (package.functions.len()) }
             }
             table {
                 @for function in package.functions.iter().filter(left) {
@@ -83,7 +90,7 @@ fn of_package(coverage: &Coverage, package: &Package) -> Markup {
                             code { (function.name) }
                             span.small {
                                 (function.place)
-                                @if !function.left.is_empty() { ", not " (function.lines()) }
+                                @if !function.left.is_empty() { ", uncovered lines " (function.lines()) }
                             }
                         }
                         td.number {
@@ -94,7 +101,7 @@ fn of_package(coverage: &Coverage, package: &Package) -> Markup {
                         td.small { (by(coverage, &function.by)) }
                     }
                 }
-                @if whole > 0 { tr { td.small colspan="3" { "And " (whole) " reached whole." } } }
+                @if whole > 0 { tr { td.small colspan="3" { "And " (whole) " fully covered." } } }
             }
         }
     }
@@ -105,7 +112,7 @@ fn scenarios(coverage: &Coverage) -> Markup {
     order.sort_by_key(|place| std::cmp::Reverse(coverage.scenarios[*place].alone));
     let all = coverage.statements();
     html! {
-        div.row.head { span { "Scenario" } span {} span { "Reached" } span { "Alone" } span {} }
+        div.row.head { span { "Scenario" } span {} span { "Covered" } span { "Unique" } span {} }
         @for place in order {
             @let scenario = &coverage.scenarios[place];
             details {
@@ -121,7 +128,7 @@ fn scenarios(coverage: &Coverage) -> Markup {
                 p.small { (scenario.title) "." @if let Some(why) = &scenario.why { " It did not run: " (why) } }
                 table {
                     @for package in &coverage.packages {
-                        @for function in package.functions.iter().filter(|one| one.by == [place]) {
+                        @for function in package.functions.iter().filter(|function| function.by == [place]) {
                             tr {
                                 td { code { (package.name) "." (function.name) } }
                                 td.number { (function.reached) " of " (function.statements) }
@@ -144,7 +151,7 @@ fn by(coverage: &Coverage, places: &[usize]) -> String {
     }
 }
 
-/// A bar without a style of its own, which the page's policy forbids.
+/// Draws a bar as SVG, because the content security policy forbids inline styles.
 fn bar(reached: u64, all: u64) -> Markup {
     html! {
         svg viewBox="0 0 100 1" preserveAspectRatio="none" aria-hidden="true" {

@@ -1,4 +1,4 @@
-//! Requests as bars, a lane a client.
+//! The figure's request bars, with one lane per client.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -9,40 +9,37 @@ use serde::Serialize;
 use super::us;
 use crate::recorded::Recorded;
 
-/// Requests that are there one by one, with their words.
-const WHOLE_MAX: usize = 50_000;
-/// Bars that stand for the others.
+/// The maximum number of requests shown individually, with their descriptions.
+const INDIVIDUAL_MAX: usize = 50_000;
 const MERGED_MAX: usize = 120_000;
-/// Characters of all words together.
-const WORDS_MAX: usize = 6_000_000;
+const TEXT_BYTES_MAX: usize = 6_000_000;
 
-/// Columns; each lane's bars stand together, in the order of time.
+/// The bars in columns, sorted by lane and then by time.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Bars {
     #[serde(skip)]
     pub(super) whole: usize,
-    /// How many bars each lane has.
     lanes: Vec<usize>,
-    /// Since the beginning of the bar before, of the same lane.
+    /// The time since the start of the previous bar in the lane.
     gap: Vec<u64>,
-    /// −1: no end in the file.
+    /// The duration, or −1 if no end was recorded.
     took: Vec<i64>,
-    /// Requests that it stands for, and how many of them were answered.
+    /// The number of requests in the bar, and how many of them succeeded.
     count: Vec<u32>,
     answered: Vec<u32>,
-    /// The revision that the last answer states; 0: none.
+    /// The revision of the last response, or 0.
     revision: Vec<i64>,
-    /// Places in `words`; 0: several requests, or none.
+    /// Indexes into `words` for the request and response; 0 if the bar has no description.
     asked: Vec<usize>,
     answer: Vec<usize>,
     words: Vec<String>,
-    /// Bars that a finding names, and the number of the request in `history.jsonl`.
+    /// The bars that findings cite, each with the request's ID in `history.jsonl`.
     named: Vec<(usize, u64)>,
 }
 
-/// One request, or several of one client that follow each other.
+/// One request, or consecutive requests of one client.
 struct Bar {
-    /// Among the run's requests, if it is one with its words.
+    /// The request's index in the traffic, if it is shown individually.
     op: Option<usize>,
     from: u64,
     until: Option<u64>,
@@ -71,12 +68,14 @@ pub(super) fn of(
         lane.sort_by_key(|index| ops[*index].call);
     }
 
-    let (whole, texts) = nearest(ops, &named, interest);
+    let (whole, texts) = select_individual(ops, &named, interest);
     let mut step = 0;
     let drawn: Vec<Vec<Bar>> = loop {
-        let drawn = lanes.values().map(|lane| merged(ops, lane, &whole, step));
+        let drawn = lanes
+            .values()
+            .map(|lane| merge_bars(ops, lane, &whole, step));
         let drawn: Vec<Vec<Bar>> = drawn.collect();
-        if drawn.iter().map(Vec::len).sum::<usize>() <= WHOLE_MAX + MERGED_MAX {
+        if drawn.iter().map(Vec::len).sum::<usize>() <= INDIVIDUAL_MAX + MERGED_MAX {
             break drawn;
         }
         let first = recorded.end / MERGED_MAX as u64 * lanes.len() as u64 / 2;
@@ -134,26 +133,29 @@ impl Bars {
     }
 }
 
-/// The words of those requests that are there one by one: the named, then the nearest in time to a
-/// moment of interest.
-fn nearest(
+/// Selects and describes the requests to show individually: first the cited ones, then those nearest to a time in
+/// `interest`.
+fn select_individual(
     ops: &[Op<'_>],
     named: &HashSet<u64>,
     interest: &[u64],
 ) -> (Vec<bool>, HashMap<usize, [String; 2]>) {
     let mut ranked: Vec<(u64, usize)> = (0..)
         .zip(ops)
-        .map(|(index, op)| match named.contains(&op.id.number()) {
-            true => (0, index),
-            false => (1 + distance(op, interest), index),
+        .map(|(index, op)| {
+            if named.contains(&op.id.number()) {
+                (0, index)
+            } else {
+                (1 + distance(op, interest), index)
+            }
         })
         .collect();
-    if ranked.len() > WHOLE_MAX {
-        ranked.select_nth_unstable(WHOLE_MAX);
-        ranked.truncate(WHOLE_MAX);
+    if ranked.len() > INDIVIDUAL_MAX {
+        ranked.select_nth_unstable(INDIVIDUAL_MAX);
+        ranked.truncate(INDIVIDUAL_MAX);
     }
     ranked.sort_unstable();
-    let mut left = WORDS_MAX;
+    let mut left = TEXT_BYTES_MAX;
     let mut whole = vec![false; ops.len()];
     let mut texts = HashMap::with_capacity(ranked.len());
     for (_, index) in ranked {
@@ -168,7 +170,7 @@ fn nearest(
     (whole, texts)
 }
 
-/// From the request to the nearest of the sorted moments; 0 where one lies in it.
+/// The time between the request and the nearest of the sorted `moments`; 0 if one falls within the request.
 fn distance(op: &Op<'_>, moments: &[u64]) -> u64 {
     let next = moments.partition_point(|at| *at < op.call);
     let before = next.checked_sub(1).map(|index| op.call - moments[index]);
@@ -189,8 +191,8 @@ fn words(op: &Op<'_>) -> [String; 2] {
     [asked, answer(op.outcome, Detail::SHORT)]
 }
 
-/// A lane's bars: what is not whole is drawn together as long as a bar is no longer than `step`.
-fn merged(ops: &[Op<'_>], lane: &[usize], whole: &[bool], step: u64) -> Vec<Bar> {
+/// Builds a lane's bars. Requests that are not shown individually are merged into bars no longer than `step`.
+fn merge_bars(ops: &[Op<'_>], lane: &[usize], whole: &[bool], step: u64) -> Vec<Bar> {
     let mut bars: Vec<Bar> = Vec::new();
     for &index in lane {
         let op = &ops[index];
@@ -252,17 +254,17 @@ mod tests {
         let ops: Vec<_> = (0..100).map(|id| op(id, id * 10)).collect();
         let lane: Vec<usize> = (0..100).collect();
         let whole: Vec<bool> = (0..100).map(|index| (40..50).contains(&index)).collect();
-        let bars = merged(&ops, &lane, &whole, 100);
+        let bars = merge_bars(&ops, &lane, &whole, 100);
         assert_eq!(bars.iter().map(|bar| bar.count).sum::<u32>(), 100);
         assert_eq!(bars.iter().filter(|bar| bar.op.is_some()).count(), 10);
         assert!(bars.len() < 25, "{}", bars.len());
-        assert_eq!(merged(&ops, &lane, &whole, 0).len(), 100);
+        assert_eq!(merge_bars(&ops, &lane, &whole, 0).len(), 100);
     }
 
     #[test]
     fn a_pause_of_a_client_is_not_drawn_over() {
         let ops = [op(0, 0), op(1, 60), op(2, 70)];
-        let bars = merged(&ops, &[0, 1, 2], &[false; 3], 100);
+        let bars = merge_bars(&ops, &[0, 1, 2], &[false; 3], 100);
         assert_eq!(bars.iter().map(|bar| bar.count).collect::<Vec<_>>(), [1, 2]);
     }
 
@@ -271,7 +273,7 @@ mod tests {
         let ops: Vec<_> = (0..10).map(|id| op(id, id * 10)).collect();
         assert_eq!(distance(&ops[3], &[33]), 0);
         assert_eq!(distance(&ops[3], &[5, 50]), 15);
-        let (whole, texts) = nearest(&ops, &HashSet::from([9]), &[33]);
+        let (whole, texts) = select_individual(&ops, &HashSet::from([9]), &[33]);
         assert!(whole.iter().all(|whole| *whole));
         assert_eq!(texts.len(), 10);
     }

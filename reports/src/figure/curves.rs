@@ -1,25 +1,24 @@
-//! The revision of each member over time: the highest that any answer of its process showed.
+//! Each member's revision over time: the highest revision that its current process has returned.
 
 use serde::Serialize;
 
 use super::us;
 use crate::recorded::Recorded;
 
-/// Points kept of a member over the whole run; near a moment of interest all are.
+/// The number of points kept per member, in addition to all points near a time of interest.
 const POINTS_MAX: usize = 3_000;
-/// What counts as near, in nanoseconds.
+/// The distance from a time of interest within which all points are kept, in nanoseconds.
 const NEAR: u64 = 500_000_000;
 
-/// The life of one process.
+/// The revisions of one process, from its start to its exit.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Curve {
     member: usize,
-    /// Differences to the point before.
+    /// Delta-encoded, as is `revision`.
     at: Vec<u64>,
     revision: Vec<i64>,
 }
 
-/// A curve for each process that answered.
 pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
     let mut seen: Vec<Vec<(u64, i64)>> = vec![Vec::new(); recorded.members.len()];
     for op in &recorded.run.ops {
@@ -41,21 +40,20 @@ pub(super) fn of(recorded: &Recorded<'_>, interest: &[u64]) -> Vec<Curve> {
             .filter(|event| event.member == name)
             .map(|event| event.at)
             .collect();
-        let one_life = |a: &(u64, i64), b: &(u64, i64)| {
+        let same_process = |a: &(u64, i64), b: &(u64, i64)| {
             let next = starts.partition_point(|at| *at < a.0);
             starts.get(next).is_none_or(|at| *at >= b.0)
         };
-        for life in seen.chunk_by(one_life) {
-            curves.push(curve(member, &thinned(life, interest, recorded.end)));
+        for life in seen.chunk_by(same_process) {
+            curves.push(curve(member, &downsample(life, interest, recorded.end)));
         }
     }
     curves
 }
 
-/// The highest so far, without the points that a line between their neighbours shows as well, and one
-/// for each small stretch of time where there are too many.
-fn thinned(seen: &[(u64, i64)], interest: &[u64], end: u64) -> Vec<(u64, i64)> {
-    let stretch = match seen.len() {
+/// Computes the running maximum and drops redundant points. If there are too many, keeps one per time bucket.
+fn downsample(seen: &[(u64, i64)], interest: &[u64], end: u64) -> Vec<(u64, i64)> {
+    let bucket = match seen.len() {
         ..=POINTS_MAX => 1,
         _ => end / POINTS_MAX as u64 + 1,
     };
@@ -69,7 +67,7 @@ fn thinned(seen: &[(u64, i64)], interest: &[u64], end: u64) -> Vec<(u64, i64)> {
         top = top.max(revision);
         if let [.., before, last] = points.as_mut_slice() {
             let flat = before.1 == last.1 && last.1 == top;
-            let crowded = last.0 / stretch == at / stretch && !near(at);
+            let crowded = last.0 / bucket == at / bucket && !near(at);
             if flat || crowded {
                 *last = (at, top);
                 continue;
@@ -101,13 +99,13 @@ mod tests {
     #[test]
     fn a_flat_stretch_keeps_its_ends() {
         let seen = [(1, 5), (2, 5), (3, 4), (4, 5), (9, 8)];
-        assert_eq!(thinned(&seen, &[], 10), [(1, 5), (4, 5), (9, 8)]);
+        assert_eq!(downsample(&seen, &[], 10), [(1, 5), (4, 5), (9, 8)]);
     }
 
     #[test]
     fn near_a_moment_of_interest_every_point_stays() {
         let seen: Vec<_> = (0..100_000).map(|n| (n * 1_000_000, n as i64)).collect();
-        let points = thinned(&seen, &[50_000_000_000], 100_000_000_000);
+        let points = downsample(&seen, &[50_000_000_000], 100_000_000_000);
         let inside = points
             .iter()
             .filter(|(at, _)| at.abs_diff(50_000_000_000) < NEAR);

@@ -1,9 +1,8 @@
-//! The data of the figure: every request, every member's revision, who led and what was done, on one
-//! axis of time. Times are microseconds since the run's start.
+//! The data of the timeline figure: requests, members' revisions, leaders and faults. Times are in microseconds
+//! since the start of the run.
 //!
-//! It lies in the page as columns of JSON, compressed; the browser unpacks it by itself. A run of any
-//! length fits: near what a check names every request is there with its words, and further away those
-//! of one client that follow each other are drawn together ([`bars`]), as are points of a curve.
+//! It is embedded in the page as gzipped JSON columns. A run of any length fits: requests near a finding are kept
+//! individually, while more distant requests ([`bars`]) and curve points are merged.
 
 mod bars;
 mod curves;
@@ -26,49 +25,46 @@ use curves::Curve;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Figure {
-    /// Requests of clients in the run.
     pub(crate) requests: usize,
-    /// How many of them are there one by one.
+    /// How many of them are shown individually.
     pub(crate) whole: usize,
     members: Vec<String>,
     odd: Vec<usize>,
     since: Option<u64>,
-    /// What is seen first, and what the button beside it shows.
+    /// The initial time range, and the range around the violation.
     view: [u64; 2],
     near: Option<[u64; 2]>,
-    /// A lane a client: its number and its member.
+    /// The client ID and member index of each lane.
     clients: Vec<(u32, usize)>,
     bars: Bars,
     curves: Vec<Curve>,
     leaders: Vec<(usize, u64, u64)>,
-    away: Vec<Away>,
+    away: Vec<Outage>,
     events: Vec<Event>,
     compactions: Vec<(u64, i64)>,
 }
 
 /// When a member was down, paused or cut off.
 #[derive(Debug, Serialize)]
-struct Away {
+struct Outage {
     members: Vec<usize>,
     from: u64,
     until: u64,
     why: &'static str,
 }
 
-/// Something that was done to the cluster.
 #[derive(Debug, Serialize)]
 struct Event {
     at: u64,
     what: String,
 }
 
-/// Events, compactions and times away drawn at most: a plan has dozens, a runaway loop must not fill the
-/// page.
+/// The maximum number each of events, compactions and outages. A plan has dozens; this guards against a runaway loop.
 const EVENTS_MAX: usize = 5_000;
 
-/// Makes the figure. `named` are the requests that any finding names.
+/// Builds the figure. `named` holds the IDs of the requests that findings cite.
 pub(crate) fn of(recorded: &Recorded<'_>, story: &Story, named: &[u64]) -> Figure {
-    let place = |name: &String| recorded.members.iter().position(|one| one == name);
+    let place = |name: &String| recorded.members.iter().position(|member| member == name);
     let interest = interest(recorded, story, named);
     let (clients, bars) = bars::of(recorded, named, &interest);
     let view = view(recorded, story);
@@ -91,18 +87,17 @@ pub(crate) fn of(recorded: &Recorded<'_>, story: &Story, named: &[u64]) -> Figur
 }
 
 impl Figure {
-    /// Whether there is a moment to look at.
     pub(crate) fn has_near(&self) -> bool {
         self.near.is_some()
     }
 
-    /// Compressed, as text that stands in a page.
+    /// The figure as gzipped JSON in base64.
     pub(crate) fn packed(&self) -> String {
         let mut packer = GzEncoder::new(Vec::new(), Compression::new(5));
         let written = serde_json::to_writer(std::io::BufWriter::new(&mut packer), self);
-        written.expect("a figure is plain data, and memory takes it");
-        packer.flush().expect("memory takes it");
-        STANDARD.encode(packer.finish().expect("memory takes it"))
+        written.expect("serializing to memory cannot fail");
+        packer.flush().expect("writing to memory cannot fail");
+        STANDARD.encode(packer.finish().expect("writing to memory cannot fail"))
     }
 }
 
@@ -110,7 +105,7 @@ fn us(ns: u64) -> u64 {
     ns / 1_000
 }
 
-/// Moments that a reader looks at first: what the checks name, or else what was done to the cluster.
+/// The times of interest: those that findings cite, or else those of the faults.
 fn interest(recorded: &Recorded<'_>, story: &Story, named: &[u64]) -> Vec<u64> {
     let ops = named
         .iter()
@@ -131,17 +126,22 @@ fn interest(recorded: &Recorded<'_>, story: &Story, named: &[u64]) -> Vec<u64> {
     moments
 }
 
-/// From the first request of clients until a little after the last, or after what is described here.
+/// The initial time range: from the first client request until shortly after the last one or the violation.
 fn view(recorded: &Recorded<'_>, story: &Story) -> [u64; 2] {
     let traffic = recorded.run.traffic();
     let from = traffic.iter().map(|op| op.call).min().unwrap_or(0);
-    let last = traffic.iter().filter_map(|op| op.ret).max();
-    let last = last.max(story.since).unwrap_or(recorded.end).max(from);
+    let last = traffic
+        .iter()
+        .filter_map(|op| op.ret)
+        .max()
+        .max(story.since)
+        .unwrap_or(recorded.end)
+        .max(from);
     let until = recorded.end.min(last + (last - from) / 20);
     [us(from), us(until).max(us(from) + 1_000)]
 }
 
-/// Around the moment since which a member differs.
+/// The time range around a member's divergence.
 fn near(story: &Story, [from, until]: [u64; 2]) -> Option<[u64; 2]> {
     let since = us(story.since?).clamp(from, until);
     let margin = ((until - from) / 16).clamp(10_000, 2_000_000);
@@ -151,13 +151,16 @@ fn near(story: &Story, [from, until]: [u64; 2]) -> Option<[u64; 2]> {
     ])
 }
 
-fn away(recorded: &Recorded<'_>) -> Vec<Away> {
+fn away(recorded: &Recorded<'_>) -> Vec<Outage> {
     let stop = recorded.run.phase_at(Phase::Stop).unwrap_or(u64::MAX);
-    let place = |name: &String| recorded.members.iter().position(|one| one == name);
+    let place = |name: &String| recorded.members.iter().position(|member| member == name);
     let mut away = Vec::new();
     for (member, name) in recorded.members.iter().enumerate() {
-        let events = recorded.run.processes();
-        let events: Vec<_> = events.filter(|event| event.member == *name).collect();
+        let events: Vec<_> = recorded
+            .run
+            .processes()
+            .filter(|event| event.member == *name)
+            .collect();
         let is_end = |at: &usize| events[*at].event != ProcessEventKind::Started;
         for at in (0..events.len()).filter(is_end) {
             let next = events.get(at + 1).map_or(recorded.end, |next| next.at);
@@ -174,7 +177,7 @@ fn away(recorded: &Recorded<'_>) -> Vec<Away> {
         away.push((members, fault.from, fault.until, why));
     }
     let away = away.into_iter().filter(|(_, from, ..)| *from < stop);
-    let away = away.map(|(members, from, until, why)| Away {
+    let away = away.map(|(members, from, until, why)| Outage {
         members,
         from: us(from),
         until: us(until),
@@ -183,11 +186,16 @@ fn away(recorded: &Recorded<'_>) -> Vec<Away> {
     away.take(EVENTS_MAX).collect()
 }
 
-/// Who led when, as far as answers to Status show: from the first answer that names a leader to the first that
-/// names another.
+/// The leaders over time. Each span runs from the first Status response that names a leader to the first that names
+/// another.
 fn leaders(recorded: &Recorded<'_>) -> Vec<(usize, u64, u64)> {
     let member = |leader: u64| {
-        let known = |name: &&str| recorded.known.get(name).is_some_and(|one| one.id == leader);
+        let known = |name: &&str| {
+            recorded
+                .known
+                .get(name)
+                .is_some_and(|info| info.id == leader)
+        };
         recorded.members.iter().position(known)
     };
     let seen = recorded.run.asked().filter_map(|asked| {

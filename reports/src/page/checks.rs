@@ -9,14 +9,14 @@ use super::mark;
 use crate::recorded::{Recorded, asked, who};
 use crate::{clip, clock};
 
-/// Findings shown of one check, and lines of an argument.
+/// The maximum numbers of findings shown per check, and of lines per explanation.
 const FINDINGS_MAX: usize = 8;
 const LINES_MAX: usize = 12;
 
-/// Verdicts in the order of the lines, and how the head counts them.
+/// The display order of verdicts, with their labels in the heading.
 const ORDER: [(Verdict, &str); 4] = [
-    (Verdict::Violated, "broken"),
-    (Verdict::Inconclusive, "undecided"),
+    (Verdict::Violated, "violated"),
+    (Verdict::Inconclusive, "inconclusive"),
     (Verdict::Holds, "passed"),
     (Verdict::NotRun, "did not apply"),
 ];

@@ -10,7 +10,6 @@ use crate::members::{self, Contents, Difference, MemberRow};
 use crate::recorded::Recorded;
 use crate::story::Story;
 
-/// Keys shown of those whose values differ.
 const KEYS_MAX: usize = 5;
 
 const VALUES: Detail = Detail {
@@ -25,7 +24,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
         section.end aria-labelledby="end-head" {
             h2 #end-head { "At the end" }
             @if rows.is_empty() {
-                p.small { "The run did not get as far as asking the members." }
+                p.small { "The run ended before the final reads." }
             } @else {
                 div.scroll tabindex="0" role="region" aria-labelledby="end-head" {
                     table {
@@ -81,7 +80,7 @@ fn held_words(held: Option<&KeyValue>) -> Markup {
     }
 }
 
-/// A value without what traffic pads it with, if anything else is in it.
+/// Strips the traffic generator's padding from a value, unless the value is only padding.
 fn short(value: &Bytes) -> String {
     let text = value.to_string();
     match text.trim_end_matches('x') {
@@ -105,7 +104,7 @@ fn others(held: &Contents<'_>, members: usize) -> Markup {
                 th scope="row" { (keys(same, other)) }
                 td colspan=(members) {
                     "the same values"
-                    @if held.revisions_count > 0 { ", " (clock::grouped(held.revisions_count as u64)) " of other revisions" }
+                    @if held.revisions_count > 0 { ", " (clock::grouped(held.revisions_count as u64)) " with different revisions" }
                 }
             }
         }

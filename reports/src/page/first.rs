@@ -1,4 +1,4 @@
-//! The first screen: what is wrong, what fixes it, how to see it again, and the proof.
+//! The top of the report: the violation, its fix, the command that reproduces it, and the proof.
 
 use checker::history::words::printable;
 use checker::verdict::{Guarantee, Verdict};
@@ -10,15 +10,14 @@ use crate::recorded::Recorded;
 use crate::story::{Proof, Request, Story};
 use crate::{clip, clock, document};
 
-/// Characters of a sentence that stand in large letters.
+/// A headline with more characters than this uses a smaller font.
 const LONG: usize = 80;
-/// Characters of a new issue's title.
 const TITLE_MAX: usize = 200;
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let beside = story.proof.as_ref().is_none_or(is_narrow);
     html! {
-        p.small { (whence(recorded, story)) }
+        p.small { (describe_run(recorded, story)) }
         h1.long[story.sentence.chars().count() > LONG] {
             (describe(story, &story.sentence))
             @if !story.fix.is_empty() { " " small { (describe(story, &story.fix)) } }
@@ -31,13 +30,13 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
                 }
                 (again(recorded, story))
             }
-            @if let Some(proof) = &story.proof { (picture(proof, story)) }
+            @if let Some(proof) = &story.proof { (proof_table(proof, story)) }
         }
     }
 }
 
-/// Which run this is, in a line.
-fn whence(recorded: &Recorded<'_>, story: &Story) -> String {
+/// Describes the scenario, cluster and start time in one line.
+fn describe_run(recorded: &Recorded<'_>, story: &Story) -> String {
     let members = recorded.report.plan.cluster.members;
     let number = match members {
         2 => "two".into(),
@@ -59,11 +58,11 @@ fn whence(recorded: &Recorded<'_>, story: &Story) -> String {
     printable(&text)
 }
 
-/// The command, complete, and what to expect of it.
+/// Renders the command that reruns the scenario, with notes on what to expect.
 fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
-    let travels = "gauntlet reproduce report.html";
+    let from_report = "gauntlet reproduce report.html";
     html! {
-        (document::command(story.command.as_deref().unwrap_or(travels)))
+        (document::command(story.command.as_deref().unwrap_or(from_report)))
         p.small {
             @if story.command.is_none() {
                 "The plan names " code { (clip(&recorded.report.plan.needs_consent().join(" "))) }
@@ -71,18 +70,18 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
             }
             "Runs it again in " (clock::about(story.took)) ". "
             @if story.verdict == Verdict::Violated {
-                "Real processes never meet twice in the same way, so one run may miss it. "
+                "Timing differs between runs, so a single run may not reproduce it. "
             }
-            // What a single one is, the paragraph above has.
+            // A single known bug is already described in the paragraph above.
             @if let known @ [_, _, ..] = recorded.report.judgement.known.as_slice() {
                 @for known in known {
                     (printable(&known.issue)) ": " (printable(&known.title))
                     @if !known.state.is_empty() { " (" (known.state) ")" }
-                    @if !known.by.is_empty() { ", known by " (printable(&known.by)) } ". "
+                    @if !known.by.is_empty() { ", identified by " (printable(&known.by)) } ". "
                 }
             }
-            @if stays_different(recorded, story) {
-                "An upgrade leaves data as they are: a member that differs already has to be removed, and added "
+            @if has_diverged_member(recorded, story) {
+                "An upgrade does not repair data: a member that has already diverged must be removed, and added "
                 "again with an empty directory. "
             }
             @if let Some(address) = new_issue(recorded, story) { a href=(address) { "Report it to etcd" } }
@@ -90,15 +89,16 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
     }
 }
 
-/// Whether a known bug of the release has left one member with data of its own.
-fn stays_different(recorded: &Recorded<'_>, story: &Story) -> bool {
+/// Whether a known bug of the release has left exactly one member diverged.
+fn has_diverged_member(recorded: &Recorded<'_>, story: &Story) -> bool {
     let (plan, judgement) = (recorded.report.plan, recorded.report.judgement);
-    let differ = judgement.broken().any(|one| one == Guarantee::Converges);
+    let differ = judgement
+        .broken()
+        .any(|guarantee| guarantee == Guarantee::Converges);
     let of_release = plan.planted.is_none() && !judgement.known.is_empty();
     differ && of_release && story.odd.len() == 1
 }
 
-/// Where to report a bug that nobody knows.
 fn new_issue(recorded: &Recorded<'_>, story: &Story) -> Option<String> {
     let etcd = recorded.report.plan.store.kind == StoreKind::Etcd;
     let new = story.verdict == Verdict::Violated && story.bugs.is_empty();
@@ -107,15 +107,14 @@ fn new_issue(recorded: &Recorded<'_>, story: &Story) -> Option<String> {
         let title = format!("{}: {sentence}", story.store);
         format!(
             "https://github.com/etcd-io/etcd/issues/new?title={}",
-            document::in_address(&title.chars().take(TITLE_MAX).collect::<String>())
+            document::url_encode(&title.chars().take(TITLE_MAX).collect::<String>())
         )
     })
 }
 
-/// Characters of a row that fit beside the sentence.
+/// The maximum width, in characters, of a proof that is shown beside the summary.
 const NARROW: usize = 46;
 
-/// Whether it has room beside the sentence.
 fn is_narrow(proof: &Proof) -> bool {
     let longest = |column: &Vec<&Request>| {
         let texts = column.iter().map(|request| request.text.chars().count());
@@ -124,7 +123,7 @@ fn is_narrow(proof: &Proof) -> bool {
     proof.columns().iter().map(longest).sum::<usize>() <= NARROW
 }
 
-fn picture(proof: &Proof, story: &Story) -> Markup {
+fn proof_table(proof: &Proof, story: &Story) -> Markup {
     let columns = proof.columns();
     html! {
         div.proof.wide[!is_narrow(proof)] {
@@ -140,7 +139,7 @@ fn picture(proof: &Proof, story: &Story) -> Markup {
                         tr {
                             th scope="row" { (member(story, name)) }
                             @for column in &columns {
-                                td { @for request in column.iter().filter(|one| one.member == name) { (cell(request)) } }
+                                td { @for request in column.iter().filter(|request| request.member == name) { (cell(request)) } }
                             }
                         }
                     }
@@ -150,7 +149,7 @@ fn picture(proof: &Proof, story: &Story) -> Markup {
     }
 }
 
-/// The columns' times, in as many digits as tell them apart.
+/// Formats the columns' times with enough digits to distinguish them.
 fn times(columns: &[Vec<&Request>]) -> Vec<String> {
     let times: Vec<u64> = columns.iter().map(|column| column[0].from).collect();
     let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
@@ -159,7 +158,7 @@ fn times(columns: &[Vec<&Request>]) -> Vec<String> {
     moments.collect()
 }
 
-/// What was asked and answered. It leads to the request in the figure.
+/// Renders a request and its response, linked to its bar in the figure.
 fn cell(request: &Request) -> Markup {
     let at = clock::moment(request.from);
     html! {
@@ -168,7 +167,7 @@ fn cell(request: &Request) -> Markup {
                 Some(id) => button type="button" data-request=(id) title="Show it in the figure" { (printable(&request.text)) },
                 None => (printable(&request.text)),
             }
-            @if request.odd { span.sr { " (does not fit the others)" } }
+            @if request.odd { span.sr { " (contradicts the others)" } }
         }
     }
 }

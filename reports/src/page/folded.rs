@@ -13,19 +13,19 @@ use crate::recorded::Recorded;
 use crate::story::Story;
 use crate::{carried, clip, clock};
 
-const LISTED: usize = 400;
+const ROWS_MAX: usize = 400;
 const LOG_LINES: usize = 60;
 
 pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
     html! {
         section.more aria-label="More" {
-            (ends(recorded))
-            (fold("What was done to the cluster", &done(recorded)))
+            (exit_logs(recorded))
+            (fold("Faults and other steps", &done(recorded)))
             (fold("Cluster, clients and seed", &settings(recorded, story)))
-            (fold("How requests were answered", &answers(recorded)))
+            (fold("Request outcomes and latency", &request_stats(recorded)))
             (fold("Was it the harness?", &evidence(recorded)))
             (fold("The whole plan", &html! {
-                p.small { "Save it as " code { "plan.toml" } ", or give this page to " code { "gauntlet reproduce" } "." }
+                p.small { "Save it as " code { "plan.toml" } ", or pass this page to " code { "gauntlet reproduce" } "." }
                 (carried::plan(recorded.report.plan))
             }))
             (carried::verdict(recorded.report.judgement))
@@ -37,19 +37,19 @@ fn fold(title: &str, inside: &Markup) -> Markup {
     html! { details { summary { (title) } div { (inside) } } }
 }
 
-/// Logs of processes that ended without the plan, and lines that say fatal or panic.
-fn ends(recorded: &Recorded<'_>) -> Markup {
+/// Renders the logs of processes that exited unexpectedly, and any fatal or panic log lines.
+fn exit_logs(recorded: &Recorded<'_>) -> Markup {
     let fatal: Vec<_> = recorded.run.fatal_lines().collect();
     html! {
         @for end in recorded.unplanned_ends().take(5) {
-            @let title = format!("{}'s log when it ended, at {}", printable(&end.member), clock::moment(end.at));
+            @let title = format!("{}'s log when it exited, at {}", printable(&end.member), clock::moment(end.at));
             (fold(&title, &html! {
                 @if end.last_lines.is_empty() { p.small { "It is empty." } }
                 @else { (log(end.last_lines.iter().map(String::as_str))) }
             }))
         }
         @if !fatal.is_empty() {
-            (fold("What members logged as fatal", &log(fatal.iter().map(|line| line.line.as_str()))))
+            (fold("Fatal log lines", &log(fatal.iter().map(|line| line.line.as_str()))))
         }
     }
 }
@@ -73,15 +73,15 @@ fn done(recorded: &Recorded<'_>) -> Markup {
     html! {
         @if faults.is_empty() {
             p.small {
-                @if planned == 0 { "Nothing: the plan has no faults." }
-                @else { "None of the plan's " (planned) " steps is in the file." }
+                @if planned == 0 { "The plan has no faults." }
+                @else { "None of the plan's " (planned) " steps was recorded." }
             }
         } @else {
-            div.scroll tabindex="0" role="region" aria-label="What was done to the cluster" {
-                table.small { tbody { @for fault in faults.iter().take(LISTED) { (row(fault)) } } }
+            div.scroll tabindex="0" role="region" aria-label="Faults and other steps" {
+                table.small { tbody { @for fault in faults.iter().take(ROWS_MAX) { (row(fault)) } } }
             }
-            @if faults.len() > LISTED { p.small { (LISTED) " shown of " (faults.len()) ": see " code { "faults.jsonl" } "." } }
-            @if faults.len() < planned { p.small { (faults.len()) " of the plan's " (planned) " steps are in the file." } }
+            @if faults.len() > ROWS_MAX { p.small { (ROWS_MAX) " shown of " (faults.len()) ": see " code { "faults.jsonl" } "." } }
+            @if faults.len() < planned { p.small { (faults.len()) " of the plan's " (planned) " steps were recorded." } }
         }
     }
 }
@@ -129,7 +129,7 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
         format!("{} {share:.0} %", operation.name().replace('_', " "))
     });
     let clients = format!(
-        "{}, each request for at most {} ms; {} keys below each of {}",
+        "{}, request timeout {} ms; {} keys under each of {}",
         traffic.clients.len(),
         traffic.request_timeout_ms,
         traffic.profile.keys,
@@ -152,15 +152,14 @@ fn settings(recorded: &Recorded<'_>, story: &Story) -> Markup {
     let drawn = plan.drawn.iter().cloned();
     html! {
         (pairs(rows.into_iter().map(|(name, value)| (name.to_owned(), value))))
-        @if !plan.drawn.is_empty() { h3 { "Drawn from the seed" } (pairs(drawn.take(LISTED))) }
+        @if !plan.drawn.is_empty() { h3 { "Generated from the seed" } (pairs(drawn.take(ROWS_MAX))) }
     }
 }
 
-/// Counts and times by the kind of request.
-fn answers(recorded: &Recorded<'_>) -> Markup {
+fn request_stats(recorded: &Recorded<'_>) -> Markup {
     let rows = kinds(recorded.run.traffic());
     html! {
-        div.scroll tabindex="0" role="region" aria-label="How requests were answered" {
+        div.scroll tabindex="0" role="region" aria-label="Request outcomes and latency" {
             table.small.numbers {
                 thead { tr {
                     th {}
@@ -188,7 +187,7 @@ struct KindRow {
     kind: &'static str,
     /// In the order of [`Class::ALL`].
     counts: [u64; 4],
-    /// Of those answered, in nanoseconds; none for watches, whose length is the plan's choice.
+    /// The latency of successful requests, in nanoseconds. `None` for watches, whose duration the plan sets.
     latency: Option<Latency>,
 }
 
@@ -199,7 +198,7 @@ struct Latency {
     max: u64,
 }
 
-/// A row a kind, most frequent first.
+/// One row per request kind, most frequent first.
 fn kinds(ops: &[Op<'_>]) -> Vec<KindRow> {
     let mut rows: BTreeMap<&'static str, (KindRow, Vec<u64>)> = BTreeMap::new();
     for op in ops {
@@ -235,21 +234,21 @@ fn latency(mut took: Vec<u64>) -> Option<Latency> {
 }
 
 fn evidence(recorded: &Recorded<'_>) -> Markup {
-    let against = against(recorded);
+    let anomalies = anomalies(recorded);
     let report = &recorded.report;
     html! {
-        @if against.is_empty() {
-            p { "Nothing says so. All three recordings are complete, no request was sent twice, and no process ended but by the plan." }
+        @if anomalies.is_empty() {
+            p { "There is no sign of that. All three recordings are complete, no request was sent twice, and no process exited unexpectedly." }
         } @else {
-            p { "This speaks against the recording, or for a fault of the store:" }
-            ul { @for line in &against { li { (line) } } }
+            p { "These anomalies point to a faulty recording or a bug in the store:" }
+            ul { @for line in &anomalies { li { (line) } } }
         }
         p.small { "Recorded by " (report.plan.build) ", judged by " (report.judgement.build) "." }
         @if !report.judgement.options.is_empty() { (pairs(report.judgement.options.iter().cloned())) }
         @if !recorded.notes.is_empty() {
-            h3 { "What the harness noted" }
+            h3 { "Notes from the harness" }
             table.small { tbody {
-                @for (at, text) in recorded.notes.iter().take(LISTED) {
+                @for (at, text) in recorded.notes.iter().take(ROWS_MAX) {
                     tr { td.time { (clock::moment(*at)) } td.words { (clip(text)) } }
                 }
             } }
@@ -257,12 +256,12 @@ fn evidence(recorded: &Recorded<'_>) -> Markup {
     }
 }
 
-fn against(recorded: &Recorded<'_>) -> Vec<String> {
+fn anomalies(recorded: &Recorded<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, trouble) in recorded.run.recorded.troubles() {
         if let Some(trouble) = trouble {
             lines.push(format!(
-                "{name} is not whole: {}",
+                "{name} is incomplete: {}",
                 printable(&trouble.to_string())
             ));
         }
@@ -270,22 +269,25 @@ fn against(recorded: &Recorded<'_>) -> Vec<String> {
     let odd = recorded.run.oddities;
     let counts = [
         ("ids used twice", odd.ids_twice),
-        ("answers without a request", odd.returns_without_invocation),
-        ("second answers", odd.returns_twice),
         (
-            "answers before their request",
+            "responses without a request",
+            odd.returns_without_invocation,
+        ),
+        ("duplicate responses", odd.returns_twice),
+        (
+            "responses before their request",
             odd.returns_before_invocation,
         ),
-        ("requests sent while another was open", odd.two_in_flight),
+        (
+            "requests sent while another was in flight",
+            odd.two_in_flight,
+        ),
     ];
     let counts = counts.iter().filter(|(_, count)| *count > 0);
     lines.extend(counts.map(|(what, count)| format!("{} {what}", clock::grouped(*count))));
-    lines.extend(recorded.unplanned_ends().take(LISTED).map(|end| {
+    lines.extend(recorded.unplanned_ends().take(ROWS_MAX).map(|end| {
         let member = printable(&end.member);
-        format!(
-            "{member} ended at {} without the plan",
-            clock::moment(end.at)
-        )
+        format!("{member} exited unexpectedly at {}", clock::moment(end.at))
     }));
     lines
 }

@@ -1,7 +1,7 @@
-//! `report.html`: one page, in the order of a reader's questions.
+//! Renders `report.html`.
 //!
-//! What is wrong, whether it is known, how to see it again and why to believe it stand on the first
-//! screen; then the run as a figure, what the members hold, one line a check, and the rest folded.
+//! The top shows the violation, whether it is known, how to reproduce it, and the proof. The timeline, the members'
+//! final state, the checks and the collapsed details follow.
 
 mod checks;
 mod end;
@@ -24,7 +24,11 @@ pub const PAGE_BYTES_MAX: usize = 10_000_000;
 /// The page: self-contained, at most [`PAGE_BYTES_MAX`] bytes.
 pub fn html(report: &Report<'_>, story: &Story) -> String {
     let recorded = Recorded::new(report);
-    let findings = report.judgement.checks.iter().flat_map(|one| &one.findings);
+    let findings = report
+        .judgement
+        .checks
+        .iter()
+        .flat_map(|check| &check.findings);
     let named = findings.flat_map(|finding| finding.operations.iter().copied());
     let proved = story.proof.iter().flat_map(|proof| &proof.requests);
     let named: Vec<u64> = named
@@ -43,7 +47,7 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
     around(&recorded, story, &body, &run.packed())
 }
 
-/// A text of the story: members that differ are coloured, bugs lead to their page.
+/// Renders a text of the story, with diverged members highlighted and bugs linked.
 pub(crate) fn describe(story: &Story, text: &str) -> Markup {
     html! {
         @for part in story.parts(text) {
@@ -56,12 +60,10 @@ pub(crate) fn describe(story: &Story, text: &str) -> Markup {
     }
 }
 
-/// The name of a member, coloured where it differs.
 fn member(story: &Story, name: &str) -> Markup {
     html! { span.odd[story.odd.iter().any(|odd| odd == name)] { (printable(name)) } }
 }
 
-/// The frame that the script draws the run into.
 fn frame(recorded: &Recorded<'_>, story: &Story, figure: &Figure) -> Markup {
     html! {
         section.figure aria-labelledby="figure-head" {
@@ -76,14 +78,14 @@ fn frame(recorded: &Recorded<'_>, story: &Story, figure: &Figure) -> Markup {
                 }
             }
             div #figure tabindex="0" role="application" aria-labelledby="figure-head" aria-describedby="figure-text" {}
-            input #place type="range" min="0" max="1000" aria-label="Which part of the run is seen" hidden;
+            input #place type="range" min="0" max="1000" aria-label="Visible part of the run" hidden;
             p.small #figure-text { (legend(recorded, story, figure)) }
             noscript { p.small { "The figure needs JavaScript. Everything else on this page does not." } }
         }
     }
 }
 
-/// What the figure is about. A member differs if it still does at the end.
+/// The figure's heading. It names a member only if that member is still diverged at the end.
 fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
     let differs = |name: &String| {
         let rows = members::rows(recorded);
@@ -91,7 +93,7 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
     };
     match (story.odd.as_slice(), story.since) {
         ([odd], Some(at)) if differs(odd) => {
-            format!("{odd} differs from {} on", clock::moment(at))
+            format!("{odd} diverged at {}", clock::moment(at))
         }
         (_, Some(at)) => format!("What happened at {}", clock::moment(at)),
         _ => "The run".into(),
@@ -100,15 +102,15 @@ fn heading(recorded: &Recorded<'_>, story: &Story) -> String {
 
 fn legend(recorded: &Recorded<'_>, story: &Story, figure: &Figure) -> Markup {
     html! {
-        "Curves are the revision of each member, which every write raises. Below them are each client's requests: bars were answered, thin lines were not"
-        @if story.verdict != Verdict::Holds { ", and a check names the marked ones" } ". "
+        "Curves are the revision of each member, which every write raises. Below them are each client's requests: bars succeeded, thin lines did not"
+        @if story.verdict != Verdict::Holds { ", and highlighted ones are cited by a check" } ". "
         @if figure.whole < figure.requests {
             "Of " (clock::grouped(figure.requests as u64)) " requests, the " (clock::grouped(figure.whole as u64))
-            " nearest to what is reported here are there one by one, the others drawn together; all are in "
+            " nearest to the reported events are shown individually, and the others are merged; all are in "
             code { "history.jsonl.gz" } ". "
         }
-        @if recorded.run.traffic().is_empty() { "The history holds no request. " }
-        span.keys { "Keys: ← → from request to request, + − zoom, 0 the whole run, Esc lets go." }
+        @if recorded.run.traffic().is_empty() { "The history has no requests. " }
+        span.keys { "Keys: ← → from request to request, + − zoom, 0 the whole run, Esc deselects." }
     }
 }
 
@@ -118,7 +120,7 @@ const STYLE: &str = concat!(
     include_str!("../../assets/parts.css"),
 );
 
-/// One script, closed to the outside; the files are read in this order.
+/// The page's script: these files in order, in one private scope.
 const SCRIPT: &str = concat!(
     "(() => {\n\"use strict\";\n",
     include_str!("../../assets/copy.js"),
@@ -149,7 +151,6 @@ fn around(recorded: &Recorded<'_>, story: &Story, body: &Markup, data: &str) -> 
     })
 }
 
-/// A verdict as a sign, which needs no colour.
 pub(super) fn mark(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Holds => "✓",

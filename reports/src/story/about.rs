@@ -1,4 +1,4 @@
-//! The lines beside the sentence: whether the bug is known, since when, and what clients notice.
+//! Builds the text below the headline: whether the bug is known, when it began, and how it affects clients.
 
 use checker::history::words::{and, count, printable, range, verb};
 use checker::history::{self, AuthRequest, How, ProcessEvent, ProcessEventKind};
@@ -14,10 +14,9 @@ use crate::faults::{FaultSpan, FaultState};
 use crate::recorded::Recorded;
 use crate::{Report, capital, clock};
 
-/// Characters of a line of a log.
 const LOG_CHARS: usize = 120;
 
-/// The paragraph; empty where nothing is known beyond the sentence.
+/// Builds the paragraph below the headline. Empty if there is nothing to add.
 pub(super) fn of(
     recorded: &Recorded<'_>,
     check: &CheckReport,
@@ -34,9 +33,9 @@ pub(super) fn of(
     }
     match check.guarantee {
         Guarantee::AuthConsistent => {
-            sentences.extend(member.and_then(|member| denied(recorded, member, finding)))
+            sentences.extend(member.and_then(|member| describe_denials(recorded, member, finding)))
         }
-        Guarantee::ProcessStaysUp => sentences.extend(last_words(finding)),
+        Guarantee::ProcessStaysUp => sentences.extend(last_log_line(finding)),
         _ => {}
     }
     if let (Some(member), Some(since)) = (member, since)
@@ -47,19 +46,19 @@ pub(super) fn of(
     {
         let others = others(recorded, &finding.odd);
         sentences.push(format!(
-            "Since {} clients get other answers from {member} than from {others}.",
+            "Since {} {member}'s responses differ from those of {others}.",
             clock::moment(since)
         ));
     }
     if check.guarantee != Guarantee::Durable {
-        sentences.extend(lost(recorded));
+        sentences.extend(describe_lost_writes(recorded));
     }
     sentences.extend(costs(recorded));
     sentences.join(" ")
 }
 
-/// The last thing that was done to a member before it differed: "m3 was killed at 1.89 s while it was
-/// defragmented, and was back at 2.04 s."
+/// Describes the last fault on a member before it diverged: "m3 was killed at 1.89 s while it was defragmented, and
+/// was started again at 2.04 s."
 fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<String> {
     let hits = |span: &&FaultSpan<'_>| {
         span.from <= since && span.targets.iter().any(|target| target == member)
@@ -122,21 +121,21 @@ fn last_fault(recorded: &Recorded<'_>, member: &str, since: u64) -> Option<Strin
     ))
 }
 
-/// How the plan ended a process, where no step shows it.
+/// Describes a planned process exit that has no step of its own.
 fn ended(end: &ProcessEvent) -> &'static str {
     match end.excuse().map(|cause| cause.how) {
-        Some(How::Failed) => "ended as its system calls failed",
-        Some(How::Damaged) => "ended on flipped bits",
+        Some(How::Failed) => "exited after injected system call failures",
+        Some(How::Damaged) => "exited after injected bit flips",
         Some(How::Unheard) => "could not join",
         Some(How::Panicked) => "panicked at a failpoint",
         Some(How::Killed | How::Stopped | How::Removed) | None => "was killed",
     }
 }
 
-/// What the odd member refuses a user since the permissions were changed.
-fn denied(recorded: &Recorded<'_>, member: &str, finding: &Finding) -> Option<String> {
+/// Describes the last change to a user's permissions, and how many requests `member` has rejected since.
+fn describe_denials(recorded: &Recorded<'_>, member: &str, finding: &Finding) -> Option<String> {
     let asked = finding.observations.first()?;
-    let asked = recorded.run.asked().find(|one| one.id == *asked)?;
+    let asked = recorded.run.asked().find(|request| request.id == *asked)?;
     let user = user_of(asked)?;
     let name = printable(user);
     let change = changed(recorded, user);
@@ -147,7 +146,7 @@ fn denied(recorded: &Recorded<'_>, member: &str, finding: &Finding) -> Option<St
             format!("{name} was granted {} at {at}.", keys(key, range_end)),
         ),
         history::Request::Auth(AuthRequest::RoleRevokePermission { key, range_end, .. }) => Some(
-            format!("{name} was barred from {} at {at}.", keys(key, range_end)),
+            format!("{name} lost access to {} at {at}.", keys(key, range_end)),
         ),
         _ => None,
     });
@@ -159,24 +158,22 @@ fn denied(recorded: &Recorded<'_>, member: &str, finding: &Finding) -> Option<St
     Some(match refused.count() {
         0 => changed,
         number => {
-            format!("{changed} {member} has refused {number} of {name}'s requests since.")
+            format!("{changed} {member} has rejected {number} of {name}'s requests since.")
         }
     })
 }
 
-/// The line with which a process ended.
-fn last_words(finding: &Finding) -> Option<String> {
+fn last_log_line(finding: &Finding) -> Option<String> {
     let plain = printable(&finding.says);
     if plain.is_empty() {
         return None;
     }
     let short: String = plain.chars().take(LOG_CHARS).collect();
     let more = if short.len() < plain.len() { "…" } else { "" };
-    Some(format!("Its last words: \"{short}{more}\"."))
+    Some(format!("Its last log line: \"{short}{more}\"."))
 }
 
-/// Acknowledged writes that are gone.
-fn lost(recorded: &Recorded<'_>) -> Option<String> {
+fn describe_lost_writes(recorded: &Recorded<'_>) -> Option<String> {
     let mut checks = recorded.report.judgement.checks.iter();
     let durable = checks.find(|check| {
         check.guarantee == Guarantee::Durable && check.verdict == Verdict::Violated
@@ -205,7 +202,7 @@ fn lost(recorded: &Recorded<'_>) -> Option<String> {
     })
 }
 
-/// What a known bug is, what it costs, and by what it is recognised, unless that is the scenario.
+/// Describes the known bug, its impact, and the signature that matched, unless only the scenario did.
 fn costs(recorded: &Recorded<'_>) -> Option<String> {
     let judgement = recorded.report.judgement;
     let ([known], 0) = (judgement.known.as_slice(), judgement.new) else {
@@ -215,27 +212,28 @@ fn costs(recorded: &Recorded<'_>) -> Option<String> {
         .iter()
         .find(|bug| bug.name() == known.issue)?;
     let sentences = format!("The bug: {}. {}.", bug.title, capital(&bug.costs));
-    Some(match known.likely || known.by.is_empty() {
-        true => sentences,
-        false => format!("{sentences} It is known by {}.", printable(&known.by)),
+    Some(if known.likely || known.by.is_empty() {
+        sentences
+    } else {
+        format!("{sentences} It is identified by {}.", printable(&known.by))
     })
 }
 
 const ETCD: &str = "https://github.com/etcd-io/etcd";
 
-/// Whether what broke is known, and which release fixes it; and the bugs that this names.
+/// Says whether the violation is a known bug and which release fixes it. Also returns the bugs mentioned.
 pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     let judgement = report.judgement;
     if judgement.broken().next().is_none() {
         return (String::new(), Vec::new());
     }
     let planted = report.plan.planted.as_ref();
-    let planted = planted.map(|one| bug(report, &bugs::named(&one.issue)));
+    let planted = planted.map(|planted| bug(report, &bugs::named(&planted.issue)));
     let known = judgement
         .known
         .iter()
         .map(|known| bug(report, &known.issue));
-    let known: Vec<_> = known.filter(|one| Some(one) != planted.as_ref()).collect();
+    let known: Vec<_> = known.filter(|bug| Some(bug) != planted.as_ref()).collect();
     let explained = judgement.new == 0 || !known.is_empty();
     let possible = judgement
         .possible
@@ -244,13 +242,13 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
     let possible: Vec<_> = possible.map(|name| bug(report, name)).collect();
 
     let mut text = Vec::new();
-    if let Some(one) = &planted {
+    if let Some(bug) = &planted {
         let but = if explained {
             ""
         } else {
             ", but that does not explain it"
         };
-        text.push(format!("{} was planted for this run{but}.", one.name));
+        text.push(format!("{} was planted for this run{but}.", bug.name));
     }
     match known.as_slice() {
         [] => {}
@@ -274,7 +272,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         some => {
             let bugs = verb(some.len(), "bug", "bugs");
             text.push(format!(
-                "Known {bugs} can do this now and then: {}.",
+                "Known {bugs} can occasionally cause this: {}.",
                 list(some, " or ")
             ));
         }
@@ -305,7 +303,6 @@ impl Bug {
     }
 }
 
-/// A bug by the name that judgements have for it.
 fn bug(report: &Report<'_>, name: &str) -> Bug {
     let known = report
         .judgement

@@ -1,18 +1,16 @@
-//! The first lines of every report, for terminal, page, CI summary and index.
+//! The summary that starts every report: in the terminal, the page, the CI summary and the index.
 //!
-//! [`Story::of`] makes it from a [`Report`]; a run leaves it as `story.json`, and it is in the
-//! harness's `RunSummary`. It is plain text, and nothing in it is escaped: it can hold keys, values and
-//! errors of a store, so each place escapes it as it does all data. Show it in this order:
+//! [`Story::of`] builds it from a [`Report`]. A run saves it as `story.json` and returns it in the harness's
+//! `RunSummary`. The text is unescaped and can contain a store's keys, values and errors, so every renderer must
+//! escape it. Show the fields in this order:
 //!
-//! 1. [`sentence`](Story::sentence), large: which member, what is wrong.
-//! 2. [`fix`](Story::fix): whether it is known, and which release fixes it.
-//! 3. [`about`](Story::about): since when, and what clients notice; may be empty.
+//! 1. [`sentence`](Story::sentence), the headline: what is wrong, and on which member.
+//! 2. [`fix`](Story::fix): whether the bug is known, and which release fixes it.
+//! 3. [`about`](Story::about): when it began, and how it affects clients; may be empty.
 //! 4. [`proof`](Story::proof): two to five requests, by member and time.
-//! 5. [`command`](Story::command), to be copied whole.
+//! 5. [`command`](Story::command): reproduces the run.
 //!
-//! [`Story::parts`] cuts any of these texts where something stands out: the name of a member that
-//! differs, or a bug that has a page. One of many runs is called by [`Story::place`]: "defrag-crash on
-//! etcd 3.5.1".
+//! [`Story::parts`] splits these texts at the names of diverged members and known bugs, for highlighting.
 
 mod about;
 mod proof;
@@ -30,29 +28,27 @@ pub use proof::{Proof, Request};
 use crate::recorded::Recorded;
 use crate::{Report, capital, commands};
 
-/// What a reader sees first.
+/// The summary of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Story {
     pub verdict: Verdict,
-    /// The exit code that goes with it.
     #[serde(default)]
     pub exit: u8,
     pub scenario: String,
     /// The store, as `etcd 3.5.1`.
     pub store: String,
-    /// What is wrong, and with which member: "m3 has different data from m1 and m2."
+    /// The headline: "m3 has different data from m1 and m2."
     pub sentence: String,
-    /// Whether that is known, and what fixes it: "A known bug, fixed in etcd 3.5.6: #14685." Empty
-    /// where nothing is broken.
+    /// Whether the bug is known and fixed: "A known bug, fixed in etcd 3.5.6: #14685." Empty without a violation.
     #[serde(default, rename = "mend")]
     pub fix: String,
-    /// Since when, and what clients notice: some sentences, or nothing.
+    /// When the violation began, and how it affects clients. May be empty.
     #[serde(default)]
     pub about: String,
-    /// The members that differ; none where no side is larger than the other.
+    /// The diverged members. Empty if there is no majority to compare with.
     #[serde(default)]
     pub odd: Vec<String>,
-    /// Since when they do, in nanoseconds since the run's start.
+    /// When they diverged, in nanoseconds since the start of the run.
     #[serde(default)]
     pub since: Option<u64>,
     /// The known bugs that `fix` names.
@@ -60,13 +56,13 @@ pub struct Story {
     pub bugs: Vec<Bug>,
     #[serde(default)]
     pub proof: Option<Proof>,
-    /// The log of the member in the wrong around `since`; the harness adds it.
+    /// The faulty member's log lines around `since`. Added by the harness.
     #[serde(default)]
     pub log: Vec<LogLine>,
-    /// What members' files say of data that differ; the harness adds it.
+    /// The findings from inspecting diverged members' files. Added by the harness.
     #[serde(default)]
     pub files: Vec<String>,
-    /// The command that runs it again; none where the plan names what is run only by leave.
+    /// The command that reruns the scenario. `None` if the plan needs the user's consent.
     #[serde(default)]
     pub command: Option<String>,
     #[serde(default)]
@@ -79,12 +75,11 @@ pub struct Story {
     pub took: u64,
 }
 
-/// A known bug, as a story names it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bug {
-    /// As it stands in the text: `#14685`.
+    /// The name as it appears in the text: `#14685`.
     pub name: String,
-    /// Its page, where it has one.
+    /// The URL of its issue or pull request, if any.
     #[serde(default)]
     pub url: Option<String>,
     /// The release that fixes it on this branch of etcd, or on the next that has it fixed.
@@ -93,7 +88,6 @@ pub struct Bug {
 }
 
 impl Story {
-    /// The story of a run.
     pub fn of(report: &Report<'_>) -> Self {
         let recorded = Recorded::new(report);
         let judgement = report.judgement;
@@ -105,7 +99,7 @@ impl Story {
             requests: report.run.traffic().len() as u64,
             faults: crate::faults::count_effective(report.plan, &recorded.faults),
             took: recorded.end,
-            ..Self::by_verdict(&as_it_ran(report), judgement)
+            ..Self::by_verdict(&effective_plan(report), judgement)
         };
         if let Some((check, finding)) = sentence::leading(judgement)
             && check.verdict == Verdict::Violated
@@ -119,7 +113,7 @@ impl Story {
         story
     }
 
-    /// What plan and verdict alone show of a run, whose records need not be there.
+    /// Summarizes a run from its plan and verdict alone, without its recorded history.
     pub fn by_verdict(plan: &Plan, judgement: &Judgement) -> Self {
         let mut story = Self {
             verdict: judgement.verdict,
@@ -144,20 +138,19 @@ impl Story {
                 format!("{}.", finding.title)
             }
             (_, Some((_, fault))) => format!("The harness failed: {fault}."),
-            _ if !judgement.complete => "Undecided: the run was cut short.".into(),
-            (Some((_, finding)), _) => format!("Undecided: {}.", finding.title),
+            _ if !judgement.complete => "Inconclusive: the run was cut short.".into(),
+            (Some((_, finding)), _) => format!("Inconclusive: {}.", finding.title),
             (None, _) => "Nothing was checked.".into(),
         };
         story
     }
 
-    /// The run among others: "defrag-crash on etcd 3.5.1".
+    /// Identifies the run in a list: "defrag-crash on etcd 3.5.1".
     pub fn place(&self) -> String {
         format!("{} on {}", self.scenario, self.store)
     }
 }
 
-/// What a passed run left out of its scenario, in sentences.
 fn restrictions(plan: &Plan) -> String {
     let lists = [
         ("Avoided because of known bugs", plan.avoided()),
@@ -168,7 +161,7 @@ fn restrictions(plan: &Plan) -> String {
     Vec::from_iter(sentences).join(" ")
 }
 
-/// The members in the wrong. Where most of them do not serve, that says nothing of any.
+/// The faulty members. If a majority is unavailable, no single member is blamed.
 fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<String> {
     if check.guarantee != Guarantee::Live {
         return finding.odd.clone();
@@ -176,7 +169,7 @@ fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<S
     let mut odd: Vec<_> = check
         .findings
         .iter()
-        .flat_map(|one| &one.odd)
+        .flat_map(|finding| &finding.odd)
         .cloned()
         .collect();
     odd.sort_unstable();
@@ -185,15 +178,14 @@ fn odd(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Vec<S
     if most { Vec::new() } else { odd }
 }
 
-/// Since when the members in the wrong differ from the others, by whatever knows it first.
 fn since(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<u64> {
     if finding.finding_kind() == Some(FindingKind::Exit) {
         return finding.at;
     }
     let checks = &recorded.report.judgement.checks;
     let findings = checks.iter().flat_map(|check| &check.findings);
-    let same = findings.filter(|one| !one.odd.is_empty() && one.odd == odd);
-    let answered = same.filter_map(|one| one.since).min();
+    let same = findings.filter(|finding| !finding.odd.is_empty() && finding.odd == odd);
+    let answered = same.filter_map(|finding| finding.since).min();
     let diverged_at = match odd {
         [only] => diverged_at(recorded, only),
         _ => None,
@@ -201,8 +193,8 @@ fn since(recorded: &Recorded<'_>, finding: &Finding, odd: &[String]) -> Option<u
     answered.into_iter().chain(diverged_at).min()
 }
 
-/// The plan of a run, with those further stores alone that members were started with.
-fn as_it_ran(report: &Report<'_>) -> Plan {
+/// The run's plan, keeping only the swaps to other stores that actually ran.
+fn effective_plan(report: &Report<'_>) -> Plan {
     let ran = report.run.swaps();
     let mut plan = report.plan.clone();
     let steps = plan.steps.iter().enumerate();
@@ -223,8 +215,10 @@ pub fn store_of(plan: &Plan) -> String {
     match pin.kind {
         StoreKind::Etcd if pin.version.is_empty() => pin.spec.clone(),
         StoreKind::Etcd => {
-            let releases = std::iter::once(pin).chain(&plan.swaps);
-            let releases: Vec<_> = releases.map(|pin| pin.version.as_str()).collect();
+            let releases: Vec<_> = std::iter::once(pin)
+                .chain(&plan.swaps)
+                .map(|pin| pin.version.as_str())
+                .collect();
             format!("etcd {}", releases.join(" to "))
         }
         StoreKind::Embedded => "the embedded store".into(),
@@ -235,14 +229,14 @@ pub fn store_of(plan: &Plan) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part<'a> {
     Plain(&'a str),
-    /// The name of a member that differs.
+    /// The name of a diverged member.
     Odd(&'a str),
-    /// A known bug, and its page.
+    /// The name and URL of a known bug.
     Bug(&'a str, &'a str),
 }
 
 impl Story {
-    /// A text of this story in pieces; together they are the text.
+    /// Splits `text` into plain text, diverged members' names, and bug names.
     pub fn parts<'a>(&'a self, text: &'a str) -> Vec<Part<'a>> {
         let odd = self.odd.iter().map(|name| (name.as_str(), None));
         let bugs = self
@@ -253,7 +247,7 @@ impl Story {
         let mut parts = Vec::new();
         let (mut plain, mut at) = (0, 0);
         while at < text.len() {
-            let stands_out = names.iter().find(|(name, _)| stands_at(text, at, name));
+            let stands_out = names.iter().find(|(name, _)| is_word_at(text, at, name));
             let Some((name, url)) = stands_out else {
                 at += text[at..].chars().next().map_or(1, char::len_utf8);
                 continue;
@@ -268,8 +262,8 @@ impl Story {
     }
 }
 
-/// Whether a name stands there as a word of its own.
-fn stands_at(text: &str, at: usize, name: &str) -> bool {
+/// Whether `name` occurs as a whole word at byte offset `at`.
+fn is_word_at(text: &str, at: usize, name: &str) -> bool {
     let in_word = |char: char| char.is_alphanumeric() || "/_-".contains(char);
     !name.is_empty()
         && text[at..].starts_with(name)
@@ -277,12 +271,11 @@ fn stands_at(text: &str, at: usize, name: &str) -> bool {
         && !text[at + name.len()..].starts_with(in_word)
 }
 
-/// A Status is not read at one moment: its revision can be older than its applied index by some entries.
+/// Status is not atomic: its revision can lag its applied index by up to this many entries.
 const SLACK: u64 = 64;
 
-/// When a member first was at another revision than the others are at the same place in the log, and
-/// stayed so. None where nobody asked for Status meanwhile, or where the difference is no more than that
-/// of a moment.
+/// The time from which a member's revision permanently differed from the others' at the same applied index. `None` if
+/// there is no Status response from that period, or if the difference was transient.
 pub(super) fn diverged_at(recorded: &Recorded<'_>, member: &str) -> Option<u64> {
     let point = |asked: &Asked| match asked.outcome.response()? {
         Response::Status(status) => Some((status.raft_applied_index, status.header.revision)),

@@ -13,61 +13,60 @@ use serde::{Deserialize, Serialize};
 
 use crate::recorded::Recorded;
 
-/// More requests than these prove nothing better.
 const REQUESTS_MAX: usize = 5;
 
-/// Why to believe it: two to five requests, to be placed by member and time.
+/// Two to five requests that demonstrate a violation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proof {
-    /// Why they cannot all be right, in a sentence or two.
+    /// Explains why the responses cannot all be correct.
     pub lead: String,
-    /// What each of them asked, where all asked the same; then [`Request::text`] is the answer alone.
+    /// The request, if all members received the same one. [`Request::text`] is then only the response.
     #[serde(default)]
     pub question: String,
-    /// In the order of time.
+    /// Sorted by time.
     pub requests: Vec<Request>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The member that was asked.
+    /// The member that received the request.
     pub member: String,
     /// When it was sent, in nanoseconds since the run's start.
     pub from: u64,
-    /// When it was answered, if ever.
+    /// When the response arrived, if it did.
     #[serde(default)]
     pub until: Option<u64>,
-    /// What was asked and answered, in a few words: `k/1 is c2.64`.
+    /// A short description of the request and its response: `k/1 is c2.64`.
     pub text: String,
-    /// Whether this is the one that does not fit the others.
+    /// Whether this response contradicts the others.
     #[serde(default)]
     pub odd: bool,
-    /// Its number in `history.jsonl`; none where the harness asked.
+    /// The request's ID in `history.jsonl`. `None` if the harness sent it.
     #[serde(default)]
     pub operation: Option<u64>,
 }
 
 impl Proof {
-    /// The members asked, each once, by name.
+    /// The distinct members in the proof, sorted by name.
     pub fn members(&self) -> Vec<&str> {
         let names: BTreeSet<_> = self
             .requests
             .iter()
-            .map(|one| one.member.as_str())
+            .map(|request| request.member.as_str())
             .collect();
         let mut names: Vec<_> = names.into_iter().collect();
         names.sort_by_key(|name| (name.len(), *name));
         names
     }
 
-    /// The requests in columns of time; a member has one in each at most.
+    /// Groups concurrent requests into columns, with at most one request per member in each.
     pub fn columns(&self) -> Vec<Vec<&Request>> {
         let mut requests: Vec<&Request> = self.requests.iter().collect();
         requests.sort_by_key(|request| request.from);
         let mut columns: Vec<Vec<&Request>> = Vec::new();
         for request in requests {
             match columns.last_mut() {
-                Some(column) if column.iter().all(|other| at_once(other, request)) => {
+                Some(column) if column.iter().all(|other| are_concurrent(other, request)) => {
                     column.push(request);
                 }
                 _ => columns.push(vec![request]),
@@ -77,16 +76,16 @@ impl Proof {
     }
 }
 
-/// Whether the order of two requests says nothing: they were open at the same time, or the harness
-/// asked several members one after the other, which on a busy machine takes a while.
-fn at_once(earlier: &Request, later: &Request) -> bool {
+/// Whether two requests count as concurrent: they overlapped, or the harness sent them in one round over the
+/// members, which can be slow on a busy machine.
+fn are_concurrent(earlier: &Request, later: &Request) -> bool {
     const ROUND: u64 = 1_000_000_000;
     let round = earlier.operation.is_none() && later.operation.is_none();
     let open = earlier.until.is_none_or(|until| until > later.from);
     earlier.member != later.member && (open || round && later.from - earlier.from < ROUND)
 }
 
-/// The proof of a finding; none where no request shows it.
+/// Builds the proof of a finding. `None` if no request demonstrates it.
 pub(super) fn of(
     recorded: &Recorded<'_>,
     guarantee: Guarantee,
@@ -94,40 +93,40 @@ pub(super) fn of(
 ) -> Option<Proof> {
     let odd = &finding.odd;
     let proof = match guarantee {
-        Guarantee::Converges => held(recorded, odd).or_else(|| at_rest(recorded, finding)),
-        Guarantee::AuthConsistent => answered(recorded, finding),
+        Guarantee::Converges => {
+            held(recorded, odd).or_else(|| from_final_status(recorded, finding))
+        }
+        Guarantee::AuthConsistent => from_auth_probes(recorded, finding),
         _ => None,
     };
     let mut proof = proof.or_else(|| cited(recorded, guarantee, finding))?;
-    proof.requests.sort_by_key(|one| one.from);
+    proof.requests.sort_by_key(|request| request.from);
     Some(proof)
 }
 
-/// What a member held in the end.
-struct Read<'a> {
+struct FinalContent<'a> {
     asked: &'a Asked,
     keys: BTreeMap<&'a Bytes, &'a KeyValue>,
 }
 
-impl<'a> Read<'a> {
+impl<'a> FinalContent<'a> {
     fn get(&self, key: &Bytes) -> Option<&'a KeyValue> {
         self.keys.get(key).copied()
     }
 }
 
-/// The last read of each member's whole content.
-fn reads<'a>(recorded: &Recorded<'a>) -> Vec<Read<'a>> {
-    let mut reads: BTreeMap<&str, Read<'_>> = BTreeMap::new();
+fn reads<'a>(recorded: &Recorded<'a>) -> Vec<FinalContent<'a>> {
+    let mut reads: BTreeMap<&str, FinalContent<'_>> = BTreeMap::new();
     for asked in recorded.run.asked_for(Purpose::ConvergenceContent) {
         if let Some(Response::Range(content)) = asked.outcome.response() {
             let keys = content.kvs.iter().map(|kv| (&kv.key, kv)).collect();
-            reads.insert(&asked.member, Read { asked, keys });
+            reads.insert(&asked.member, FinalContent { asked, keys });
         }
     }
     reads.into_values().collect()
 }
 
-/// One key as each member holds it in the end, and who wrote what the odd one has.
+/// Proves divergence with one key's final value on each member, and the write of the diverged member's value.
 fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
     let reads = reads(recorded);
     let keys: BTreeSet<_> = reads
@@ -142,20 +141,22 @@ fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
         let first = held.next();
         held.any(|kv| Some(kv) != first)
     };
-    // Two values say more than a value and none, and that more than two revisions of one value.
-    let by_itself = |key: &&Bytes| {
-        let values = reads.iter().map(|read| read.get(key).map(|kv| &kv.value));
-        let values: BTreeSet<_> = values.collect();
+    // Prefer a key with different values, then a missing key, then one that differs only in revision.
+    let preference = |key: &&Bytes| {
+        let values: BTreeSet<_> = reads
+            .iter()
+            .map(|read| read.get(key).map(|kv| &kv.value))
+            .collect();
         (
             values.len() < 2,
             key.as_slice().starts_with(b"gauntlet/"),
             values.contains(&None),
         )
     };
-    let key = keys.into_iter().filter(differs).min_by_key(by_itself)?;
-    let by_value = !by_itself(&key).0;
+    let key = keys.into_iter().filter(differs).min_by_key(preference)?;
+    let by_value = !preference(&key).0;
     let name = SHORT.key(key);
-    let is_odd = |member: &str| odd.iter().any(|one| one == member);
+    let is_odd = |member: &str| odd.iter().any(|name| name == member);
     let mut requests: Vec<_> = reads
         .iter()
         .map(|read| {
@@ -169,7 +170,7 @@ fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
         .collect();
     // Members that agree need not all be shown.
     while requests.len() > REQUESTS_MAX - 1 {
-        let place = requests.iter().rposition(|one| !one.odd)?;
+        let place = requests.iter().rposition(|req| !req.odd)?;
         requests.remove(place);
     }
     let of_odd = reads.iter().find(|read| is_odd(&read.asked.member));
@@ -195,13 +196,13 @@ fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
         None => String::new(),
     };
     Some(Proof {
-        lead: format!("Nobody writes any more{same}. Yet {name} is not the same:"),
+        lead: format!("Writes have stopped{same}. Yet {name} differs:"),
         question: String::new(),
         requests,
     })
 }
 
-/// The applied index that all members came to rest at, if it is one.
+/// The final applied index, if it is the same on all members.
 fn applied(recorded: &Recorded<'_>) -> Option<u64> {
     let mut last = BTreeMap::new();
     for asked in recorded.run.asked_for(Purpose::ConvergenceStatus) {
@@ -214,22 +215,22 @@ fn applied(recorded: &Recorded<'_>) -> Option<u64> {
     indexes.all(|index| index == first).then_some(first)
 }
 
-/// What the harness asked, of what the finding names.
-fn asks<'a>(recorded: &Recorded<'a>, finding: &Finding) -> impl Iterator<Item = &'a Asked> {
+/// The harness's own requests that the finding cites.
+fn cited_probes<'a>(recorded: &Recorded<'a>, finding: &Finding) -> impl Iterator<Item = &'a Asked> {
     let cited = finding.observations.iter().take(REQUESTS_MAX);
     cited.filter_map(|id| recorded.run.asked().find(|asked| asked.id == *id))
 }
 
-/// The answers to Status or HashKV that differ.
-fn at_rest(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
-    let asks = asks(recorded, finding);
-    let requests = asks.filter_map(|one| {
-        let text = match one.outcome.response()? {
+/// Proves divergence with differing Status or HashKV responses.
+fn from_final_status(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
+    let cited_probes = cited_probes(recorded, finding);
+    let requests = cited_probes.filter_map(|req| {
+        let text = match req.outcome.response()? {
             Response::Status(status) => format!("revision {}", status.header.revision),
             Response::HashKv(hash) => format!("hash {:08x}", hash.hash),
             _ => return None,
         };
-        Some(asked(one, text, finding.odd.contains(&one.member)))
+        Some(asked(req, text, finding.odd.contains(&req.member)))
     });
     let requests: Vec<_> = requests.collect();
     (requests.len() > 1).then(|| Proof {
@@ -239,7 +240,7 @@ fn at_rest(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
     })
 }
 
-/// The user that a request is about: who logs in, or who asked.
+/// The user who sent the request, or who logs in with it.
 pub(super) fn user_of(asked: &Asked) -> Option<&str> {
     match &asked.request {
         history::Request::Authenticate { user, .. } => Some(user),
@@ -247,12 +248,15 @@ pub(super) fn user_of(asked: &Asked) -> Option<&str> {
     }
 }
 
-/// One question to every member, and its answers.
-fn answered(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
-    let asks: Vec<_> = asks(recorded, finding).collect();
-    let first = asks.first()?;
-    let same = |one: &&Asked| one.request.kind() == first.request.kind();
-    if asks.len() < 2 || !asks.iter().all(same) || first.purpose == Purpose::Accounts {
+/// Proves inconsistent auth with every member's response to the same request.
+fn from_auth_probes(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
+    let cited_probes: Vec<_> = cited_probes(recorded, finding).collect();
+    let first = cited_probes.first()?;
+    let same = |req: &&Asked| req.request.kind() == first.request.kind();
+    if cited_probes.len() < 2
+        || !cited_probes.iter().all(same)
+        || first.purpose == Purpose::Accounts
+    {
         return None;
     }
     let user = printable(user_of(first)?);
@@ -261,8 +265,8 @@ fn answered(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
             let key = SHORT.key(&put.key);
             (format!("{user} writes {key}"), format!("write {key}"))
         }
-        history::Request::Range(one) => {
-            let keys = range(&one.key, &one.range_end, SHORT);
+        history::Request::Range(req) => {
+            let keys = range(&req.key, &req.range_end, SHORT);
             (format!("{user} reads {keys}"), format!("read {keys}"))
         }
         _ if first.purpose == Purpose::AuthDenied => {
@@ -274,13 +278,13 @@ fn answered(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
     let may = match first.purpose {
         Purpose::AuthDenied => format!("{user} may not {may}"),
         Purpose::AuthOutdated => {
-            format!("{user} has a new password, and may not {may} with a token from before")
+            format!("{user} has a new password, and may not {may} with an older token")
         }
         _ => format!("{user} may {may}"),
     };
-    let requests = asks.iter().map(|one| {
-        let text = refusal(&one.outcome);
-        asked(one, text, finding.odd.contains(&one.member))
+    let requests = cited_probes.iter().map(|req| {
+        let text = refusal(&req.outcome);
+        asked(req, text, finding.odd.contains(&req.member))
     });
     Some(Proof {
         lead: format!("{may}. The members have caught up, and each is asked:"),
@@ -289,10 +293,12 @@ fn answered(recorded: &Recorded<'_>, finding: &Finding) -> Option<Proof> {
     })
 }
 
-/// The requests that the finding names.
 fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Option<Proof> {
-    let ops = finding.cited().filter_map(|id| recorded.run.op(id));
-    let ops: Vec<_> = ops.take(REQUESTS_MAX).collect();
+    let ops: Vec<_> = finding
+        .cited()
+        .filter_map(|id| recorded.run.op(id))
+        .take(REQUESTS_MAX)
+        .collect();
     let kind = finding.finding_kind();
     let field = finding.kind.as_ref().map_or("", |kind| &kind.field);
     let order = matches!(
@@ -305,7 +311,7 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
                 | FindingKind::WentBack
         )
     );
-    // The key that all of them are about: others only happen to be in the same requests.
+    // Focus on the key that all the requests share; their other keys are incidental.
     let shared = finding
         .keys
         .iter()
@@ -323,15 +329,17 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
         events(finding, &ops, &mut requests);
     }
     let lead = match guarantee {
-        Guarantee::RefusedHasNoEffect => "What was refused must have no effect, yet:",
+        Guarantee::RefusedHasNoEffect => "A rejected request must have no effect, yet:",
         Guarantee::Live if recorded.run.about.undisturbed => {
-            "Traffic had ended 30 s before, yet the last answer was:"
+            "Traffic had ended 30 s before, yet the last response was:"
         }
-        Guarantee::Live => "Every fault was healed 30 s before, yet the last answer was:",
+        Guarantee::Live => "Every fault was healed 30 s before, yet the last response was:",
         Guarantee::Quota if kind != Some(FindingKind::Refused) => {
             "While the store is out of space, nothing may be added, yet:"
         }
-        Guarantee::Membership => "Who is a member is agreed on like any write. In the end:",
+        Guarantee::Membership => {
+            "Membership changes go through consensus like any write. At the end:"
+        }
         _ => finding.rule(),
     };
     (!requests.is_empty()).then(|| Proof {
@@ -341,19 +349,19 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
     })
 }
 
-/// Whether a request writes the key or its answer shows it.
+/// Whether a request writes the key or returns it.
 fn concerns(op: &Op<'_>, key: &str) -> bool {
-    let is_it = |other: &Bytes| other.to_string() == key;
+    let matches_key = |other: &Bytes| other.to_string() == key;
     match (op.request, op.response()) {
-        (history::Request::Put(put), _) => is_it(&put.key),
-        (history::Request::Delete(one), _) => is_it(&one.key),
-        (history::Request::Txn(txn), _) => txn.ops().filter_map(TxnOp::key).any(is_it),
-        (_, Some(Response::Range(answer))) => answer.kvs.iter().any(|kv| is_it(&kv.key)),
+        (history::Request::Put(put), _) => matches_key(&put.key),
+        (history::Request::Delete(req), _) => matches_key(&req.key),
+        (history::Request::Txn(txn), _) => txn.ops().filter_map(TxnOp::key).any(matches_key),
+        (_, Some(Response::Range(answer))) => answer.kvs.iter().any(|kv| matches_key(&kv.key)),
         _ => false,
     }
 }
 
-/// Describes what a watch received, and when, instead of how it was asked for.
+/// Replaces the description of a watch request with what the watch received, and when.
 fn events(finding: &Finding, ops: &[&Op<'_>], requests: &mut [Request]) {
     let did = &finding.facts.watch;
     let is_watch = |op: &&Op<'_>| matches!(op.request, history::Request::Watch(_));
@@ -390,7 +398,7 @@ fn of_op(op: &Op<'_>, focus: Focus<'_>) -> Request {
     }
 }
 
-/// For keys, and lists of them.
+/// The level of detail for keys and lists of keys.
 pub(super) const SHORT: Detail = Detail {
     value_chars: 40,
     items: 3,
@@ -401,17 +409,15 @@ const ERROR_CHARS: usize = 48;
 
 const VALUE_CHARS: usize = 20;
 
-/// What of a request and its answer is shown.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Focus<'a> {
-    /// Of requests about several keys, this one alone.
+    /// Show only this key if the request has several.
     pub(super) key: Option<&'a str>,
-    /// The revision that the answer states, too.
     pub(super) revision: bool,
     pub(super) lease: bool,
 }
 
-/// A request with its answer: `c12 sets k/1 to c12.84: done`.
+/// Describes a request and its response: `c12 sets k/1 to c12.84: done`.
 pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
     let who = match op.client {
         Some(client) => format!("c{client} "),
@@ -419,9 +425,9 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
     };
     let (asked, answer_text) = match (op.request, op.response()) {
         (history::Request::Txn(txn), Some(Response::Txn(answer))) => of_txn(txn, answer, focus),
-        (history::Request::Txn(txn), None) => (changes(&txn.success, focus), failed(op)),
-        (_, Some(response)) => (verb(op.request, focus), answer_in_words(response, focus)),
-        (_, None) => (verb(op.request, focus), failed(op)),
+        (history::Request::Txn(txn), None) => (changes(&txn.success, focus), describe_failure(op)),
+        (_, Some(response)) => (verb(op.request, focus), describe_response(response, focus)),
+        (_, None) => (verb(op.request, focus), describe_failure(op)),
     };
     let at = op.revision().filter(|_| focus.revision);
     let at = at.map_or_else(String::new, |at| format!(", revision {at}"));
@@ -430,9 +436,10 @@ pub(super) fn describe(op: &Op<'_>, focus: Focus<'_>) -> String {
 
 fn put(put: &PutRequest, focus: Focus<'_>) -> String {
     let key = SHORT.key(&put.key);
-    match focus.lease {
-        true => format!("sets {key} with {}", lease(put.lease)),
-        false => format!("sets {key} to {}", value(&put.value)),
+    if focus.lease {
+        format!("sets {key} with {}", lease(put.lease))
+    } else {
+        format!("sets {key} to {}", value(&put.value))
     }
 }
 
@@ -446,12 +453,12 @@ fn lease(id: i64) -> String {
 fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
     match asked {
         history::Request::Put(asked) => put(asked, focus),
-        history::Request::Delete(one) => {
-            format!("deletes {}", range(&one.key, &one.range_end, SHORT))
+        history::Request::Delete(req) => {
+            format!("deletes {}", range(&req.key, &req.range_end, SHORT))
         }
-        history::Request::Range(one) => {
-            let local = if one.serializable { " locally" } else { "" };
-            format!("reads {}{local}", range(&one.key, &one.range_end, SHORT))
+        history::Request::Range(req) => {
+            let local = if req.serializable { " locally" } else { "" };
+            format!("reads {}{local}", range(&req.key, &req.range_end, SHORT))
         }
         history::Request::Txn(txn) => changes(&txn.success, focus),
         history::Request::Compact { revision, .. } => format!("compacts up to revision {revision}"),
@@ -477,9 +484,9 @@ fn verb(asked: &history::Request, focus: Focus<'_>) -> String {
     }
 }
 
-fn answer_in_words(response: &Response, focus: Focus<'_>) -> String {
+fn describe_response(response: &Response, focus: Focus<'_>) -> String {
     match response {
-        Response::Range(answer) => shown(&answer.kvs, focus),
+        Response::Range(answer) => describe_read(&answer.kvs, focus),
         Response::Put(PutResponse {
             prev_kv: Some(before),
             ..
@@ -491,7 +498,7 @@ fn answer_in_words(response: &Response, focus: Focus<'_>) -> String {
             format!("{ttl} s left")
         }
         Response::WatchEnd { messages, .. } => format!("{messages} messages"),
-        Response::Cluster { members, .. } => listed(members),
+        Response::Cluster { members, .. } => list_members(members),
         Response::Alarms { alarms, .. } => match alarms.first() {
             None => "there is none".into(),
             Some(alarm) => printable(alarm.rsplit(": ").next().unwrap_or(alarm)).to_uppercase(),
@@ -505,18 +512,18 @@ fn answer_in_words(response: &Response, focus: Focus<'_>) -> String {
 }
 
 /// `m1, m2, m3, learner m4`.
-fn listed(members: &[Member]) -> String {
-    let names = members.iter().map(|one| match one.learner {
-        true => format!("learner {}", printable(&one.name)),
-        false => printable(&one.name),
+fn list_members(members: &[Member]) -> String {
+    let names = members.iter().map(|member| {
+        let prefix = if member.learner { "learner " } else { "" };
+        format!("{prefix}{}", printable(&member.name))
     });
     let mut names: Vec<_> = names.collect();
     names.sort_by_key(|name| (name.len(), name.clone()));
     names.join(", ")
 }
 
-/// What a read showed, of one key if it is given.
-fn shown(kvs: &[KeyValue], focus: Focus<'_>) -> String {
+/// Describes the result of a read, limited to the focused key if there is one.
+fn describe_read(kvs: &[KeyValue], focus: Focus<'_>) -> String {
     let wanted = |kv: &&KeyValue| focus.key.is_some_and(|key| kv.key.to_string() == key);
     match (kvs.iter().find(wanted), focus.key, kvs) {
         (Some(kv), ..) if focus.lease => format!("{} has {}", SHORT.key(&kv.key), lease(kv.lease)),
@@ -528,11 +535,12 @@ fn shown(kvs: &[KeyValue], focus: Focus<'_>) -> String {
     }
 }
 
-/// The part of a transaction that is about the key, or all of it.
+/// Describes a transaction and its result, limited to the focused key if there is one.
 fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, String) {
-    let (branch, other) = match answer.succeeded {
-        true => (&txn.success, &txn.failure),
-        false => (&txn.failure, &txn.success),
+    let (branch, other) = if answer.succeeded {
+        (&txn.success, &txn.failure)
+    } else {
+        (&txn.failure, &txn.success)
     };
     if about(branch, focus).is_none()
         && let Some(left) = about(other, focus).filter(|op| !matches!(op, TxnOp::Range(_)))
@@ -548,22 +556,22 @@ fn of_txn(txn: &TxnRequest, answer: &TxnResponse, focus: Focus<'_>) -> (String, 
                 if Some(op) == about(branch, focus) =>
             {
                 let asked = verb(&history::Request::Range(range.clone()), focus);
-                Some((asked, shown(&answer.kvs, focus)))
+                Some((asked, describe_read(&answer.kvs, focus)))
             }
             _ => None,
         });
     read.unwrap_or_else(|| (changes(branch, focus), "done".into()))
 }
 
-/// The operation about the key: one that writes it, or else one that reads it.
+/// The operation on the focused key, preferring a write to a read.
 fn about<'t>(ops: &'t [TxnOp], focus: Focus<'_>) -> Option<&'t TxnOp> {
     let key = focus.key?;
-    let is_it = |op: &&TxnOp| op.key().is_some_and(|one| one.to_string() == key);
-    let found = ops.iter().filter(is_it);
+    let matches_key = |op: &&TxnOp| op.key().is_some_and(|other| other.to_string() == key);
+    let found = ops.iter().filter(matches_key);
     found.min_by_key(|op| matches!(op, TxnOp::Range(_)))
 }
 
-/// `sets k/1 to c3.4`, or `changes k/1 and k/4`, or what a transaction within it does.
+/// Describes a transaction branch: `sets k/1 to c3.4`, or `changes k/1 and k/4`.
 fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
     let is_write = |op: &&TxnOp| op.writes();
     let nested = ops.iter().find_map(|op| match op {
@@ -575,28 +583,29 @@ fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
         return format!("{inner} in a transaction within a transaction");
     }
     let writes: Vec<_> = ops.iter().filter(is_write).collect();
-    let one = match (about(ops, focus), writes.as_slice()) {
+    let single = match (about(ops, focus), writes.as_slice()) {
         (Some(about), _) => Some(about),
         (None, [only]) => Some(*only),
         _ => None,
     };
-    match one {
+    match single {
         Some(TxnOp::Put(asked)) => return put(asked, focus),
-        Some(TxnOp::Delete(one)) => {
-            return format!("deletes {}", range(&one.key, &one.range_end, SHORT));
+        Some(TxnOp::Delete(req)) => {
+            return format!("deletes {}", range(&req.key, &req.range_end, SHORT));
         }
         _ => {}
     }
-    let (verb, shown_ops) = match writes.is_empty() {
-        true => ("reads", ops.iter().collect()),
-        false => ("changes", writes),
+    let (verb, shown_ops) = if writes.is_empty() {
+        ("reads", ops.iter().collect())
+    } else {
+        ("changes", writes)
     };
     let mut names = Vec::new();
     for op in shown_ops {
         let name = match op {
             TxnOp::Put(put) => SHORT.key(&put.key),
-            TxnOp::Delete(one) => range(&one.key, &one.range_end, SHORT),
-            TxnOp::Range(one) => range(&one.key, &one.range_end, SHORT),
+            TxnOp::Delete(req) => range(&req.key, &req.range_end, SHORT),
+            TxnOp::Range(req) => range(&req.key, &req.range_end, SHORT),
             TxnOp::Txn(_) => continue,
         };
         if !names.contains(&name) {
@@ -606,14 +615,14 @@ fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
     match names.as_slice() {
         [] => "changes nothing".into(),
         [only] => format!("{verb} {only}"),
-        [one, other] => format!("{verb} {one} and {other}"),
+        [first, second] => format!("{verb} {first} and {second}"),
         several => format!("{verb} {} keys", several.len()),
     }
 }
 
-fn failed(op: &Op<'_>) -> String {
+fn describe_failure(op: &Op<'_>) -> String {
     match op.outcome {
-        None => "no answer".into(),
+        None => "no response".into(),
         Some(Outcome::Error {
             origin: ErrorOrigin::NotSent,
             ..
@@ -622,7 +631,7 @@ fn failed(op: &Op<'_>) -> String {
     }
 }
 
-/// What a member answered instead: `permission denied`.
+/// A shortened error message such as `permission denied`, or `done` on success.
 pub(super) fn refusal(outcome: &Outcome) -> String {
     let Outcome::Error { message, .. } = outcome else {
         return "done".into();
@@ -631,7 +640,7 @@ pub(super) fn refusal(outcome: &Outcome) -> String {
     plain.chars().take(ERROR_CHARS).collect()
 }
 
-/// A value without the padding that the harness gives it, and cut where it is long.
+/// Formats a value without the harness's padding, truncated if it is long.
 pub(super) fn value(bytes: &Bytes) -> String {
     let text = bytes.to_string();
     let bare = text.trim_end_matches('x');

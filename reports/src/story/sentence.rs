@@ -1,4 +1,4 @@
-//! Makes the sentence that says what is wrong, and on which member.
+//! Builds the headline, which says what is wrong and on which member.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::proof::user_of;
 use crate::capital;
 use crate::recorded::Recorded;
 
-/// The guarantees, the one first whose breach says most to a user.
+/// The guarantees, ordered by how much a violation tells the user.
 const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::ProcessStaysUp,
     Guarantee::Live,
@@ -28,8 +28,7 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Quota,
 ];
 
-/// The check and the finding to report: what is new before what is known, what is broken before what
-/// is undecided.
+/// Selects the finding for the headline: violations before inconclusive results, and new ones before known ones.
 pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
     let of = |verdict| {
         judgement
@@ -40,7 +39,9 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
     let first = |check: &&CheckReport| {
         let finding = check.findings.first();
         let known = finding.is_some_and(|finding| finding.issue.is_some());
-        let rank = BY_RELEVANCE.iter().position(|one| *one == check.guarantee);
+        let rank = BY_RELEVANCE
+            .iter()
+            .position(|guarantee| *guarantee == check.guarantee);
         let rank = rank.unwrap_or(usize::MAX);
         (finding.is_none(), known, rank)
     };
@@ -69,7 +70,7 @@ fn of_kind(
     match check.guarantee {
         Guarantee::ProcessStaysUp if kind == FindingKind::NoExit => None,
         Guarantee::ProcessStaysUp => ended(recorded, finding),
-        Guarantee::Live => not_back(recorded, check),
+        Guarantee::Live => not_recovered(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),
         Guarantee::Converges => differ(recorded, check, finding),
         Guarantee::Durable => lost(finding, kind),
@@ -78,19 +79,20 @@ fn of_kind(
         // Verdicts before format 1.6 do not say what is missing.
         Guarantee::Watch if finding.facts.watch.is_empty() => None,
         Guarantee::Watch => watch(check, finding, kind),
-        Guarantee::Serializable => {
-            one(finding).map(|member| format!("{member} went back to older data while it ran."))
-        }
+        Guarantee::Serializable => sole_member(finding)
+            .map(|member| format!("{member} went back to older data while it ran.")),
         Guarantee::Lease | Guarantee::Quota => Some(
             match kind {
                 FindingKind::RenewedWhenGone => "A lease was renewed after it had been revoked.",
                 FindingKind::ShownWhenGone => "A lease is shown as alive after it was revoked.",
-                FindingKind::EndedEarly => "A lease ended before its time was over.",
-                FindingKind::Outlived => "A lease that nobody renewed did not end.",
+                FindingKind::EndedEarly => "A lease expired before its TTL had elapsed.",
+                FindingKind::Outlived => "A lease that was not renewed did not expire.",
                 FindingKind::UntrueTimeLeft => "A member reported an impossible TTL for a lease.",
-                FindingKind::Refused => "Out of space, the store refused what adds nothing.",
+                FindingKind::Refused => {
+                    "Out of space, the store rejected a request that adds no data."
+                }
                 FindingKind::Added | FindingKind::AddedByNestedTxn | FindingKind::LeaseGranted => {
-                    "Out of space, the store took more data."
+                    "Out of space, the store accepted more data."
                 }
                 _ => return None,
             }
@@ -100,15 +102,13 @@ fn of_kind(
     }
 }
 
-/// Whether the finding is of one of these kinds.
 fn is_any_of(finding: &Finding, kinds: &[FindingKind]) -> bool {
     finding
         .finding_kind()
         .is_some_and(|kind| kinds.contains(&kind))
 }
 
-/// The one member that a finding is about.
-fn one(finding: &Finding) -> Option<&str> {
+fn sole_member(finding: &Finding) -> Option<&str> {
     match finding.members.as_slice() {
         [only] => Some(only),
         _ => None,
@@ -116,69 +116,75 @@ fn one(finding: &Finding) -> Option<&str> {
 }
 
 fn ended(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
-    let member = one(finding)?;
+    let member = sole_member(finding)?;
     let end = recorded
         .unplanned_ends()
         .find(|event| event.member == member && Some(event.at) == finding.at);
     Some(match end.map(|event| event.event) {
         _ if finding.facts.data_race => format!("{member} has a data race."),
-        Some(ProcessEventKind::Exited { code: 0 }) => format!("{member} ended by itself."),
+        Some(ProcessEventKind::Exited { code: 0 }) => format!("{member} exited unexpectedly."),
         Some(_) => format!("{member} crashed."),
         None => format!("{member} logged a fatal error."),
     })
 }
 
-/// Who does not serve again after all faults are healed.
-fn not_back(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String> {
+/// Describes the members that did not recover after all faults were healed.
+fn not_recovered(recorded: &Recorded<'_>, check: &CheckReport) -> Option<String> {
     let of = |kinds: &[FindingKind]| {
         let is_it = |finding: &&Finding| is_any_of(finding, kinds);
         let findings = check.findings.iter().filter(is_it);
-        BTreeSet::from_iter(findings.flat_map(|one| &one.members))
+        BTreeSet::from_iter(findings.flat_map(|finding| &finding.members))
     };
     let (silent, late) = (
         of(&[FindingKind::Unserved]),
         of(&[FindingKind::Late, FindingKind::Behind]),
     );
-    let (names, one, many) = match silent.is_empty() {
-        true => (late, "has not caught up", "have not caught up"),
-        false => (silent, "does not serve again", "do not serve again"),
+    let (names, one, many) = if silent.is_empty() {
+        (late, "has not caught up", "have not caught up")
+    } else {
+        (silent, "is still unavailable", "are still unavailable")
     };
-    let healed = match recorded.run.about.undisturbed {
-        true => "traffic",
-        false => "every fault was healed",
+    let healed = if recorded.run.about.undisturbed {
+        "traffic"
+    } else {
+        "every fault was healed"
     };
     let did = verb(names.len(), one, many);
     (!names.is_empty()).then(|| format!("{} {did} 30 s after {healed}.", and(names)))
 }
 
 fn auth(recorded: &Recorded<'_>, finding: &Finding) -> Option<String> {
-    let member = one(finding)?;
+    let member = sole_member(finding)?;
     let asked = finding.observations.first()?;
-    let asked = recorded.run.asked().find(|one| one.id == *asked)?;
+    let asked = recorded.run.asked().find(|request| request.id == *asked)?;
     let user = user_of(asked)?;
     let whose = printable(user);
     let others = others(recorded, &finding.odd);
     let refusal = super::proof::refusal(&asked.outcome);
     Some(match asked.purpose {
         _ if refusal.contains("invalid auth token") => {
-            format!("{member} refuses the tokens that it gives {whose}.")
+            format!("{member} rejects the tokens that it issues to {whose}.")
         }
-        Purpose::Accounts => format!("{member} lists other users or roles than {others}."),
+        Purpose::Accounts => format!("{member} lists different users or roles from {others}."),
         Purpose::AuthLogin => {
             format!("{member} does not let {whose} log in, as {others} do.")
         }
         Purpose::AuthOutdated => {
-            format!("{member} still takes tokens that {whose} had before the password was changed.")
+            format!(
+                "{member} still accepts tokens that {whose} had before the password was changed."
+            )
         }
         _ if changed(recorded, user).is_some() => {
-            format!("{member} still goes by {whose}'s old permissions.")
+            format!("{member} still enforces {whose}'s old permissions.")
         }
-        Purpose::AuthDenied => format!("{member} allows {whose} what {others} forbid."),
-        _ => format!("{member} refuses {whose} what {others} allow."),
+        Purpose::AuthDenied => {
+            format!("{member} accepts a request from {whose} that {others} reject.")
+        }
+        _ => format!("{member} rejects a request from {whose} that {others} accept."),
     })
 }
 
-/// When a user's permissions were changed during traffic, the last time.
+/// The last request that changed a user's permissions during traffic.
 pub(super) fn changed<'a>(recorded: &Recorded<'a>, user: &str) -> Option<&'a history::Asked> {
     let nemesis = recorded.run.asked_for(Purpose::Nemesis);
     let of_user = nemesis.filter(|asked| match &asked.request {
@@ -191,7 +197,6 @@ pub(super) fn changed<'a>(recorded: &Recorded<'a>, user: &str) -> Option<&'a his
     of_user.last()
 }
 
-/// The members that are not among these.
 pub(super) fn others(recorded: &Recorded<'_>, odd: &[String]) -> String {
     let roster = recorded.run.roster();
     and(roster
@@ -215,15 +220,14 @@ fn differ(recorded: &Recorded<'_>, check: &CheckReport, finding: &Finding) -> Op
     let odd = and(&finding.odd);
     let verb = |one, many| verb(finding.odd.len(), one, many);
     let (has_one, is) = (verb("has", "have"), verb("is", "are"));
-    Some(match data {
-        true => format!("{odd} {has_one} different data from {others}."),
-        false if has(&[FindingKind::Hash]) => {
-            format!("{odd} {has_one} another hash than {others}, though the same keys and values.")
-        }
-        false if has(&[FindingKind::Compaction]) => {
-            format!("{odd} {is} not compacted as far as {others}.")
-        }
-        false => return None,
+    Some(if data {
+        format!("{odd} {has_one} different data from {others}.")
+    } else if has(&[FindingKind::Hash]) {
+        format!("{odd} {has_one} a different hash from {others}, but the same keys and values.")
+    } else if has(&[FindingKind::Compaction]) {
+        format!("{odd} {is} not compacted as far as {others}.")
+    } else {
+        return None;
     })
 }
 
@@ -237,8 +241,8 @@ fn lost(finding: &Finding, kind: FindingKind) -> Option<String> {
         (FindingKind::Undeleted, 0, 1) => "A deleted key is back.".into(),
         (FindingKind::Undeleted, 0, _) => "Deleted keys are back.".into(),
         (FindingKind::Undeleted, ..) => format!("Deleted keys are back on {odd}."),
-        (FindingKind::FromNowhere, 0, _) => "Keys hold values that nobody wrote.".into(),
-        (FindingKind::FromNowhere, 1, _) => format!("{odd} holds a value that nobody wrote."),
+        (FindingKind::FromNowhere, 0, _) => "Keys hold values that were never written.".into(),
+        (FindingKind::FromNowhere, 1, _) => format!("{odd} holds a value that was never written."),
         _ => return None,
     })
 }
@@ -247,7 +251,7 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
     if !finding.odd.is_empty() {
         let others = others(recorded, &finding.odd);
         return Some(format!(
-            "{} answers otherwise than {others}.",
+            "Responses from {} differ from those of {others}.",
             and(&finding.odd)
         ));
     }
@@ -260,18 +264,18 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
     let reads = |op: &Op<'_>| matches!(op.request, history::Request::Range(_));
     let field = finding.kind.as_ref().map_or("", |kind| kind.field.as_str());
     Some(match kind {
-        FindingKind::DuplicateRevision => "Two different writes made the same revision.".into(),
+        FindingKind::DuplicateRevision => "Two different writes got the same revision.".into(),
         FindingKind::Inversion if last.is_some_and(reads) => {
             "A read missed a write that was acknowledged before.".into()
         }
         FindingKind::Inversion => "The revision went back.".into(),
         FindingKind::NotWritten | FindingKind::LostWrite => {
-            "An acknowledged write is not seen.".into()
+            "An acknowledged write is not visible.".into()
         }
-        FindingKind::NobodyWrote => "A read shows a value that nobody wrote.".into(),
-        FindingKind::PhantomRevision => "The revision rose though nobody wrote.".into(),
-        FindingKind::Previous => "An answer shows a wrong previous value.".into(),
-        FindingKind::Content if field == "lease" => "Answers name the wrong lease.".into(),
+        FindingKind::NobodyWrote => "A read returned a value that was never written.".into(),
+        FindingKind::PhantomRevision => "The revision increased without a write.".into(),
+        FindingKind::Previous => "A response has a wrong previous value.".into(),
+        FindingKind::Content if field == "lease" => "Responses report the wrong lease.".into(),
         _ => return None,
     })
 }
@@ -282,19 +286,22 @@ fn refused(finding: &Finding) -> Option<String> {
         [] => "applied it".into(),
         others => format!("{} applied it", and(others)),
     };
-    Some(format!("{refused} refused a write, and {applied}."))
+    Some(format!("{refused} rejected a write, and {applied}."))
 }
 
-/// How watches went wrong; where, if it was on one member alone.
+/// Describes a watch violation, naming the member if only one is affected.
 fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<String> {
-    let alike = check.findings.iter().filter(|one| one.kind == finding.kind);
-    let members = BTreeSet::from_iter(alike.clone().flat_map(|one| &one.members));
+    let alike = check
+        .findings
+        .iter()
+        .filter(|other| other.kind == finding.kind);
+    let members = BTreeSet::from_iter(alike.clone().flat_map(|finding| &finding.members));
     let place = match (members.len(), members.first()) {
         (1, Some(only)) => format!(" on {only}"),
         _ => String::new(),
     };
     let did = match kind {
-        FindingKind::Filtered => "got events that nobody had asked for",
+        FindingKind::Filtered => "got events that were not requested",
         FindingKind::Ordered => "got events out of order",
         FindingKind::Unique => "got events twice",
         FindingKind::Atomic => "got the events of one revision in pieces",
@@ -305,7 +312,7 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         FindingKind::AfterCancel => "received messages after the cancellation",
         FindingKind::UnknownWatch => "received messages for an unknown watch ID",
         FindingKind::PrevKv => "got a wrong previous value",
-        FindingKind::IsCreate => "received wrong marks of which keys are new",
+        FindingKind::IsCreate => "got events that confuse creates and updates",
         FindingKind::Reliable if finding.facts.missing.is_none() => {
             "got events that never happened"
         }
@@ -318,7 +325,7 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
     })
 }
 
-/// The sentence of a guarantee that was broken about an object of Kubernetes', for those who run that on the store.
+/// Describes a violation on a Kubernetes object's key in Kubernetes terms.
 fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Option<String> {
     let key = finding.keys.first()?;
     let object = object(key)?;
@@ -331,15 +338,13 @@ fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Opti
             format!("A controller's cache misses {object} as it was written, without an error.")
         }
         (Guarantee::Watch, FindingKind::Bookmarkable) => {
-            format!(
-                "A controller's cache takes itself for up to date, and lacks a change of {object}."
-            )
+            format!("A controller's cache appears up to date, but lacks a change to {object}.")
         }
         (Guarantee::Watch, FindingKind::Ordered | FindingKind::Unique) => {
             format!("A controller's cache goes back to an older {object}.")
         }
         (Guarantee::Watch, FindingKind::Prompt) => {
-            format!("Controllers hear nothing of {object} for seconds.")
+            format!("Controllers receive no events for {object} for seconds.")
         }
         (Guarantee::Linearizable, FindingKind::DuplicateRevision) => match finding.keys.get(1) {
             Some(other) => {
@@ -349,10 +354,10 @@ fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Opti
             None => format!("Two changes of {object} got the same resourceVersion."),
         },
         (Guarantee::Linearizable, FindingKind::LostWrite) => {
-            format!("An answer shows an older {object} than was acknowledged before.")
+            format!("A response has an older {object} than was acknowledged before.")
         }
         (Guarantee::Linearizable, FindingKind::Presence) if finding.facts.missing.is_some() => {
-            format!("An answer lacks {object}, which was there by then.")
+            format!("A response lacks {object}, which existed at the time.")
         }
         (Guarantee::Durable, FindingKind::Lost) => {
             format!("An acknowledged change of {object} is lost.")
@@ -364,21 +369,22 @@ fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Opti
     })
 }
 
-/// An object by its key: `pod default/web` is at `/registry/pods/default/web`, and a custom one behind the name
-/// of its group.
+/// Names the Kubernetes object at a key: `/registry/pods/default/web` is `pod default/web`. The keys of custom
+/// resources have the API group before the kind.
 fn object(key: &str) -> Option<String> {
     let path = key.strip_prefix("/registry/")?;
     let (first, rest) = path.split_once('/')?;
-    let (kind, name) = match first.contains('.') {
-        true => rest.split_once('/')?,
-        false => (first, rest),
+    let (kind, name) = if first.contains('.') {
+        rest.split_once('/')?
+    } else {
+        (first, rest)
     };
-    let one = match kind {
+    let singular = match kind {
         _ if kind.ends_with("sses") => kind.strip_suffix("es"),
         _ => kind.strip_suffix('s'),
     };
-    let one = one.filter(|one| !one.is_empty() && !name.is_empty())?;
-    Some(printable(&format!("{one} {name}")))
+    let singular = singular.filter(|kind| !kind.is_empty() && !name.is_empty())?;
+    Some(printable(&format!("{singular} {name}")))
 }
 
 #[cfg(test)]

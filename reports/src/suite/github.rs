@@ -1,8 +1,7 @@
-//! A suite for GitHub: the summary of a step, and annotations.
+//! Renders a suite for GitHub Actions: a step summary and annotations.
 //!
 //! Limits: <https://docs.github.com/en/actions/reference/workflows-and-actions/workflow-commands>.
-//! A summary of more than 1 MiB is dropped whole; of a step's annotations ten errors and ten warnings are
-//! shown.
+//! GitHub drops a summary larger than 1 MiB, and shows at most ten errors and ten warnings per step.
 
 use std::fmt::Write as _;
 
@@ -12,29 +11,27 @@ use super::rows::{self, Row};
 use super::{Cell, Outcome, Run, Suite};
 use crate::Part;
 
-/// Bytes of a step's summary, with some to spare.
-const SUMMARY_MOST: usize = 1_000_000;
-/// Annotations of a kind in a step.
-const ANNOTATIONS_MOST: usize = 10;
-/// Problems, and findings of the hunt, in a summary.
-const LISTED_MOST: usize = 30;
-/// Characters of any one text: the data of a store have no bound.
-const TEXT_MOST: usize = 2_000;
+/// The maximum size of a step summary in bytes, with a safety margin.
+const SUMMARY_MAX: usize = 1_000_000;
+const ANNOTATIONS_MAX: usize = 10;
+const LISTED_MAX: usize = 30;
+/// The maximum length of any one text, since a store's data can be arbitrarily long.
+const TEXT_MAX: usize = 2_000;
 
-/// What `GITHUB_STEP_SUMMARY` gets, in GitHub's Markdown.
+/// Renders the Markdown for `GITHUB_STEP_SUMMARY`.
 pub fn summary(suite: &Suite) -> String {
     let (mark, surprises, runs) = rows::headline(suite);
     let mut text = format!("## {mark} {surprises}{}\n\n", runs.trim_end_matches('.'));
     let (about, coverage) = (rows::about(suite), rows::coverage(suite));
-    let (about, coverage) = (escaped(&about), escaped(&coverage));
+    let (about, coverage) = (escape(&about), escape(&coverage));
     let _ = writeln!(text, "{about}. {coverage} {}\n", rows::others(suite));
-    for problem in suite.all_problems().iter().take(LISTED_MOST) {
-        let _ = writeln!(text, "**{}**\n", escaped(&problem.message));
+    for problem in suite.all_problems().iter().take(LISTED_MAX) {
+        let _ = writeln!(text, "**{}**\n", escape(&problem.message));
     }
-    for (title, dir) in suite.findings().take(LISTED_MOST) {
-        let _ = writeln!(text, "### New finding of the hunt: {}\n", escaped(title));
+    for (title, dir) in suite.findings().take(LISTED_MAX) {
+        let _ = writeln!(text, "### New finding of the hunt: {}\n", escape(title));
         if let Some(dir) = dir {
-            let _ = writeln!(text, "Steps to reproduce it: {}/README.md\n", escaped(dir));
+            let _ = writeln!(text, "Steps to reproduce it: {}/README.md\n", escape(dir));
         }
     }
 
@@ -42,14 +39,14 @@ pub fn summary(suite: &Suite) -> String {
     let end = end(suite, &rows);
     let found = suite.surprises();
     for (shown, cell) in found.iter().enumerate() {
-        let one = surprise(suite, cell);
-        if text.len() + one.len() + end.len() > SUMMARY_MOST {
+        let section = surprise(suite, cell);
+        if text.len() + section.len() + end.len() > SUMMARY_MAX {
             let _ = writeln!(text, "And {} more.\n", found.len() - shown);
             break;
         }
-        text.push_str(&one);
+        text.push_str(&section);
     }
-    if text.len() + end.len() <= SUMMARY_MOST {
+    if text.len() + end.len() <= SUMMARY_MAX {
         text.push_str(&end);
     }
     text
@@ -59,27 +56,27 @@ fn surprise(suite: &Suite, cell: &Cell) -> String {
     let Some(run) = cell.deciding() else {
         return String::new();
     };
-    let store = escaped(&suite.stores[cell.store].name);
+    let store = escape(&suite.stores[cell.store].name);
     let often = cell.how_often();
-    let scenario = escaped(&cell.scenario);
-    let sentence = escaped(rows::describe(run).0.trim_end_matches('.'));
+    let scenario = escape(&cell.scenario);
+    let sentence = escape(rows::describe(run).0.trim_end_matches('.'));
     let mut text = format!("### {scenario} on {store}{often}: {sentence}\n\n");
     let more = more(run);
     if !more.is_empty() {
         let _ = writeln!(text, "{more}\n");
     }
     if let Some(command) = &run.command {
-        // A fence that nothing in the command can end.
+        // Use a fence longer than any run of backticks in the command.
         let mut fence = "```".to_owned();
         while command.contains(&fence) {
             fence.push('`');
         }
-        let _ = writeln!(text, "{fence}sh\n{}\n{fence}\n", cut(command));
+        let _ = writeln!(text, "{fence}sh\n{}\n{fence}\n", truncate(command));
     }
     text
 }
 
-/// Whether it is known, since when it shows and what clients notice.
+/// Says whether the bug is known, when it began, and how it affects clients.
 fn more(run: &Run) -> String {
     let Some(story) = &run.story else {
         return String::new();
@@ -87,15 +84,14 @@ fn more(run: &Run) -> String {
     let texts = [&story.fix, &story.about];
     let parts = texts.iter().filter(|text| !text.is_empty()).map(|text| {
         let parts = story.parts(text).into_iter().map(|part| match part {
-            Part::Plain(text) | Part::Odd(text) => escaped(text),
-            Part::Bug(name, url) => format!("[{}]({url})", escaped(name)),
+            Part::Plain(text) | Part::Odd(text) => escape(text),
+            Part::Bug(name, url) => format!("[{}]({url})", escape(name)),
         });
         parts.collect::<String>()
     });
     parts.collect::<Vec<_>>().join(" ")
 }
 
-/// The table, and what met every guarantee.
 fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
     let passed: Vec<_> = rows
         .iter()
@@ -109,21 +105,21 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
     if !others.is_empty() {
         text.push_str("| |");
         for store in &suite.stores {
-            let _ = write!(text, " {} |", escaped(&store.short));
+            let _ = write!(text, " {} |", escape(&store.short));
         }
         text.push_str(" Bug | Holds from |\n|:--|");
         text.push_str(&":-:|".repeat(suite.stores.len()));
         text.push_str(":--|:--|\n");
     }
     for row in others {
-        let _ = write!(text, "| {} |", escaped(row.scenario));
+        let _ = write!(text, "| {} |", escape(row.scenario));
         for cell in &row.cells {
             let _ = write!(text, " {} |", cell.map_or("", |cell| cell.outcome.mark()));
         }
         let bugs = row.bugs();
         let bugs = bugs.iter().map(|bug| match &bug.url {
-            Some(url) => format!("[{}]({url})", escaped(&bug.name)),
-            None => escaped(&bug.name),
+            Some(url) => format!("[{}]({url})", escape(&bug.name)),
+            None => escape(&bug.name),
         });
         let bugs = bugs.collect::<Vec<_>>().join(", ");
         let _ = writeln!(text, " {bugs} | {} |", row.holds_from().join(", "));
@@ -132,12 +128,12 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
         let _ = writeln!(
             text,
             "\nCould not run here: {}. {}",
-            escaped(&names),
-            escaped(why)
+            escape(&names),
+            escape(why)
         );
     }
     if !passed.is_empty() {
-        let names: Vec<_> = passed.iter().map(|row| escaped(row.scenario)).collect();
+        let names: Vec<_> = passed.iter().map(|row| escape(row.scenario)).collect();
         let count = count(passed.len(), "scenario");
         let names = names.join(", ");
         let _ = writeln!(
@@ -145,7 +141,7 @@ fn end(suite: &Suite, rows: &[Row<'_>]) -> String {
             "\n<details><summary>{count} passed on every store</summary>\n\n{names}\n\n</details>"
         );
     }
-    text.push_str("\nThe whole of it is `index.html` in this job's artifacts.\n");
+    text.push_str("\nThe full report is `index.html` in this job's artifacts.\n");
     text
 }
 
@@ -154,37 +150,41 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
     let problems = suite.all_problems().into_iter();
     let problems = problems.map(|problem| {
         let title = format!("gauntlet: {}", problem.title);
-        command("error", &title, &cut(&problem.message))
+        command("error", &title, &truncate(&problem.message))
     });
     let findings = suite.findings().map(|(title, dir)| {
         let steps = dir.map(|dir| format!("\nSteps to reproduce it: {dir}/README.md"));
-        let message = cut(title) + &steps.unwrap_or_default();
+        let message = truncate(title) + &steps.unwrap_or_default();
         command("error", "New finding of the hunt", &message)
     });
     // Each kind leaves room for the others.
-    let mut lines = Vec::from_iter(problems.take(ANNOTATIONS_MOST / 3));
+    let mut lines = Vec::from_iter(problems.take(ANNOTATIONS_MAX / 3));
     let surprises = suite.surprises();
-    let reserved = surprises.len().min(ANNOTATIONS_MOST / 3);
-    lines.extend(findings.take(ANNOTATIONS_MOST - lines.len() - reserved));
+    let reserved = surprises.len().min(ANNOTATIONS_MAX / 3);
+    lines.extend(findings.take(ANNOTATIONS_MAX - lines.len() - reserved));
     for cell in surprises {
         let Some(run) = cell.deciding() else { continue };
         let (sentence, fix) = rows::describe(run);
         let title = format!("{} on {}", cell.scenario, suite.stores[cell.store].name);
-        let mut message = cut(sentence);
+        let mut message = truncate(sentence);
         for more in fix.into_iter().chain(run.command.as_deref()) {
-            let _ = write!(message, "\n{}", cut(more));
+            let _ = write!(message, "\n{}", truncate(more));
         }
         lines.push(command("error", &title, &message));
     }
     let annotate = |kind, outcome: Outcome| {
         let reasons = rows::reasons(suite, outcome).into_iter();
         reasons.map(move |(why, names)| {
-            command(kind, &format!("{names} {}", outcome.words()), &cut(why))
+            command(
+                kind,
+                &format!("{names} {}", outcome.words()),
+                &truncate(why),
+            )
         })
     };
     lines.extend(annotate("error", Outcome::Undecided));
-    lines.truncate(ANNOTATIONS_MOST);
-    lines.extend(annotate("warning", Outcome::NotRun).take(ANNOTATIONS_MOST));
+    lines.truncate(ANNOTATIONS_MAX);
+    lines.extend(annotate("warning", Outcome::NotRun).take(ANNOTATIONS_MAX));
     lines
 }
 
@@ -197,24 +197,23 @@ fn command(kind: &str, title: &str, message: &str) -> String {
     format!("::{kind} title={title}::{}", data(message))
 }
 
-/// A text that Markdown leaves as it is, in one line.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for char in cut(text).chars() {
+fn escape(text: &str) -> String {
+    let mut escape = String::with_capacity(text.len());
+    for char in truncate(text).chars() {
         match char {
-            '\n' | '\r' => escaped.push(' '),
+            '\n' | '\r' => escape.push(' '),
             '\\' | '`' | '*' | '_' | '[' | ']' | '<' | '>' | '|' | '~' | '&' | '@' | '#' | '$'
             | '!' => {
-                escaped.extend(['\\', char]);
+                escape.extend(['\\', char]);
             }
-            _ => escaped.push(char),
+            _ => escape.push(char),
         }
     }
-    escaped
+    escape
 }
 
-fn cut(text: &str) -> String {
-    match text.char_indices().nth(TEXT_MOST) {
+fn truncate(text: &str) -> String {
+    match text.char_indices().nth(TEXT_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
@@ -226,14 +225,14 @@ mod tests {
 
     #[test]
     fn data_of_stores_stay_text() {
-        assert_eq!(escaped("<b>*a*</b>|\n#1"), r"\<b\>\*a\*\</b\>\| \#1");
+        assert_eq!(escape("<b>*a*</b>|\n#1"), r"\<b\>\*a\*\</b\>\| \#1");
         assert_eq!(
             command("error", "a: b, c", "100 %\n::stop"),
             "::error title=a%3A b%2C c::100 %25%0A::stop"
         );
         assert_eq!(
-            escaped(&"x".repeat(10_000_000)).chars().count(),
-            TEXT_MOST + 1
+            escape(&"x".repeat(10_000_000)).chars().count(),
+            TEXT_MAX + 1
         );
     }
 }

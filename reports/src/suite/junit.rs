@@ -1,8 +1,7 @@
-//! A suite as JUnit's XML, which Jenkins, Prow and GitLab read: a test suite per store, a test case per
-//! scenario.
+//! Renders a suite as JUnit XML for Jenkins, Prow and GitLab: a test suite per store, a test case per scenario.
 //!
-//! A scenario has one case, whatever the number of its runs: where a name stands twice, some tools take the
-//! one that passed for a second try. Known bugs are skipped tests, so that they are never green.
+//! A scenario has one case however many runs it had, because some tools treat a repeated name as a retry that
+//! passed. Known bugs are skipped tests, so that they never appear as passes.
 //!
 //! The document follows Jenkins's `junit-10.xsd`, and has a failure or an error exactly if the exit code is not 0.
 
@@ -13,7 +12,7 @@ use maud::{Markup, PreEscaped, html};
 use super::rows::{coverage, describe};
 use super::{CONTROL_PROBLEM, Cell, Outcome, Run, Store, Suite};
 
-/// The name of the file, as Prow and most pipelines look for it.
+/// The file name, which matches the pattern that Prow and most pipelines look for.
 pub const FILE: &str = "junit_gauntlet.xml";
 
 pub fn junit(suite: &Suite) -> String {
@@ -42,13 +41,16 @@ fn of_store(suite: &Suite, store: &Store, cells: &[&Cell]) -> Markup {
     let class: String = store
         .name
         .chars()
-        // A dot would end a package's name.
+        // A dot would be read as a package separator.
         .map(|char| if char.is_alphanumeric() { char } else { '-' })
         .collect();
-    let took = cells.iter().flat_map(|cell| &cell.runs);
-    let took: u64 = took.map(|run| run.time_to_verdict_ms).sum();
+    let took: u64 = cells
+        .iter()
+        .flat_map(|cell| &cell.runs)
+        .map(|run| run.time_to_verdict_ms)
+        .sum();
     html! {
-        testsuite name=(plain(&store.name)) tests=(cells.len())
+        testsuite name=(sanitize(&store.name)) tests=(cells.len())
             failures=(count(&[Outcome::New, Outcome::Absent]))
             errors=(count(&[Outcome::Failed, Outcome::Undecided]))
             skipped=(count(&[Outcome::NotRun, Outcome::Known]))
@@ -67,10 +69,10 @@ fn case(cell: &Cell, class: &str) -> Markup {
         None if cell.runs.is_empty() => "it was not started",
         None => "the expected bugs reproduced in separate runs",
     };
-    let message = plain(message);
+    let message = sanitize(message);
     html! {
         "\n"
-        testcase classname={ "gauntlet." (class) } name=(plain(&cell.scenario)) time=(seconds(took)) {
+        testcase classname={ "gauntlet." (class) } name=(sanitize(&cell.scenario)) time=(seconds(took)) {
             @match cell.outcome {
                 Outcome::Passed => {}
                 Outcome::Known | Outcome::NotRun => {
@@ -92,8 +94,8 @@ fn case(cell: &Cell, class: &str) -> Markup {
             }
             @if let Some(run) = run {
                 system-out {
-                    "seed: " (plain(&run.seed)) "\n"
-                    @if let Some(command) = &run.command { "command: " (plain(command)) "\n" }
+                    "seed: " (sanitize(&run.seed)) "\n"
+                    @if let Some(command) = &run.command { "command: " (sanitize(command)) "\n" }
                     @if let Some(often) = cell.often() { "same outcome in: " (often) "\n" }
                 }
             }
@@ -101,7 +103,6 @@ fn case(cell: &Cell, class: &str) -> Markup {
     }
 }
 
-/// A failed test for each new finding of the hunt.
 fn hunt(suite: &Suite) -> Markup {
     let count = suite.finds.len();
     html! {
@@ -109,10 +110,10 @@ fn hunt(suite: &Suite) -> Markup {
             testsuite name="hunt" tests=(count) failures=(count) errors="0" skipped="0" {
                 @for (number, (title, dir)) in (1..).zip(suite.findings()) {
                     "\n"
-                    testcase classname="gauntlet.hunt" name={ "finding " (number) ": " (plain(title)) } {
-                        failure type="new finding" message=(plain(title)) {
-                            (plain(title)) "\n"
-                            @if let Some(dir) = dir { "Steps to reproduce it: " (plain(dir)) "/README.md\n" }
+                    testcase classname="gauntlet.hunt" name={ "finding " (number) ": " (sanitize(title)) } {
+                        failure type="new finding" message=(sanitize(title)) {
+                            (sanitize(title)) "\n"
+                            @if let Some(dir) = dir { "Steps to reproduce it: " (sanitize(dir)) "/README.md\n" }
                         }
                     }
                 }
@@ -131,34 +132,33 @@ fn own_checks(suite: &Suite) -> Markup {
     html! {
         testsuite name="gauntlet itself" tests=(1 + problems.len()) failures=(u8::from(missed))
             errors=(problems.len()) skipped=(u8::from(skipped)) {
-            testcase classname="gauntlet.itself" name={ "catches " (plain(&control.bug)) } {
+            testcase classname="gauntlet.itself" name={ "catches " (sanitize(&control.bug)) } {
                 @if missed {
-                    failure message="a planted bug was not caught" { (plain(control.why.as_deref().unwrap_or(""))) }
+                    failure message="a planted bug was not caught" { (sanitize(control.why.as_deref().unwrap_or(""))) }
                 }
                 @if skipped { skipped message="the suite was interrupted" {} }
             }
             @for problem in &problems {
                 "\n"
-                testcase classname="gauntlet.itself" name=(plain(&problem.title)) {
-                    error message=(plain(&problem.message)) {}
+                testcase classname="gauntlet.itself" name=(sanitize(&problem.title)) {
+                    error message=(sanitize(&problem.message)) {}
                 }
             }
-            system-out { (plain(&coverage(suite))) }
+            system-out { (sanitize(&coverage(suite))) }
         }
     }
 }
 
-/// What a log of failures shows.
 fn details(run: &Run) -> String {
     let (sentence, fix) = describe(run);
-    let mut text = format!("{}\n", plain(sentence));
+    let mut text = format!("{}\n", sanitize(sentence));
     let about = run.story.as_ref().map(|story| story.about.as_str());
     for more in fix.into_iter().chain(about) {
-        let _ = writeln!(text, "{}", plain(more));
+        let _ = writeln!(text, "{}", sanitize(more));
     }
     for (label, value) in [("Report", &run.dir), ("Run again", &run.command)] {
         if let Some(value) = value {
-            let _ = writeln!(text, "{label}: {}", plain(value));
+            let _ = writeln!(text, "{label}: {}", sanitize(value));
         }
     }
     text
@@ -168,8 +168,7 @@ fn seconds(millis: u64) -> String {
     format!("{}.{:03}", millis / 1000, millis % 1000)
 }
 
-/// The text without what no XML file may hold.
-fn plain(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let allowed = |char: char| match char {
         '\n' | '\t' => true,
         '\u{fffe}' | '\u{ffff}' => false,

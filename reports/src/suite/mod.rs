@@ -1,7 +1,6 @@
 //! Summarises the outcomes of a suite's runs, by scenario and store.
 //!
-//! [`Suite`] is `results.json`, and everything else is made of it: [`text()`] for terminals and logs,
-//! [`html()`] for people, [`junit()`] for Jenkins and Prow, [`github`] for GitHub.
+//! [`Suite`] is the content of `results.json`. [`text()`], [`html()`], [`junit()`] and [`github`] render it.
 
 pub mod github;
 mod junit;
@@ -20,7 +19,7 @@ pub use junit::{FILE as JUNIT_FILE, junit};
 pub use page::html;
 pub use text::text;
 
-/// The format of `results.json`: a reader refuses a newer `major`, and ignores fields it does not know.
+/// The format version of `results.json`. Readers reject a newer `major` and ignore unknown fields.
 pub const MAJOR: u32 = 1;
 pub const MINOR: u32 = 1;
 
@@ -30,17 +29,17 @@ pub struct Suite {
     pub major: u32,
     pub minor: u32,
     pub build: String,
-    /// Its name, and which part of it this is, as `full` or `full 2/4`.
+    /// The suite's name and shard, such as `full` or `full 2/4`.
     pub suite: String,
-    /// When it began, in RFC 3339.
+    /// The start time, in RFC 3339 format.
     pub began: String,
     pub took_ms: u64,
     pub exit: u8,
-    /// The proof that a broken guarantee is seen here: a bug that was planted for it.
+    /// The planted bug that verifies that violations are detected on this machine.
     pub control: Control,
-    /// The stores, in the order they were given.
+    /// The stores, in command-line order.
     pub stores: Vec<Store>,
-    /// Every scenario on every store.
+    /// One cell per scenario and store.
     pub cells: Vec<Cell>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<String>,
@@ -50,7 +49,7 @@ pub struct Suite {
     /// The directory of each of `finds`, relative to `results.json`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub find_dirs: Vec<String>,
-    /// What the nightly hunt covered: its time, requests and runs.
+    /// A summary of the nightly hunt's duration, requests and runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hunt: Option<String>,
     /// Absent before version 1.1.
@@ -61,7 +60,6 @@ pub struct Suite {
     pub problems: Vec<Problem>,
 }
 
-/// What was requested on the command line.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
@@ -93,23 +91,22 @@ impl Problem {
     }
 }
 
-/// A store that was run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Store {
-    /// As it was given: `etcd@3.5.36`.
+    /// As passed on the command line: `etcd@3.5.36`.
     pub spec: String,
     /// For sentences: `etcd 3.5.36`.
     pub name: String,
-    /// For the head of a column: `3.5.36`.
+    /// For column headings: `3.5.36`.
     pub short: String,
 }
 
-/// The bug that is planted in the embedded store to see that it is caught.
+/// A bug planted in the embedded store to verify that gauntlet detects it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Control {
     /// The bug, as `etcd #14685`.
     pub bug: String,
-    /// The scenario that is to show it.
+    /// The scenario that should reproduce it.
     pub scenario: String,
     pub caught: bool,
     pub runs: u64,
@@ -120,14 +117,14 @@ pub struct Control {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cell {
     pub scenario: String,
-    /// What happens in it, in a line.
+    /// The scenario's one-line description.
     pub title: String,
-    /// The place of the store in [`Suite::stores`].
+    /// An index into [`Suite::stores`].
     pub store: usize,
     pub outcome: Outcome,
-    /// The known bugs that showed.
+    /// The known bugs that reproduced.
     pub bugs: Vec<Bug>,
-    /// All of its runs, those that decided nothing too.
+    /// All runs, including inconclusive ones.
     pub runs: Vec<Run>,
 }
 
@@ -137,21 +134,20 @@ pub struct Run {
     pub outcome: Outcome,
     pub exit: u8,
     pub summary: String,
-    /// The guarantees that it broke.
+    /// The guarantees that the run violated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken: Vec<String>,
     /// The IDs of the expected known bugs that it did not reproduce.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
-    /// From its start to its verdict.
     pub time_to_verdict_ms: u64,
-    /// The command that runs it again; none where the plan names what is run only by leave.
+    /// The command that reruns the scenario. `None` if the plan needs the user's consent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// What a reader sees of it, where something is new.
+    /// The run's summary, if its result is unexpected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub story: Option<Story>,
-    /// Its directory, where something is new, from that of `results.json` on.
+    /// The run directory relative to `results.json`, if the result is unexpected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dir: Option<String>,
 }
@@ -160,15 +156,15 @@ pub struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// A guarantee broke, and no known bug of the release explains it; or the cluster did not recover.
+    /// A violation that no known bug of the release explains, or a cluster that did not recover.
     New,
     Failed,
     /// An expected known bug did not reproduce: the known-bug list is wrong, or the bug is no longer detected.
     Absent,
     Undecided,
-    /// It could not be run here.
+    /// The scenario cannot run on this machine or store.
     NotRun,
-    /// Known bugs of the release showed, and nothing else.
+    /// Only known bugs of the release reproduced.
     Known,
     #[serde(rename = "kept")]
     Passed,
@@ -186,7 +182,7 @@ impl Outcome {
         }
     }
 
-    /// In words that follow a scenario.
+    /// A phrase that follows a scenario's name, such as "violated a guarantee".
     pub fn words(self) -> &'static str {
         match self {
             Self::New => "violated a guarantee",
@@ -199,7 +195,7 @@ impl Outcome {
         }
     }
 
-    /// Whether somebody has to look at it.
+    /// Whether the outcome is unexpected and needs attention.
     pub fn is_surprise(self) -> bool {
         matches!(self, Self::New | Self::Failed | Self::Absent)
     }
@@ -207,15 +203,15 @@ impl Outcome {
 
 const CONTROL_PROBLEM: &str = "control bug";
 
-/// Undecided runs that a cell may have, whatever the number of its runs; or else one in ten.
-const UNDECIDED_MOST: usize = 2;
+/// A cell tolerates this many inconclusive runs, or one in ten if that is more.
+const INCONCLUSIVE_MAX: usize = 2;
 
 impl Cell {
     /// Combines the outcomes of runs. A new violation always counts. A few inconclusive runs do not, and an expected
     /// bug has to reproduce in one run only.
     pub fn outcome_of(runs: &[Run]) -> Outcome {
         let count = |wanted| runs.iter().filter(|run| run.outcome == wanted).count();
-        let undecided = count(Outcome::Undecided);
+        let inconclusive = count(Outcome::Undecided);
         if let Some(worst @ (Outcome::New | Outcome::Failed)) = runs.iter().map(|r| r.outcome).min()
         {
             return worst;
@@ -223,7 +219,7 @@ impl Cell {
         if count(Outcome::NotRun) > 0 || runs.is_empty() {
             return Outcome::NotRun;
         }
-        if undecided == runs.len() || undecided > UNDECIDED_MOST.max(runs.len() / 10) {
+        if inconclusive == runs.len() || inconclusive > INCONCLUSIVE_MAX.max(runs.len() / 10) {
             return Outcome::Undecided;
         }
         let absent = || runs.iter().filter(|run| run.outcome == Outcome::Absent);
@@ -251,20 +247,18 @@ impl Cell {
         runs.find(|run| run.outcome == self.outcome)
     }
 
-    /// How many of its runs ended as it did, as `3 of 10 runs`; nothing where there is only one.
+    /// How many runs had the cell's outcome, such as `3 of 10 runs`. `None` if there is only one run.
     pub fn often(&self) -> Option<String> {
         let alike = self.runs.iter().filter(|run| run.outcome == self.outcome);
         let all = self.runs.len();
         (all > 1).then(|| format!("{} of {all} runs", alike.count()))
     }
 
-    /// [`often`](Self::often) behind a comma, or nothing.
     fn how_often(&self) -> String {
         self.often()
             .map_or(String::new(), |often| format!(", {often}"))
     }
 
-    /// Its part of the exit code.
     fn exit(&self) -> Exit {
         match self.outcome {
             Outcome::New => {
@@ -283,8 +277,10 @@ impl Suite {
     /// The exit code: 0 only if the results match the known-bug list. Skipped scenarios count if `strict` is set, or if
     /// nothing ran.
     pub fn exit_code(&self, strict: bool) -> Exit {
-        let problems = self.problems_with(strict).into_iter();
-        let problems = problems.map(|problem| Exit::of(problem.exit));
+        let problems = self
+            .problems_with(strict)
+            .into_iter()
+            .map(|problem| Exit::of(problem.exit));
         let findings = self.finds.iter().map(|_| Exit::Violated);
         let exits = self.cells.iter().map(Cell::exit).chain(findings);
         exits.chain(problems).fold(Exit::Holds, Exit::merge)
@@ -372,7 +368,7 @@ impl Suite {
         titles.zip(dirs.chain(std::iter::repeat(None)))
     }
 
-    /// The cells that somebody has to look at, the worst first.
+    /// The cells with unexpected outcomes, worst first.
     pub fn surprises(&self) -> Vec<&Cell> {
         let cells = self.cells.iter();
         let mut found: Vec<_> = cells.filter(|cell| cell.outcome.is_surprise()).collect();
@@ -380,7 +376,7 @@ impl Suite {
         found
     }
 
-    /// The number of runs, and of those that ended so.
+    /// The number of runs that were not skipped, and the count of each outcome.
     pub fn runs(&self) -> (usize, BTreeMap<Outcome, usize>) {
         let mut counts = BTreeMap::new();
         let mut all = 0;

@@ -1,4 +1,4 @@
-//! `index.html`: a suite on one page, surprises first, and a cell for every scenario on every store.
+//! Renders a suite's `index.html`: unexpected results first, then a table of scenarios by store.
 
 use maud::{Markup, html};
 
@@ -13,7 +13,7 @@ const STYLE: &str = concat!(
 );
 const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/copy.js"));
 
-/// The page. Its links lead to run directories beside it.
+/// Renders the page. It links to the run directories next to it.
 pub fn html(suite: &Suite) -> String {
     let (mark, surprises, runs) = rows::headline(suite);
     let is_odd = suite.exit != 0;
@@ -81,7 +81,7 @@ fn surprise(suite: &Suite, cell: &Cell) -> Markup {
                 p { (describe(story, &story.fix)) " " (describe(story, &story.about)) }
             }
             @if let Some(command) = &run.command { (document::command(command)) }
-            @if let Some(often) = cell.often() { p.small { "So it was in " (often) "." } }
+            @if let Some(often) = cell.often() { p.small { "This happened in " (often) "." } }
         }
     }
 }

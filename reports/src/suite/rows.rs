@@ -1,4 +1,4 @@
-//! The table of a suite: a row per scenario, and what stands above it.
+//! The parts that all renderings of a suite share: the headline, and one table row per scenario.
 
 use checker::history::words::{and, count};
 use checker::verdict::Exit;
@@ -6,16 +6,14 @@ use checker::verdict::Exit;
 use super::{Cell, Outcome, Run, Suite};
 use crate::{Bug, clock};
 
-/// A scenario on all stores.
 pub(super) struct Row<'a> {
     pub(super) scenario: &'a str,
     pub(super) title: &'a str,
-    /// By store; none where it is another shard's.
+    /// One cell per store; `None` if it belongs to another shard.
     pub(super) cells: Vec<Option<&'a Cell>>,
 }
 
 impl<'a> Row<'a> {
-    /// The worst of its cells.
     pub(super) fn outcome(&self) -> Outcome {
         let cells = self.cells.iter().flatten();
         cells
@@ -24,18 +22,17 @@ impl<'a> Row<'a> {
             .unwrap_or(Outcome::NotRun)
     }
 
-    /// The known bugs that showed, each once.
     pub(super) fn bugs(&self) -> Vec<&'a Bug> {
         let mut bugs: Vec<&Bug> = Vec::new();
         for bug in self.cells.iter().flatten().flat_map(|cell| &cell.bugs) {
-            if !bugs.iter().any(|one| one.name == bug.name) {
+            if !bugs.iter().any(|other| other.name == bug.name) {
                 bugs.push(bug);
             }
         }
         bugs
     }
 
-    /// The releases that fix them, the oldest branch first.
+    /// The releases that fix the row's bugs, oldest branch first.
     pub(super) fn holds_from(&self) -> Vec<&'a str> {
         let bugs = self.cells.iter().flatten().flat_map(|cell| &cell.bugs);
         let mut releases: Vec<_> = bugs.filter_map(|bug| bug.fixed_in.as_deref()).collect();
@@ -50,7 +47,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// The rows, the worst first, and of those with known bugs the one that most stores show.
+/// Builds the rows, worst outcome first. Ties are sorted by the number of stores with known bugs.
 pub(super) fn rows(suite: &Suite) -> Vec<Row<'_>> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     for cell in &suite.cells {
@@ -66,8 +63,12 @@ pub(super) fn rows(suite: &Suite) -> Vec<Row<'_>> {
         rows[place].cells[cell.store] = Some(cell);
     }
     rows.sort_by_key(|row| {
-        let known = row.cells.iter().flatten();
-        let known = known.filter(|cell| cell.outcome == Outcome::Known).count();
+        let known = row
+            .cells
+            .iter()
+            .flatten()
+            .filter(|cell| cell.outcome == Outcome::Known)
+            .count();
         (row.outcome(), std::cmp::Reverse(known), row.scenario)
     });
     rows
@@ -100,7 +101,6 @@ pub(super) fn headline(suite: &Suite) -> (char, String, String) {
     )
 }
 
-/// What ran of what was requested, in sentences.
 pub(super) fn coverage(suite: &Suite) -> String {
     let (ran, requested) = (suite.cells_run(), suite.cells.len());
     let plural = if requested == 1 { "" } else { "s" };
@@ -110,7 +110,7 @@ pub(super) fn coverage(suite: &Suite) -> String {
     text
 }
 
-/// The outcomes of the other runs: the second line, or nothing.
+/// Counts the runs with expected or inconclusive outcomes, for the line below the headline.
 pub(super) fn others(suite: &Suite) -> String {
     let (_, counts) = suite.runs();
     let sections = [
@@ -129,13 +129,13 @@ pub(super) fn others(suite: &Suite) -> String {
         })
     });
     let parts: Vec<_> = parts.collect();
-    match parts.is_empty() {
-        true => String::new(),
-        false => format!("{}.", parts.join(", ")),
+    if parts.is_empty() {
+        String::new()
+    } else {
+        format!("{}.", parts.join(", "))
     }
 }
 
-/// What was run, where and when.
 pub(super) fn about(suite: &Suite) -> String {
     let names: Vec<_> = suite
         .stores
@@ -153,7 +153,7 @@ pub(super) fn about(suite: &Suite) -> String {
     format!("{} on {stores}, {day}", suite.suite)
 }
 
-/// A run that is a surprise, in a sentence, and what else is known of it.
+/// The headline of a run with an unexpected result, and whether its bug is known.
 pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
     match &run.story {
         Some(story) => (
@@ -164,7 +164,7 @@ pub(super) fn describe(run: &Run) -> (&str, Option<&str>) {
     }
 }
 
-/// Why scenarios ended so, each reason with the scenarios that have it. What was not begun has none.
+/// Groups the scenarios with this outcome by reason. Scenarios that were never started are omitted.
 pub(super) fn reasons(suite: &Suite, outcome: Outcome) -> Vec<(&str, String)> {
     let mut reasons: Vec<(&str, Vec<&str>)> = Vec::new();
     for cell in suite.cells.iter().filter(|cell| cell.outcome == outcome) {
@@ -180,14 +180,14 @@ pub(super) fn reasons(suite: &Suite, outcome: Outcome) -> Vec<(&str, String)> {
         }
     }
     let sections = reasons.into_iter().map(|(why, names)| match names.len() {
-        0..=NAMES_MOST => (why, names.join(", ")),
+        0..=NAMES_MAX => (why, names.join(", ")),
         more => (why, count(more, "scenario")),
     });
     sections.collect()
 }
 
-/// Scenarios that are named one by one.
-const NAMES_MOST: usize = 8;
+/// Up to this many scenarios are listed by name; more are only counted.
+const NAMES_MAX: usize = 8;
 
 /// The time used, and the time requested with `--for`.
 pub(super) fn took(suite: &Suite) -> String {

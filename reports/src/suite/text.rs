@@ -1,4 +1,4 @@
-//! A suite on a terminal or in a log: surprises first, within [`LINES`] lines of [`WIDTH`] columns.
+//! Renders a suite for a terminal or log: unexpected results first, within [`LINES`] lines of [`WIDTH`] columns.
 
 use std::fmt::Write as _;
 
@@ -6,12 +6,10 @@ use super::rows::{self, Row};
 use super::{Cell, Outcome, Suite};
 use crate::text::Text;
 
-/// Lines of all that is printed at the end.
 const LINES: usize = 40;
-/// Columns.
 const WIDTH: usize = 80;
 
-/// Everything, for the end. `place` is the directory of `results.json`, as the reader should type it.
+/// Renders the final summary. `place` is the directory of `results.json`.
 pub fn text(suite: &Suite, place: &str) -> String {
     let (mark, surprises, runs) = rows::headline(suite);
     let mut head = Text::new(WIDTH);
@@ -39,14 +37,14 @@ pub fn text(suite: &Suite, place: &str) -> String {
     let surprises = suite.surprises();
     let mut shown = 0;
     for cell in &surprises {
-        let one = surprise(suite, cell, place);
-        let lines = one.lines().count();
-        // The first is there whatever it takes; two lines say how many more there are.
+        let section = surprise(suite, cell, place);
+        let lines = section.lines().count();
+        // The first is always shown. Two lines are reserved for the count of the rest.
         if shown > 0 && lines + 2 > room {
             break;
         }
         room = room.saturating_sub(lines);
-        text.push_str(&one);
+        text.push_str(&section);
         shown += 1;
     }
     if shown < surprises.len() {
@@ -93,12 +91,14 @@ fn surprise(suite: &Suite, cell: &Cell, place: &str) -> String {
     text.text(false)
 }
 
-/// What is not as it should be, or shows known bugs, by scenario and store; nothing where that is too wide.
+/// Renders the rows that neither passed nor were skipped, or nothing if the table is too wide.
 fn table(suite: &Suite, rows: &[Row<'_>]) -> String {
     let shown = |row: &&Row<'_>| !matches!(row.outcome(), Outcome::Passed | Outcome::NotRun);
     let cells = rows.iter().filter(shown).map(|row| {
-        let marks = row.cells.iter();
-        let marks = marks.map(|cell| cell.map_or("", |cell| cell.outcome.mark()).to_owned());
+        let marks = row
+            .cells
+            .iter()
+            .map(|cell| cell.map_or("", |cell| cell.outcome.mark()).to_owned());
         let bugs: Vec<_> = row.bugs().iter().map(|bug| bug.name.as_str()).collect();
         let ends = [bugs.join(" "), row.holds_from().join(", ")];
         let scenario = std::iter::once(row.scenario.to_owned());
@@ -113,9 +113,10 @@ fn table(suite: &Suite, rows: &[Row<'_>]) -> String {
     text.table(&heads, &cells, &[heads.len() - 2, heads.len() - 1]);
     let text = text.text(false);
     let fits = text.lines().all(|line| line.chars().count() <= WIDTH);
-    match fits && !cells.is_empty() {
-        true => text,
-        false => String::new(),
+    if fits && !cells.is_empty() {
+        text
+    } else {
+        String::new()
     }
 }
 
@@ -130,7 +131,7 @@ fn not_run(suite: &Suite) -> String {
     text.text(false)
 }
 
-/// What held, and where the rest is.
+/// Renders the number of passed scenarios and the path of the full report.
 fn end(suite: &Suite, rows: &[Row<'_>], place: &str) -> String {
     let passed = rows.iter().filter(|row| row.outcome() == Outcome::Passed);
     let everywhere = match suite.stores.len() {
@@ -143,5 +144,5 @@ fn end(suite: &Suite, rows: &[Row<'_>], place: &str) -> String {
         many => format!("{many} scenarios passed{everywhere}. "),
     };
     let took = rows::took(suite);
-    format!("\n  {passed}{took}.\n  All of it  {place}/index.html\n")
+    format!("\n  {passed}{took}.\n  Report     {place}/index.html\n")
 }
