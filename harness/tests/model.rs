@@ -117,7 +117,7 @@ mod with_models {
         assert!(status.contains("\"unique_state_count\""), "{status}");
         assert!(status.contains("none twice"), "{status}");
         let states = get(&address, "/.states/0");
-        assert!(states.contains("A put of k is agreed on"), "{states}");
+        assert!(states.contains("A put of k is committed"), "{states}");
     }
 
     fn get(address: &str, path: &str) -> String {

@@ -209,7 +209,7 @@ fn a_file_of_known_bugs_explains_what_it_names() {
     let (code, printed) = check(&["--known", "bugs.toml"]);
     assert_eq!(code, Some(64), "{printed}");
     assert!(
-        printed.contains("bugs.toml:1:1: bug \"14685\" has a row already"),
+        printed.contains("bugs.toml:1:1: bug \"14685\" is already listed"),
         "{printed}"
     );
 }

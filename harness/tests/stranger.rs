@@ -99,7 +99,7 @@ fn another_store_is_named_and_not_run() {
 #[test]
 fn no_name_leaves_the_directory_for_runs() {
     let given = Given::new(|plan| plan.scenario = "../../x".into());
-    given.refused(&["--anyway"], &["\"../../x\" cannot be its name"]);
+    given.refused(&["--anyway"], &["\"../../x\" is not a valid name"]);
     for verb in ["report", "check"] {
         assert_eq!(given.call(&[verb, "theirs"]).status.code(), Some(64));
     }
@@ -116,7 +116,7 @@ fn no_name_leaves_the_directory_for_runs() {
             action,
         });
     });
-    given.refused(&["--anyway"], &["\"../../x\" names no member"]);
+    given.refused(&["--anyway"], &["\"../../x\" is not a member name"]);
 }
 
 #[test]

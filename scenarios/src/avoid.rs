@@ -74,7 +74,6 @@ impl Plan {
         self.notes(AVOIDED)
     }
 
-    /// The values of the entries of [`Plan::drawn`] that have this name.
     pub(crate) fn notes(&self, name: &str) -> Vec<&str> {
         let notes = self.drawn.iter().filter(|(key, _)| key == name);
         notes.map(|(_, value)| value.as_str()).collect()
@@ -82,8 +81,11 @@ impl Plan {
 
     /// Returns whether the trigger is to be avoided, and if so records it.
     fn avoid(&mut self, trigger: Trigger) -> bool {
-        let bugs = bugs::of(self).into_iter().map(|(bug, _)| bug);
-        let bugs: Vec<_> = bugs.filter(|bug| bug.avoid == Some(trigger)).collect();
+        let bugs: Vec<_> = bugs::of(self)
+            .into_iter()
+            .map(|(bug, _)| bug)
+            .filter(|bug| bug.avoid == Some(trigger))
+            .collect();
         if bugs.is_empty() || bugs.iter().any(|bug| self.is_about(bug)) {
             return false;
         }

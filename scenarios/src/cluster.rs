@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Overrides;
 use crate::avoid::VERIFY;
-use crate::draw::{Draw, MS, SECOND, Unit};
+use crate::draw::{Dist, MS, SECOND, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
 use crate::steps::{Network, read_disk};
@@ -16,21 +16,21 @@ const TIMINGS: [(u64, u64); 3] = [(100, 1000), (50, 500), (30, 300)];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClusterPlan {
-    /// How many at the start: 1, 3 or 5. They are called `m1`, `m2`, …
+    /// The initial number of members: 1, 3 or 5. They are named `m1`, `m2`, …
     pub members: u32,
     /// TLS for clients and peers.
     #[serde(default)]
     pub tls: bool,
-    /// Whether peers talk through proxies that can cut.
+    /// Whether peer traffic goes through proxies that can inject faults.
     #[serde(default)]
     pub peer_proxies: bool,
-    /// Whether clients talk to members through proxies that can cut.
+    /// Whether client traffic goes through proxies that can inject faults.
     #[serde(default)]
     pub client_proxies: bool,
     /// The kind of links between members.
     #[serde(default)]
     pub network: Network,
-    /// Whether members' data are on disks that can lose power, and how those keep names.
+    /// If set, members use simulated disks that can lose power, with these durability rules for directory entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Metadata>,
     /// `--heartbeat-interval`, in milliseconds.
@@ -49,7 +49,6 @@ pub struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    /// Mistakes that its types do not rule out.
     pub(crate) fn flaws(&self) -> Vec<String> {
         let mut flaws = Vec::new();
         flaws.extend(members(self.members).err());
@@ -60,17 +59,16 @@ impl ClusterPlan {
             ));
         }
         if self.network == Network::Namespaces && self.peer_proxies {
-            flaws.push("peers in namespaces have no proxies; leave out peer_proxies".into());
+            flaws.push("peers in namespaces have no proxies; omit peer_proxies".into());
         }
         if self.snapshot_count == 0 {
             flaws.push("snapshot_count is 0; allowed: 1 or more".into());
         }
-        flaws.extend(self.env.iter().filter_map(|one| variable(one).err()));
+        flaws.extend(self.env.iter().filter_map(|entry| variable(entry).err()));
         flaws
     }
 }
 
-/// Whether a cluster may start with this many members.
 pub(crate) fn members(members: u32) -> Result<(), String> {
     match members {
         1 | 3 | 5 => Ok(()),
@@ -85,7 +83,7 @@ pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD
 fn variable(variable: &str) -> Result<(), String> {
     match variable.split_once('=') {
         None | Some(("", _)) => Err(format!(
-            "{variable:?} is no variable; allowed: for example \"GOGC=off\""
+            "{variable:?} is not of the form NAME=value; allowed: for example \"GOGC=off\""
         )),
         Some((name, _)) if name.starts_with("ETCD_") && !ETCD_VARIABLES.contains(&name) => {
             Err(format!(
@@ -99,9 +97,9 @@ fn variable(variable: &str) -> Result<(), String> {
 
 pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan {
     let choices = f.take("members").map(|field| members_of(&field));
-    let members = choices.unwrap_or(Draw::Fixed(3));
+    let members = choices.unwrap_or(Dist::Fixed(3));
     let members = f.draft.draw("cluster.members", &members, Unit::Count) as u32;
-    let usual = Draw::AnyOf([100, 1_000, 10_000, 100_000].map(Draw::Fixed).into());
+    let usual = Dist::AnyOf([100, 1_000, 10_000, 100_000].map(Dist::Fixed).into());
     let snapshot_count = f.count("snapshot_count", 1..=1_000_000, usual);
     let (heartbeat_ms, election_ms) = timing(&mut f);
     let plan = ClusterPlan {
@@ -130,18 +128,18 @@ pub(crate) fn read(mut f: Fields<'_, '_>, overrides: &Overrides) -> ClusterPlan 
     plan
 }
 
-fn members_of(field: &Field<'_>) -> Draw {
-    const ALLOWED: &str = "1, 3, 5, or an array of these to draw one of";
-    let allowed = |draw: &Draw| matches!(draw, Draw::Fixed(1 | 3 | 5));
+fn members_of(field: &Field<'_>) -> Dist {
+    const ALLOWED: &str = "1, 3, 5, or an array of these to choose from";
+    let allowed = |draw: &Dist| matches!(draw, Dist::Fixed(1 | 3 | 5));
     match field.numbers(ALLOWED) {
-        Some(choices) if choices.iter().all(allowed) => return Draw::any_of(choices),
+        Some(choices) if choices.iter().all(allowed) => return Dist::any_of(choices),
         Some(_) => field.problem(format!("allowed: {ALLOWED}")),
         None => {}
     }
-    Draw::Fixed(3)
+    Dist::Fixed(3)
 }
 
-/// Heartbeat interval and election timeout, both given or both drawn.
+/// Reads the heartbeat interval and election timeout. If the file sets neither, samples both.
 fn timing(f: &mut Fields<'_, '_>) -> (u64, u64) {
     let given = ["heartbeat", "election"].map(|name| f.take(name).is_some());
     if given == [false, false] {
@@ -151,7 +149,7 @@ fn timing(f: &mut Fields<'_, '_>) -> (u64, u64) {
         return (heartbeat, election);
     }
     if given != [true, true] {
-        f.problem(r#""heartbeat" and "election" go together: give both or neither"#);
+        f.problem(r#""heartbeat" and "election" go together: set both or neither"#);
     }
     let heartbeat = f.millis("heartbeat", 5 * MS..=10 * SECOND, 100 * MS);
     (
@@ -160,9 +158,10 @@ fn timing(f: &mut Fields<'_, '_>) -> (u64, u64) {
     )
 }
 
-/// One of each element's flags, or none where the empty one is drawn.
+/// Reads the flags. An element that is an array contributes one sampled flag; an empty string stands for none.
 fn flags_of(f: &mut Fields<'_, '_>, field: &Field<'_>) -> Vec<String> {
-    let elements = field.elements("an array of flags; an array within it draws one of some flags");
+    let elements =
+        field.elements("an array of flags; a nested array is a random choice among its flags");
     let mut flags = Vec::new();
     for element in elements {
         let choices = element.string_choices().unwrap_or_default();
@@ -185,25 +184,25 @@ fn flags_of(f: &mut Fields<'_, '_>, field: &Field<'_>) -> Vec<String> {
 
 fn environment(field: &Field<'_>) -> Vec<String> {
     let variables = field.strings();
-    let wrong = variables.iter().filter_map(|one| variable(one).err());
+    let wrong = variables.iter().filter_map(|entry| variable(entry).err());
     wrong.for_each(|message| field.problem(message));
     variables
 }
 
-/// Users and permissions. Passwords are made by the harness from the user's name.
+/// Users and permissions. The harness derives passwords from user names.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AuthPlan {
     /// Users besides root, which always exists.
     pub users: Vec<UserPlan>,
 }
 
-/// A user with one role of its own, called as the user.
+/// A user, who has a role of the same name.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserPlan {
     pub name: String,
     /// Key prefixes that the user's role may read and write when traffic starts.
     pub prefixes: Vec<String>,
-    /// Those that it may write and not read.
+    /// Key prefixes that the role may write but not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub write_only: Vec<String>,
 }

@@ -7,10 +7,8 @@ use crate::steps::{ACTIONS, About};
 use crate::stream::Stream;
 use crate::{Overrides, Scenario};
 
-/// The title of every composed scenario.
 pub(crate) const TITLE: &str = "Faults composed at random";
 
-/// Fields that an action needs beside its target.
 const FIELDS: &[(&str, &str)] = &[
     ("puts", "count = 50\nprefix = \"k/\""),
     ("fill_log", "megabytes = 70"),
@@ -24,7 +22,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("compact", "behind = \"0..50\""),
 ];
 
-/// Actions that need a binary, a place or a disk, which somebody has to choose.
+/// Actions that are never sampled. Most need a hand-picked binary, breakpoint or disk.
 const LEFT_OUT: &[&str] = &[
     "arm",
     "disarm",
@@ -45,7 +43,7 @@ const LEFT_OUT: &[&str] = &[
     "heal",
 ];
 
-/// Flags of which the seed of a plan picks some: each for one run in four.
+/// Optional flags. Each is enabled in one run in four.
 const FLAGS: &[&str] = &[
     "--auto-compaction-retention=1s",
     "--backend-batch-interval=10s",
@@ -54,25 +52,24 @@ const FLAGS: &[&str] = &[
     "--snapshot-catchup-entries=5",
 ];
 
-/// One more where there are users, and the keys that come with TLS.
+/// An additional optional flag if auth is on. It needs the keys that TLS provides.
 const SIGNED_TOKENS: &str = "--auth-token=jwt,sign-method=ES256,pub-key=public-key,priv-key=key";
 
-/// How often another action is drawn where one may not come.
+/// The maximum number of actions sampled, including those rejected as invalid.
 const TRIES: usize = 20;
 
-/// Draws the text of a scenario file. Each step is one that may come where it stands: what the rules for files
-/// refuse is drawn anew.
+/// Generates the text of a scenario file. A step that is invalid at its position is discarded and sampled again.
 pub fn compose(seed: u64) -> String {
     let mut stream = Stream::new(seed, "compose");
     let mut text = head(seed, &mut stream);
     let actions: Vec<_> = ACTIONS
         .iter()
-        .filter(|one| !LEFT_OUT.contains(&one.name) && one.after.is_none())
+        .filter(|action| !LEFT_OUT.contains(&action.name) && action.after.is_none())
         .collect();
     let mut steps = 2 + stream.below(4);
     for _ in 0..TRIES {
         let action = actions[stream.below(actions.len() as u64) as usize];
-        if let Some(longer) = with(&text, action, steps, &mut stream) {
+        if let Some(longer) = append_step(&text, action, steps, &mut stream) {
             text = longer;
             steps -= 1;
         }
@@ -90,9 +87,10 @@ fn head(seed: u64, stream: &mut Stream) -> String {
     // A busy machine is a fault, too.
     let env = pick(&["", "", "", "env = [\"GOMAXPROCS=1\"]\n"]);
     let auth = pick(&["", "", "", "\n[auth.users]\nalice = [\"k/\"]\n"]);
-    let tls = match auth.is_empty() {
-        true => pick(&["false", "false", "false", "false", "false", "true"]),
-        false => pick(&["false", "true"]),
+    let tls = if auth.is_empty() {
+        pick(&["false", "false", "false", "false", "false", "true"])
+    } else {
+        pick(&["false", "true"])
     };
     let may_sign = !auth.is_empty() && tls == "true";
     let flags = FLAGS
@@ -113,9 +111,8 @@ fn head(seed: u64, stream: &mut Stream) -> String {
     )
 }
 
-/// The text with a step of this action, and with what ends its effect, if that may come here. Another step may be
-/// between the two.
-fn with(text: &str, action: &About, left: u64, stream: &mut Stream) -> Option<String> {
+/// Appends a step with this action, and the step that undoes it. `None` if the action is invalid here.
+fn append_step(text: &str, action: &About, left: u64, stream: &mut Stream) -> Option<String> {
     let name = format!("target{left}");
     let target = ["leader", "follower", "random", "m1"][stream.below(4) as usize];
     let fields = FIELDS.iter().find(|(of, _)| *of == action.name);
@@ -128,7 +125,7 @@ fn with(text: &str, action: &About, left: u64, stream: &mut Stream) -> Option<St
         )
     };
     let targeted = step(&format!("target = \"{target}\"\nas = \"{name}\"\n"));
-    let ended = |mut text: String| {
+    let with_undo = |mut text: String| {
         if let Some(until) = action.until {
             let _ = write!(
                 text,
@@ -142,7 +139,7 @@ fn with(text: &str, action: &About, left: u64, stream: &mut Stream) -> Option<St
             .and_then(|scenario| crate::plan(&scenario, 0, &Overrides::default()))
             .is_ok_and(|plan| cluster_fit::flaws(&plan).is_empty())
     };
-    [ended(targeted), step("")].into_iter().find(fits)
+    [with_undo(targeted), step("")].into_iter().find(fits)
 }
 
 #[cfg(test)]
@@ -156,8 +153,8 @@ mod tests {
         let mut seen = BTreeSet::new();
         for seed in 0..12 {
             let text = compose(seed);
-            let scenario = Scenario::parse("composed.toml", &text);
-            let scenario = scenario.unwrap_or_else(|error| panic!("{error}\n{text}"));
+            let scenario = Scenario::parse("composed.toml", &text)
+                .unwrap_or_else(|error| panic!("{error}\n{text}"));
             let plan = crate::plan(&scenario, seed, &crate::Overrides::default()).unwrap();
             assert!(plan.steps.len() > 1, "{text}");
             seen.extend(plan.steps.iter().map(|step| step.action.name()));

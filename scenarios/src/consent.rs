@@ -6,25 +6,25 @@ use crate::cluster::ETCD_VARIABLES;
 use crate::plan::{Action, Plan, PlantedBy};
 use crate::releases::{PREVIOUS, UNDER_TEST};
 
-/// Variables that only set how Go's runtime works.
+/// Environment variables that only tune the Go runtime.
 const RUNTIME: [&str; 2] = ["GOGC", "GOMAXPROCS"];
 
 impl Plan {
-    /// Everything that the plan would have run, loaded or reached beyond named releases and their
-    /// members' own directories, word for word: stores that are commands or paths, variables, and
-    /// flags that can name a path or an address. The user has to allow each.
+    /// The parts of the plan that the user must approve, verbatim: stores that are commands or paths, environment
+    /// variables, and flags that can name a path or address. Named releases and members' own directories are safe.
     pub fn needs_consent(&self) -> Vec<&str> {
         let swapped = self.steps.iter().filter_map(|step| match &step.action {
             Action::Swap { store, .. } => Some(store),
             _ => None,
         });
-        let stores = std::iter::once(&self.store.spec).chain(swapped);
-        let stores = stores.filter(|store| !is_release(store));
+        let stores = std::iter::once(&self.store.spec)
+            .chain(swapped)
+            .filter(|store| !is_release(store));
         let variables = self.cluster.env.iter().filter(|variable| {
             let name = variable.split('=').next().unwrap_or_default();
-            !(RUNTIME.contains(&name) || ETCD_VARIABLES.contains(&name)) || !is_tame(variable)
+            !(RUNTIME.contains(&name) || ETCD_VARIABLES.contains(&name)) || !is_harmless(variable)
         });
-        let flags = self.flags().filter(|flag| !is_tame(flag));
+        let flags = self.flags().filter(|flag| !is_harmless(flag));
         let mut texts: Vec<_> = stores
             .chain(variables)
             .chain(flags)
@@ -35,14 +35,16 @@ impl Plan {
         texts
     }
 
-    /// Whether the command that draws this plan anew can be shown to somebody who has not read the
-    /// plan: it names nothing that is run only by leave. A plan that was shrunk is drawn by no command.
+    /// Whether the command that regenerates this plan is safe to paste without reading the plan, because nothing in it
+    /// needs consent. False for a shrunk plan, which no command regenerates.
     pub fn is_plain(&self) -> bool {
         let shrunk = self.drawn.iter().any(|(name, _)| name == "shrunk");
-        !shrunk && self.needs_consent().is_empty() && self.typed.iter().all(|word| is_tame(word))
+        !shrunk
+            && self.needs_consent().is_empty()
+            && self.typed.iter().all(|word| is_harmless(word))
     }
 
-    /// Every flag that members get from the plan as it stands there.
+    /// Every flag that the plan itself passes to members.
     pub(crate) fn flags(&self) -> impl Iterator<Item = &String> {
         let planted = self.planted.iter().filter_map(|planted| match &planted.by {
             PlantedBy::Flag { flag } => Some(flag),
@@ -60,9 +62,9 @@ fn is_release(store: &str) -> bool {
         || version.is_some_and(|version| Version::parse(version).is_ok())
 }
 
-/// Without a slash, a dot and a colon a text names no path beyond the directory that a member is
-/// started in, no host of a domain, and no port.
-fn is_tame(text: &str) -> bool {
+/// Whether text is free of characters such as `/`, `.` and `:`, so that it cannot name a path outside the member's
+/// working directory, a domain name or a port.
+fn is_harmless(text: &str) -> bool {
     text.bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_=,+ ".contains(&byte))
 }

@@ -1,42 +1,39 @@
-//! The state of a plan while it is drawn.
+//! The state of a plan while it is generated.
 
-use crate::draw::{Draw, Unit};
+use crate::draw::{Dist, Unit};
 use crate::error::{At, Flaw, Place, Problem};
-use crate::steps::Cast;
+use crate::steps::TargetScope;
 use crate::stream::Stream;
 
-/// A plan in the making: one stream of draws after the other, their values, and whom steps can
-/// mean by then.
+/// A plan under construction: the current random stream, the values sampled so far, and the available targets.
 #[derive(Clone)]
 pub(crate) struct Draft {
     pub(crate) seed: u64,
     pub(crate) stream: Stream,
     pub(crate) drawn: Vec<(String, String)>,
-    pub(crate) cast: Cast,
-    /// The index of the step being read.
+    pub(crate) cast: TargetScope,
     pub(crate) step: usize,
-    /// Steps that this round may still have.
+    /// The number of steps that this round can still add.
     pub(crate) room: usize,
-    /// Stores that members go through.
+    /// The stores that members are upgraded or downgraded to, in order.
     pub(crate) releases: Vec<String>,
-    /// The one of the round at hand.
+    /// The store that `next` refers to in the current round.
     pub(crate) next: Option<String>,
-    /// Parts that cannot be drawn.
     pub(crate) flaws: Vec<Flaw>,
-    /// What the file says for nothing.
+    /// A warning about an obsolete field that was ignored.
     pub(crate) passed_over: Option<Problem>,
-    /// Where in the file parts of the plan stand, and what errors call them.
+    /// The span in the file of each part of the plan, and its label in error messages.
     pub(crate) origins: Vec<(At, Place, String)>,
 }
 
 impl Draft {
-    /// Goes on with the draws of another component.
+    /// Switches to the random stream of another component.
     pub(crate) fn component(&mut self, name: &str) {
         self.stream = Stream::new(self.seed, name);
     }
 
-    /// Draws a number, as the plan states it, and notes it unless it is fixed.
-    pub(crate) fn draw(&mut self, path: impl Into<String>, draw: &Draw, unit: Unit) -> u64 {
+    /// Samples a number in the plan's unit, and records it unless it is fixed.
+    pub(crate) fn draw(&mut self, path: impl Into<String>, draw: &Dist, unit: Unit) -> u64 {
         let value = self.draw_one(draw, unit);
         if !draw.is_fixed() {
             self.note(path, value.to_string());
@@ -44,8 +41,7 @@ impl Draft {
         value
     }
 
-    /// Draws a number that is one of many alike.
-    pub(crate) fn draw_one(&mut self, draw: &Draw, unit: Unit) -> u64 {
+    pub(crate) fn draw_one(&mut self, draw: &Dist, unit: Unit) -> u64 {
         unit.scaled(draw.draw(&mut self.stream))
     }
 
@@ -60,7 +56,6 @@ impl Draft {
         self.stream.bits()
     }
 
-    /// One of the members that are there from the start.
     pub(crate) fn any_member(&mut self) -> String {
         let members = u64::from(self.cast.members.max(1));
         format!("m{}", self.stream.between(1, members))
@@ -70,12 +65,11 @@ impl Draft {
         self.drawn.push((path.into(), value.into()));
     }
 
-    /// Notes what is to be read before all else.
     pub(crate) fn note_first(&mut self, path: &str, value: String) {
         self.drawn.insert(0, (path.to_owned(), value));
     }
 
-    /// Notes where in the file a part of the plan stands, and what errors call it.
+    /// Records the span and label of a part of the plan, for error messages.
     pub(crate) fn origin(&mut self, at: At, place: Place, label: &str) {
         self.origins.push((at, place, label.to_owned()));
     }

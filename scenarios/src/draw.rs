@@ -1,4 +1,4 @@
-//! Values that a plan draws, and how scenario files write them.
+//! Distributions of the numbers in a plan, and their syntax in scenario files.
 
 use std::fmt;
 
@@ -10,17 +10,17 @@ pub(crate) const SECOND: u64 = 1_000 * MS;
 /// The longest time that most fields may state.
 pub(crate) const HOUR: u64 = 3_600 * SECOND;
 
-/// A value of a scenario: fixed, or drawn when a plan is made.
+/// A number in a scenario: fixed, or sampled when a plan is generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Draw {
+pub(crate) enum Dist {
     Fixed(u64),
     /// Uniform, both ends included.
     Range(u64, u64),
-    /// One of these, each as likely.
-    AnyOf(Vec<Draw>),
+    /// A uniform choice among these.
+    AnyOf(Vec<Dist>),
 }
 
-impl Draw {
+impl Dist {
     pub(crate) fn draw(&self, stream: &mut Stream) -> u64 {
         match self {
             Self::Fixed(value) => *value,
@@ -32,7 +32,7 @@ impl Draw {
         }
     }
 
-    /// One of these; a single one is fixed.
+    /// A uniform choice among `choices`, simplified if there is only one.
     pub(crate) fn any_of(mut choices: Vec<Self>) -> Self {
         match choices.len() {
             1 => choices.remove(0),
@@ -44,25 +44,23 @@ impl Draw {
         matches!(self, Self::Fixed(_))
     }
 
-    /// Smallest and largest value.
     pub(crate) fn bounds(&self) -> (u64, u64) {
         match self {
             Self::Fixed(value) => (*value, *value),
             Self::Range(low, high) => (*low, *high),
             Self::AnyOf(choices) => choices
                 .iter()
-                .map(Draw::bounds)
+                .map(Dist::bounds)
                 .reduce(|(a, b), (c, d)| (a.min(c), b.max(d)))
                 .unwrap_or((0, 0)),
         }
     }
 }
 
-/// The unit of a number in a scenario file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unit {
     Count,
-    /// Time. Draws are in microseconds, whatever the plan states.
+    /// Time in microseconds. All times are sampled in microseconds, whatever unit the plan stores.
     Micros,
     /// Time that the plan states in milliseconds.
     Millis,
@@ -71,7 +69,7 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
-    /// A draw, as the plan states it.
+    /// Converts a sampled value to the unit that the plan stores.
     pub(crate) fn scaled(self, value: u64) -> u64 {
         match self {
             Self::Count | Self::Micros => value,
@@ -96,10 +94,10 @@ impl Unit {
     }
 
     /// Reads `3`, `2..4`, `250 ms`, `0..20 ms`, `500 ms..2 s`.
-    pub(crate) fn parse(self, text: &str) -> Result<Draw, String> {
+    pub(crate) fn parse(self, text: &str) -> Result<Dist, String> {
         let wrong = || format!("{text:?} is not understood; allowed: {}", self.examples());
         let Some((low, high)) = text.split_once("..") else {
-            return self.number(text, None).map(Draw::Fixed).ok_or_else(wrong);
+            return self.number(text, None).map(Dist::Fixed).ok_or_else(wrong);
         };
         let unit = match self {
             Self::Count => None,
@@ -112,7 +110,7 @@ impl Unit {
                 "the range {text:?} is inverted; write the smaller end first"
             ));
         }
-        Ok(Draw::Range(low, high))
+        Ok(Dist::Range(low, high))
     }
 
     fn number(self, text: &str, default_unit: Option<&str>) -> Option<u64> {
@@ -172,9 +170,9 @@ mod tests {
 
     #[test]
     fn reads_counts() {
-        assert_eq!(Unit::Count.parse("3"), Ok(Draw::Fixed(3)));
-        assert_eq!(Unit::Count.parse("2..4"), Ok(Draw::Range(2, 4)));
-        assert_eq!(Unit::Count.parse("2 .. 4"), Ok(Draw::Range(2, 4)));
+        assert_eq!(Unit::Count.parse("3"), Ok(Dist::Fixed(3)));
+        assert_eq!(Unit::Count.parse("2..4"), Ok(Dist::Range(2, 4)));
+        assert_eq!(Unit::Count.parse("2 .. 4"), Ok(Dist::Range(2, 4)));
         for wrong in ["", "x", "-1", "1..", "..2", "1.5", "1..2..3"] {
             assert!(Unit::Count.parse(wrong).is_err(), "{wrong}");
         }
@@ -182,13 +180,13 @@ mod tests {
 
     #[test]
     fn reads_times_to_the_microsecond() {
-        assert_eq!(Unit::Micros.parse("250 ms"), Ok(Draw::Fixed(250_000)));
-        assert_eq!(Unit::Micros.parse("250ms"), Ok(Draw::Fixed(250_000)));
-        assert_eq!(Unit::Micros.parse("2.5 s"), Ok(Draw::Fixed(2_500_000)));
-        assert_eq!(Unit::Micros.parse("0..20 ms"), Ok(Draw::Range(0, 20_000)));
+        assert_eq!(Unit::Micros.parse("250 ms"), Ok(Dist::Fixed(250_000)));
+        assert_eq!(Unit::Micros.parse("250ms"), Ok(Dist::Fixed(250_000)));
+        assert_eq!(Unit::Micros.parse("2.5 s"), Ok(Dist::Fixed(2_500_000)));
+        assert_eq!(Unit::Micros.parse("0..20 ms"), Ok(Dist::Range(0, 20_000)));
         assert_eq!(
             Unit::Micros.parse("500 us..2 s"),
-            Ok(Draw::Range(500, 2_000_000))
+            Ok(Dist::Range(500, 2_000_000))
         );
         for wrong in [
             "", "250", "0..20", "ms", "1 hour", "-1 ms", "1e3 ms", "1.2.3 s",
@@ -209,7 +207,7 @@ mod tests {
             (2_345_678, "2345.678 ms"),
         ] {
             assert_eq!(Unit::Micros.show(micros), text);
-            assert_eq!(Unit::Micros.parse(text), Ok(Draw::Fixed(micros)));
+            assert_eq!(Unit::Micros.parse(text), Ok(Dist::Fixed(micros)));
         }
     }
 

@@ -3,22 +3,20 @@
 use std::fmt;
 use std::ops::Range;
 
-/// Why there is no scenario or no plan. All of these are usage errors (exit 64).
+/// An error in loading a scenario or generating a plan. All are usage errors (exit 64).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A file that is not a valid scenario or plan; one line per problem.
     #[error("{}", lines(file, problems))]
     File {
-        /// The file, as it was named.
         file: String,
-        /// Everything wrong with it, in the order of the file.
+        /// Every problem, in file order.
         problems: Vec<Problem>,
     },
     /// A file that cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// The file, as it was named.
         path: String,
         source: std::io::Error,
     },
@@ -28,7 +26,7 @@ pub enum Error {
     )]
     UnknownScenario {
         name: String,
-        /// The nearest names and all names, as the end of the sentence.
+        /// The end of the message: the closest names, then all names.
         hint: String,
     },
     /// A `--set path=value` that does not fit the plan.
@@ -44,7 +42,7 @@ pub enum Error {
     Plan(Vec<String>),
 }
 
-/// Where in a file something stands, in bytes.
+/// A byte range in a file.
 pub(crate) type Place = Range<usize>;
 
 /// One thing wrong with a file.
@@ -76,7 +74,7 @@ impl Problem {
 
     pub(crate) fn from_toml(text: &str, error: &toml::de::Error) -> Self {
         let span = error.span().unwrap_or(0..0);
-        // The parser says what it misses, not what stands there instead.
+        // The parser reports what it expected but not what it found, so look for typographic characters.
         let line = text.get(..span.start).map_or(0, |before| {
             before.rfind('\n').map_or(0, |newline| newline + 1)
         });
@@ -96,7 +94,7 @@ impl Problem {
     }
 }
 
-/// Characters that text programs put in the place of others: their names, and what was meant.
+/// For a character that word processors substitute, returns its name and its ASCII replacement.
 fn typographic(c: char) -> Option<(&'static str, &'static str)> {
     Some(match c {
         '\u{a0}' | '\u{202f}' => ("a no-break space", "a plain space"),
@@ -116,7 +114,6 @@ fn lines(file: &str, problems: &[Problem]) -> String {
     lines.join("\n")
 }
 
-/// Something wrong with a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Flaw {
     pub(crate) at: At,
@@ -125,7 +122,7 @@ pub(crate) struct Flaw {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At {
-    /// The lines before all tables.
+    /// The top-level keys, before any table.
     Head,
     Cluster,
     Auth,
@@ -134,7 +131,7 @@ pub(crate) enum At {
     Step(usize),
     /// The target of a step.
     Target(usize),
-    /// A row, counted from 0.
+    /// An expectation, counted from 0.
     Expect(usize),
 }
 

@@ -1,4 +1,4 @@
-//! Expectations of stores.
+//! The verdicts that a plan expects, by store and release.
 
 use std::sync::LazyLock;
 
@@ -9,21 +9,20 @@ use crate::names::suggest;
 use crate::plan::{Expectation, ExpectedVerdict, Plan, PlantedBy};
 use crate::stores::pin::StoreKind;
 
-/// Of what something is expected.
+/// The store that an expectation applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     Etcd(Version),
-    /// The embedded store with a bug, by its id, or sound.
+    /// The embedded store, with the ID of its planted bug, if any.
     Embedded(Option<String>),
 }
 
-/// The first row that is of this subject.
+/// The first expectation that applies to this subject.
 ///
-/// A pre-release counts as the release it leads to where no row names it (`3.6.0-rc.1` as
-/// `3.6.0`): otherwise it would meet hardly any requirement. The embedded store is expected to hold
-/// wherever no bug is planted in it.
+/// A pre-release also matches as its final release (`3.6.0-rc.1` as `3.6.0`), since it would otherwise meet hardly
+/// any requirement. The embedded store is expected to hold unless a bug is planted in it.
 pub fn expectation<'e>(rows: &'e [Expectation], subject: &Subject) -> Option<&'e Expectation> {
-    static SOUND: LazyLock<Expectation> = LazyLock::new(|| Expectation {
+    static NO_BUG: LazyLock<Expectation> = LazyLock::new(|| Expectation {
         versions: String::new(),
         bug: Vec::new(),
         verdict: ExpectedVerdict::Holds,
@@ -32,7 +31,7 @@ pub fn expectation<'e>(rows: &'e [Expectation], subject: &Subject) -> Option<&'e
     });
     match subject {
         Subject::Etcd(version) => of_version(rows, version),
-        Subject::Embedded(None) => Some(&SOUND),
+        Subject::Embedded(None) => Some(&NO_BUG),
         Subject::Embedded(Some(bug)) => rows.iter().find(|row| row.bug.contains(bug)),
     }
 }
@@ -53,11 +52,11 @@ fn of_version<'e>(rows: &'e [Expectation], version: &Version) -> Option<&'e Expe
 /// How a judgement compares with what was expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// It holds where no bug shows, or breaks as the bugs do that the release is known to have.
+    /// The run holds as expected, or its violations match the release's known bugs.
     AsExpected,
-    /// Something is new, or a bug did not show that should have.
+    /// There is a new violation, or an expected bug did not reproduce.
     NotAsExpected,
-    /// There is an expectation, but this run does not decide it.
+    /// There is an expectation, but the run was inconclusive.
     Undecided,
     /// Nothing is expected of this store.
     Unstated,
@@ -70,10 +69,10 @@ impl Expectation {
             let broken = checks.filter(|check| check.verdict == Verdict::Violated);
             broken.map(|check| check.guarantee.name())
         };
-        let names = |name: &str| self.guarantees.iter().any(|one| one == name);
+        let names = |name: &str| self.guarantees.iter().any(|guarantee| guarantee == name);
         let explained = judgement.new == 0 && !judgement.known.is_empty();
         let met = match (self.verdict, judgement.verdict) {
-            // Service that does not come back is no proof against the store, unless a known bug is just that.
+            // A liveness failure is inconclusive, unless it is the symptom of an expected known bug.
             (ExpectedVerdict::Violated, Verdict::Inconclusive)
                 if explained && broken().any(names) =>
             {
@@ -86,9 +85,10 @@ impl Expectation {
                 broken().any(names) && (explained || broken().all(names))
             }
         };
-        match met {
-            true => Comparison::AsExpected,
-            false => Comparison::NotAsExpected,
+        if met {
+            Comparison::AsExpected
+        } else {
+            Comparison::NotAsExpected
         }
     }
 }
@@ -100,7 +100,7 @@ impl Plan {
         expected.map_or(Comparison::Unstated, |row| row.compare(judgement))
     }
 
-    /// The subject of its run; none for a command, of which nothing is expected.
+    /// The store that expectations apply to. `None` for a custom command, which has no expectations.
     pub fn subject(&self) -> Option<Subject> {
         match self.store.kind {
             StoreKind::Etcd => {
@@ -108,8 +108,10 @@ impl Plan {
                 Version::parse(version).ok().map(Subject::Etcd)
             }
             StoreKind::Embedded => {
-                let planted = self.planted.as_ref();
-                let planted = planted.filter(|p| matches!(p.by, PlantedBy::Flag { .. }));
+                let planted = self
+                    .planted
+                    .as_ref()
+                    .filter(|p| matches!(p.by, PlantedBy::Flag { .. }));
                 Some(Subject::Embedded(planted.map(|p| p.issue.clone())))
             }
             StoreKind::Command => None,
@@ -138,14 +140,15 @@ impl Plan {
     }
 }
 
-/// Everything wrong with a row of a plan.
 pub(crate) fn flaws(row: &Expectation) -> Vec<String> {
-    let versions = match row.bug.is_empty() {
-        true => VersionReq::parse(&row.versions)
+    let versions = if row.bug.is_empty() {
+        VersionReq::parse(&row.versions)
             .err()
-            .map(|error| format!("versions {:?}: {error}", row.versions)),
-        false if row.versions.is_empty() => None,
-        false => Some("a row is of \"versions\" or of a \"bug\", not both".into()),
+            .map(|error| format!("versions {:?}: {error}", row.versions))
+    } else if row.versions.is_empty() {
+        None
+    } else {
+        Some("set either \"versions\" or \"bug\", not both".into())
     };
     let names = row.guarantees.iter().filter_map(|name| guarantee(name));
     versions
@@ -155,20 +158,22 @@ pub(crate) fn flaws(row: &Expectation) -> Vec<String> {
         .collect()
 }
 
-/// Why this is no guarantee, if it is none.
+/// Returns an error message if no guarantee has this name.
 fn guarantee(name: &str) -> Option<String> {
     let known = Guarantee::ALL.map(Guarantee::name);
     let unknown = !known.contains(&name);
     unknown.then(|| format!("unknown guarantee {name:?}{}", suggest(name, known)))
 }
 
-/// Why verdict and guarantees do not go together, if they do not.
+/// Returns an error message if the verdict and the guarantees are inconsistent.
 fn verdict_and_guarantees(row: &Expectation) -> Option<String> {
     match (row.verdict, row.guarantees.is_empty()) {
         (ExpectedVerdict::Violated, true) => {
-            Some("\"violated\" needs \"guarantees\": at least one of them is then broken".into())
+            Some("\"violated\" needs \"guarantees\": at least one of them must be violated".into())
         }
-        (ExpectedVerdict::Holds, false) => Some("\"holds\" goes without \"guarantees\"".into()),
+        (ExpectedVerdict::Holds, false) => {
+            Some("\"holds\" cannot be combined with \"guarantees\"".into())
+        }
         _ => None,
     }
 }

@@ -6,19 +6,18 @@ use std::ops::RangeInclusive;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::draw::{Draw, Unit};
+use crate::draw::{Dist, Unit};
 use crate::error::{Place, Problem};
 use crate::names::suggest;
 
-/// A file being read, and what was found wrong with it so far.
+/// A file being parsed, and the problems found so far.
 pub(crate) struct Source<'t> {
     pub(crate) text: &'t str,
     pub(crate) problems: RefCell<Vec<Problem>>,
 }
 
 impl Source<'_> {
-    /// Whether nothing was found wrong so far.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.problems.borrow().is_empty()
     }
 
@@ -28,7 +27,7 @@ impl Source<'_> {
     }
 }
 
-/// One value. Every reader reports a problem and gives nothing where the value does not fit.
+/// A TOML value. If it is invalid, its accessors report a problem and return nothing.
 #[derive(Clone)]
 pub(crate) struct Field<'t> {
     pub(crate) source: &'t Source<'t>,
@@ -83,7 +82,7 @@ impl<'t> Field<'t> {
         }
     }
 
-    /// The tables of an array, each with its number, from 1, after the label.
+    /// The tables of an array, labelled with `label` and their number, from 1.
     pub(crate) fn tables(&self, allowed: &str, label: &str) -> Vec<Table<'t>> {
         let elements = self.elements(&format!("an array of tables, [[{allowed}]]"));
         let numbered = elements.iter().zip(1..);
@@ -94,7 +93,6 @@ impl<'t> Field<'t> {
         tables.collect()
     }
 
-    /// The elements of an array.
     pub(crate) fn elements(&self, allowed: &str) -> Vec<Field<'t>> {
         let Some(array) = self.value.get_ref().as_array() else {
             self.wrong_type::<()>(allowed);
@@ -112,26 +110,26 @@ impl<'t> Field<'t> {
         elements.iter().filter_map(Field::string).collect()
     }
 
-    /// A string, or an array of strings of which one is drawn.
+    /// A string, or an array of strings to sample from.
     pub(crate) fn string_choices(&self) -> Option<Vec<String>> {
         let choices = match self.value.get_ref() {
             DeValue::String(text) => return Some(vec![text.to_string()]),
             DeValue::Array(_) => self.strings(),
-            _ => return self.wrong_type("a string, or an array of strings to draw one of"),
+            _ => return self.wrong_type("a string, or an array of strings to choose from"),
         };
         if choices.is_empty() {
-            self.problem("there is nothing to draw from; name at least one");
+            self.problem("the array is empty; list at least one choice");
             return None;
         }
         Some(choices)
     }
 
-    /// The value that its one word stands for.
+    /// Looks up this string in `known`.
     pub(crate) fn word<T: Copy>(&self, what: &str, known: &[(&str, T)]) -> Option<T> {
         self.known(&[self.string()?], what, known).pop()
     }
 
-    /// The values that these words stand for; errors call each a `what`.
+    /// Looks up each word in `known`. `what` names the kind of word in error messages.
     pub(crate) fn known<T: Copy>(
         &self,
         words: &[String],
@@ -154,8 +152,8 @@ impl<'t> Field<'t> {
         found.collect()
     }
 
-    /// A number or time, fixed or drawn, within these bounds.
-    pub(crate) fn draw(&self, unit: Unit, bounds: RangeInclusive<u64>) -> Option<Draw> {
+    /// Parses a number or time, fixed or random, that must lie within `bounds`.
+    pub(crate) fn draw(&self, unit: Unit, bounds: RangeInclusive<u64>) -> Option<Dist> {
         let draw = self.draw_unbounded(unit)?;
         let (least, most) = draw.bounds();
         let (low, high) = bounds.into_inner();
@@ -170,8 +168,8 @@ impl<'t> Field<'t> {
         Some(draw)
     }
 
-    /// An integer, or an array of some.
-    pub(crate) fn numbers(&self, allowed: &str) -> Option<Vec<Draw>> {
+    /// An integer, or an array of integers.
+    pub(crate) fn numbers(&self, allowed: &str) -> Option<Vec<Dist>> {
         match self.value.get_ref() {
             DeValue::Array(array) if !array.is_empty() => {
                 let elements = self.elements(allowed);
@@ -181,12 +179,12 @@ impl<'t> Field<'t> {
         }
     }
 
-    fn number(&self, allowed: &str) -> Option<Draw> {
+    fn number(&self, allowed: &str) -> Option<Dist> {
         let DeValue::Integer(integer) = self.value.get_ref() else {
             return self.wrong_type(allowed);
         };
         match u64::from_str_radix(integer.as_str(), integer.radix()) {
-            Ok(value) => Some(Draw::Fixed(value)),
+            Ok(value) => Some(Dist::Fixed(value)),
             Err(_) => {
                 let number = integer.as_str();
                 self.problem(format!("{number} is out of bounds; allowed: {allowed}"));
@@ -195,7 +193,7 @@ impl<'t> Field<'t> {
         }
     }
 
-    fn draw_unbounded(&self, unit: Unit) -> Option<Draw> {
+    fn draw_unbounded(&self, unit: Unit) -> Option<Dist> {
         match self.value.get_ref() {
             DeValue::Integer(_) if unit == Unit::Count => self.number(unit.examples()),
             DeValue::String(text) => match unit.parse(text) {
@@ -206,35 +204,36 @@ impl<'t> Field<'t> {
                 }
             },
             DeValue::Array(array) if array.is_empty() => {
-                self.problem("there is nothing to draw from; name at least one");
+                self.problem("the array is empty; list at least one choice");
                 None
             }
             DeValue::Array(_) => {
                 let elements = self.elements(unit.examples());
                 let choices: Option<_> = elements.iter().map(|e| e.draw_unbounded(unit)).collect();
-                choices.map(Draw::any_of)
+                choices.map(Dist::any_of)
             }
             _ => self.wrong_type(unit.examples()),
         }
     }
 }
 
-/// A table that nothing was taken from yet.
+/// A TOML table whose fields have not been read yet.
 #[derive(Clone)]
 pub(crate) struct Table<'t> {
     pub(crate) source: &'t Source<'t>,
     /// Its name in errors: `step 3`.
     pub(crate) label: String,
     pub(crate) place: Place,
-    /// None where the file does not have it.
+    /// `None` if the file omits the table.
     pub(crate) content: Option<&'t DeTable<'t>>,
 }
 
 impl<'t> Table<'t> {
     pub(crate) fn prefixed(&self, text: &str) -> String {
-        match self.label.is_empty() {
-            true => text.into(),
-            false => format!("{}: {text}", self.label),
+        if self.label.is_empty() {
+            text.into()
+        } else {
+            format!("{}: {text}", self.label)
         }
     }
 

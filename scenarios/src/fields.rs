@@ -1,44 +1,43 @@
-//! A table of a scenario's file, read and drawn at the same time.
+//! Reads a table of a scenario file, sampling its random values along the way.
 
 use std::ops::RangeInclusive;
 
 use crate::draft::Draft;
-use crate::draw::{Draw, Unit};
+use crate::draw::{Dist, Unit};
 use crate::field::{Field, Table};
 use crate::names::suggest;
 
-/// The value where the file lacks a field.
-pub(crate) enum Or {
-    Else(Draw),
-    /// There has to be one; the text says what it is for.
+/// The behaviour when the file omits a field.
+pub(crate) enum IfMissing {
+    Else(Dist),
+    /// The field is required. The text explains its purpose.
     Missing(&'static str),
 }
 
-impl From<u64> for Or {
+impl From<u64> for IfMissing {
     fn from(value: u64) -> Self {
-        Self::Else(Draw::Fixed(value))
+        Self::Else(Dist::Fixed(value))
     }
 }
 
-impl From<Draw> for Or {
-    fn from(draw: Draw) -> Self {
+impl From<Dist> for IfMissing {
+    fn from(draw: Dist) -> Self {
         Self::Else(draw)
     }
 }
 
-impl From<&'static str> for Or {
+impl From<&'static str> for IfMissing {
     fn from(why: &'static str) -> Self {
         Self::Missing(why)
     }
 }
 
-/// The fields of a table. One call takes a field by its name, holds it to its bounds, draws what it
-/// leaves open and notes what was drawn. Where something is wrong a problem is reported and some
-/// value stands in: such a plan is never run.
+/// The fields of a table. Each accessor reads a field, checks its bounds, samples it if it is random, and records the
+/// sample. An invalid field is reported and replaced by a placeholder; such a plan is never run.
 pub(crate) struct Fields<'t, 'd> {
     pub(crate) draft: &'d mut Draft,
     pub(crate) table: Table<'t>,
-    /// Where the plan has what is drawn: `steps.3.action.`
+    /// The path in the plan under which samples are recorded: `steps.3.action.`
     pub(crate) path: String,
     known: Vec<&'static str>,
 }
@@ -58,7 +57,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         Fields::new(table, path, self.draft)
     }
 
-    /// The field of this name, which is thereby known.
+    /// Gets a field, and marks its name as valid for this table.
     pub(crate) fn take(&mut self, name: &'static str) -> Option<Field<'t>> {
         if !self.known.contains(&name) {
             self.known.push(name);
@@ -70,7 +69,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         })
     }
 
-    /// As [`Fields::take`], and a problem where it is missing, with what it is for.
+    /// Like [`Fields::take`], but reports a missing field. `why` explains its purpose.
     pub(crate) fn require(&mut self, name: &'static str, why: &str) -> Option<Field<'t>> {
         let field = self.take(name);
         if field.is_none() {
@@ -84,7 +83,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         field
     }
 
-    /// The sub-table of this name; an empty one where it is missing.
+    /// The sub-table of this name, or an empty one if it is missing.
     pub(crate) fn section(&mut self, name: &'static str) -> Table<'t> {
         match self.take(name) {
             Some(field) => field.table(),
@@ -96,7 +95,6 @@ impl<'t, 'd> Fields<'t, 'd> {
         }
     }
 
-    /// Reports a problem with the table as a whole.
     pub(crate) fn problem(&self, message: impl AsRef<str>) {
         let message = self.table.prefixed(message.as_ref());
         self.table.source.problem(self.table.place.clone(), message);
@@ -120,7 +118,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         field.and_then(|field| field.string()).unwrap_or_default()
     }
 
-    /// A store by its name; `next` is the one that members go to in this round.
+    /// Reads a store's name, resolving `next` to the release of the current round.
     pub(crate) fn store(&mut self, name: &'static str) -> String {
         let store = self.string(name);
         match &self.draft.next {
@@ -142,30 +140,30 @@ impl<'t, 'd> Fields<'t, 'd> {
         field.and_then(|field| field.boolean()).unwrap_or(default)
     }
 
-    /// The number or time, not yet drawn.
+    /// Parses a number or time without sampling it.
     pub(crate) fn draw(
         &mut self,
         name: &'static str,
         unit: Unit,
         bounds: RangeInclusive<u64>,
-        or: impl Into<Or>,
-    ) -> Draw {
+        or: impl Into<IfMissing>,
+    ) -> Dist {
         let (field, default) = match or.into() {
-            Or::Else(default) => (self.take(name), default),
-            Or::Missing(why) => (self.require(name, why), Draw::Fixed(*bounds.start())),
+            IfMissing::Else(default) => (self.take(name), default),
+            IfMissing::Missing(why) => (self.require(name, why), Dist::Fixed(*bounds.start())),
         };
         let draw = field.and_then(|field| field.draw(unit, bounds));
         draw.unwrap_or(default)
     }
 
-    /// A number or time that the plan has under a name of its own.
+    /// Samples a number or time, and records it under the name `noted`.
     pub(crate) fn number(
         &mut self,
         name: &'static str,
         noted: &str,
         unit: Unit,
         bounds: RangeInclusive<u64>,
-        or: impl Into<Or>,
+        or: impl Into<IfMissing>,
     ) -> u64 {
         let draw = self.draw(name, unit, bounds, or);
         let path = format!("{}{noted}", self.path);
@@ -176,7 +174,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         &mut self,
         name: &'static str,
         bounds: RangeInclusive<u64>,
-        or: impl Into<Or>,
+        or: impl Into<IfMissing>,
     ) -> u64 {
         self.number(name, name, Unit::Count, bounds, or)
     }
@@ -186,7 +184,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         &mut self,
         name: &'static str,
         bounds: RangeInclusive<u64>,
-        or: impl Into<Or>,
+        or: impl Into<IfMissing>,
     ) -> u64 {
         self.number(name, &format!("{name}_ms"), Unit::Millis, bounds, or)
     }
@@ -196,13 +194,12 @@ impl<'t, 'd> Fields<'t, 'd> {
         &mut self,
         name: &'static str,
         bounds: RangeInclusive<u64>,
-        or: impl Into<Or>,
+        or: impl Into<IfMissing>,
     ) -> u64 {
         self.number(name, &format!("{name}_us"), Unit::Micros, bounds, or)
     }
 
-    /// The value of one of these words, the first where the field is missing; drawn where it has
-    /// several.
+    /// Reads one of the `known` words, sampling if the field lists several. The default is the first in `known`.
     pub(crate) fn pick<T: Copy>(
         &mut self,
         name: &'static str,
@@ -210,8 +207,10 @@ impl<'t, 'd> Fields<'t, 'd> {
         known: &[(&str, T)],
     ) -> T {
         let field = self.take(name);
-        let words = field.as_ref().and_then(Field::string_choices);
-        let words = words.unwrap_or_else(|| vec![known[0].0.to_owned()]);
+        let words = field
+            .as_ref()
+            .and_then(Field::string_choices)
+            .unwrap_or_else(|| vec![known[0].0.to_owned()]);
         let drawn = self.draft.pick(&words).clone();
         if words.len() > 1 {
             self.note(name, &drawn);
@@ -223,8 +222,8 @@ impl<'t, 'd> Fields<'t, 'd> {
         found.unwrap_or(&known[0]).1
     }
 
-    /// One of some kinds, each with fields of its own; none where the file names no such kind. A
-    /// field that only other kinds have is a problem.
+    /// Reads a field that selects one of several kinds, each with its own fields. Reports fields that belong only to
+    /// other kinds. `None` if the kind is missing or unknown.
     pub(crate) fn kind(
         &mut self,
         name: &'static str,
@@ -245,7 +244,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         Some(kind)
     }
 
-    /// Notes a choice, by where the plan has it.
+    /// Records a sampled choice under its path in the plan.
     pub(crate) fn note(&mut self, name: &str, choice: &str) {
         let path = format!("{}{name}", self.path);
         self.draft.note(path, choice);

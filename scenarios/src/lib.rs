@@ -1,8 +1,7 @@
 //! Scenarios and plans: what a run of gauntlet does, as data.
 //!
-//! A [`Scenario`] is read from a TOML file; the format is described under [`mod@format`]. It says
-//! what is fixed and what is left open. [`plan()`] draws the rest from one 64-bit seed and gives a
-//! [`plan::Plan`], which the harness carries out and writes beside the run as `plan.toml`.
+//! A [`Scenario`] is read from a TOML file, whose [`mod@format`] has fixed and random values. [`plan()`] samples the
+//! random ones from one 64-bit seed. The harness executes the resulting [`plan::Plan`] and saves it as `plan.toml`.
 //!
 //! ```
 //! use scenarios::{Overrides, find, plan};
@@ -25,31 +24,26 @@
 //! # A tour
 //!
 //! 1. [`library()`] and [`find`]: the built-in scenarios, and files by path.
-//! 2. [`Scenario::parse`]: reads a file over `toml`'s spanned document, collects every problem with
-//!    line and column ([`Error::File`]), and checks the plans of some seeds so that what only some
-//!    draws make wrong is found too.
-//! 3. [`plan()`]: reads the text again and draws. One call takes a field, holds it to its bounds,
-//!    draws what it leaves open and notes it in [`plan::Plan::drawn`], under its path in the plan.
-//!    Every component has a [`stream::Stream`] of its own, named after it (`cluster`, `steps`,
-//!    `traffic`, `client/3`), so that a change in one moves nothing in another.
-//! 4. [`Overrides`]: what the command line changes. All draws are made first, so that the other
-//!    values stay the same.
-//! 5. [`plan::Plan::check`]: the rules that the types do not state, the same for scenarios, for
-//!    overridden plans and for plans that were edited by hand. [`plan::Plan::needs_consent`]: what a
-//!    plan names that is not run unasked.
-//! 6. [`plan::Plan::to_toml`], [`plan::Plan::from_toml`]: the text of a plan.
-//!    [`plan::Plan::without_steps`] and its like: smaller plans.
-//! 7. [`bugs`]: the record of known bugs, what it expects of a scenario, and how a bug is planted.
-//! 8. [`expectation`]: what a plan expects of a version.
-//! 9. [`stores`]: flags by release, and what of etcd a store may lack.
+//! 2. [`Scenario::parse`]: parses a file and collects every problem with its line and column ([`Error::File`]). It
+//!    also checks the plans of several seeds, to find problems that only some samples cause.
+//! 3. [`plan()`]: parses the text again, samples each random field, and records it in [`plan::Plan::drawn`]. Each
+//!    component has its own [`stream::Stream`] (`cluster`, `steps`, `traffic`, `client/3`), so a change in one does
+//!    not affect the others.
+//! 4. [`Overrides`]: changes from the command line. They apply after sampling, so other values stay the same.
+//! 5. [`plan::Plan::check`]: validates generated, overridden and hand-edited plans alike.
+//!    [`plan::Plan::needs_consent`] lists the parts that the user must approve.
+//! 6. [`plan::Plan::to_toml`], [`plan::Plan::from_toml`]: serialization. [`plan::Plan::without_steps`] and related
+//!    methods: shrinking.
+//! 7. [`bugs`]: the known-bug list, the expectations derived from it, and planting bugs.
+//! 8. [`expectation`]: the expected verdict for a version.
+//! 9. [`stores`]: flags by release, and the etcd features that a store may lack.
 //!
-//! # What a seed means
+//! # Seed stability
 //!
-//! The same seed, scenario and build give the same plan, byte for byte. Whenever a draw changes
-//! (its order within a stream, its range by default, the algorithm), [`plan::SEED_SCHEME`] gets a
-//! new name, so that an old seed is never silently read as another plan. `tests/plans.rs` compares
-//! the plan of one seed with a text in the repository to make such a change fail. A changed
-//! scenario file needs no new name: a plan is reproduced from its own text, not from its seed.
+//! The same seed, scenario and build give the same plan, byte for byte. Any change to sampling (the order within a
+//! stream, a default range, the algorithm) requires a new [`plan::SEED_SCHEME`], so that an old seed never silently
+//! yields a different plan. `tests/plans.rs` enforces this with a stored plan. Changing a scenario file does not
+//! require a new scheme: a run is reproduced from its saved plan, not from its seed.
 #![forbid(unsafe_code)]
 
 mod avoid;
@@ -112,7 +106,9 @@ mod tests {
     #[test]
     fn the_reference_names_everything() {
         let actions = steps::ACTIONS.iter().map(|action| action.name);
-        let operations = plan::Operation::ALL.iter().map(|one| one.name());
+        let operations = plan::Operation::ALL
+            .iter()
+            .map(|operation| operation.name());
         let scenarios = library().iter().map(|scenario| scenario.name.as_str());
         let names = actions.chain(operations);
         for name in names.chain(PROFILES).chain(scenarios) {

@@ -16,7 +16,6 @@ macro_rules! library {
     };
 }
 
-/// Where each stands, and its text.
 fn files() -> Vec<(&'static str, &'static str)> {
     let files = library![
         "steady",
@@ -100,9 +99,8 @@ pub fn library() -> &'static [Scenario] {
     &LIBRARY
 }
 
-/// A built-in scenario by its name, or a file by its path: whatever has a `/` or ends in `.toml`.
-/// Fails with [`Error::UnknownScenario`]: the nearest names, [`Error::Read`], or [`Error::File`] with every problem
-/// of the file.
+/// Loads a built-in scenario by name, or a file if the argument contains `/` or ends in `.toml`.
+/// Fails with [`Error::UnknownScenario`], [`Error::Read`] or [`Error::File`].
 pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
     if name_or_path.contains('/') || name_or_path.ends_with(".toml") {
         let text =

@@ -1,6 +1,6 @@
 //! Looks up names in fixed lists, and suggests the nearest for an unknown one.
 
-/// The end of an error about an unknown name: the nearest known ones, and all of them.
+/// The end of an error message about an unknown name: the closest known names, then all of them.
 pub(crate) fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let known: Vec<_> = known.into_iter().collect();
     let all = known.join(", ");
@@ -10,7 +10,7 @@ pub(crate) fn suggest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) 
     }
 }
 
-/// `; did you mean "a" or "b"?`, or nothing where none is near.
+/// `; did you mean "a" or "b"?`, or an empty string if no name is close.
 pub(crate) fn nearest(name: &str, known: &[&str]) -> String {
     let mut scored: Vec<_> = known
         .iter()
@@ -23,14 +23,14 @@ pub(crate) fn nearest(name: &str, known: &[&str]) -> String {
         .take(2)
         .map(|(_, k)| format!("{k:?}"))
         .collect();
-    match names.is_empty() {
-        true => String::new(),
-        false => format!("; did you mean {}?", names.join(" or ")),
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!("; did you mean {}?", names.join(" or "))
     }
 }
 
-/// The known name that this one was meant to be, if it is a slip of the pen. A name with more behind it, as
-/// `steady-2`, is one of its own.
+/// The known name that `name` is probably a typo of. A known name with a suffix, such as `steady-2`, is not a typo.
 pub(crate) fn meant<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let own = |known: &&str| {
         let more = name.strip_prefix(*known);
@@ -46,7 +46,7 @@ pub(crate) fn meant<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     near.min().map(|(_, known)| known)
 }
 
-/// `m1`, `m2`, …: names that only members have.
+/// Whether a name has the form reserved for members: `m1`, `m2`, …
 pub(crate) fn is_member_name(name: &str) -> bool {
     name.strip_prefix('m')
         .is_some_and(|digits| !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()))

@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::scenario::Overrides;
 use crate::stores::flags;
 
-/// Paths that say what the plan is, rather than what it does.
+/// Fields that identify the plan and cannot be overridden.
 const FIXED: [&str; 12] = [
     "major",
     "minor",
@@ -66,7 +66,7 @@ fn set(plan: &Plan, path: &str, text: &str) -> Result<Plan, String> {
     let parts: Vec<_> = path.split('.').collect();
     if FIXED.contains(&parts[0]) {
         return Err(format!(
-            "{:?} says what the plan is and cannot be set",
+            "{:?} identifies the plan and cannot be set",
             parts[0]
         ));
     }
@@ -75,7 +75,7 @@ fn set(plan: &Plan, path: &str, text: &str) -> Result<Plan, String> {
     Plan::of_value(&root).map_err(|error| error.message().trim().to_string())
 }
 
-/// Fields that a plan leaves out where they are empty.
+/// Fields that a plan omits when they are empty.
 const OPTIONAL: [&str; 1] = ["user"];
 
 fn put(value: &mut Value, parts: &[&str], text: &str, before: &str) -> Result<(), String> {
@@ -123,7 +123,7 @@ fn put(value: &mut Value, parts: &[&str], text: &str, before: &str) -> Result<()
     }
 }
 
-/// Reads the text as a value of the same type as the one there.
+/// Parses `text` as a value of the same type as `old`.
 fn read(old: &Value, text: &str) -> Result<Value, String> {
     if old.is_str() {
         return Ok(Value::String(text.into()));
@@ -138,8 +138,9 @@ fn read(old: &Value, text: &str) -> Result<Value, String> {
     let new = parsed
         .and_then(|mut table| table.remove("value"))
         .ok_or_else(wrong)?;
-    match new.same_type(old) {
-        true => Ok(new),
-        false => Err(wrong()),
+    if new.same_type(old) {
+        Ok(new)
+    } else {
+        Err(wrong())
     }
 }

@@ -1,9 +1,8 @@
-//! The plan: everything a run will do, drawn from one seed and written to `plan.toml`.
+//! The plan: everything a run will do, generated from one seed and written to `plan.toml`.
 //!
-//! A plan holds knobs, the fault schedule and one sub-seed per client. Operations are drawn at run
-//! time from the sub-seeds (a compare-and-set needs the answer before it) and recorded. Real
-//! processes are not deterministic: the same plan gives the same requests and faults at the same
-//! planned times, not the same interleaving.
+//! A plan holds settings, the fault schedule and one sub-seed per client. Operations are generated from the sub-seeds
+//! at run time (a compare-and-set depends on an earlier response) and recorded. Real processes are not deterministic:
+//! the same plan gives the same requests and faults at the same planned times, but not the same interleaving.
 
 use checker::verdict::Guarantee;
 use serde::{Deserialize, Serialize};
@@ -20,46 +19,45 @@ pub use crate::traffic::{
     ClientPlan, Operation, Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan, Weights,
 };
 
-/// The major version of `plan.toml`. A newer major is refused.
+/// The major version of `plan.toml`. A newer major is rejected.
 pub const PLAN_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
 pub const PLAN_MINOR: u32 = 7;
-/// How seeds become plans. A change of any draw changes this name, so that an old seed is never
-/// silently read as another plan.
+/// Identifies the sampling algorithm. It changes whenever sampling does, so that an old seed never silently yields a
+/// different plan.
 pub const SEED_SCHEME: &str = "chacha20-named-streams-1";
 
-/// A run, fully drawn.
+/// The complete specification of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     /// Format version `major`.
     pub major: u32,
     /// Format version `minor`.
     pub minor: u32,
-    /// The build that drew it; the caller may say more than its name.
+    /// The gauntlet build that generated the plan. The caller may add details to the name.
     pub build: String,
     pub scenario: String,
-    /// The scenario's subject, in a line.
+    /// The scenario's one-line description.
     pub title: String,
-    /// The issue it cites, as an address; empty where there is none.
+    /// The URL of the issue that the scenario cites, or empty.
     #[serde(default)]
     pub issue: String,
     /// The seed, as a decimal string.
     pub seed: String,
-    /// [`SEED_SCHEME`] of the build that drew it.
+    /// The [`SEED_SCHEME`] of the build that generated the plan.
     pub seed_scheme: String,
     /// The store that members start on; filled in by the harness before the run.
     pub store: StorePin,
-    /// What was typed after `gauntlet run`, word for word: the scenario, and flags that change the plan. The
-    /// store, the bug and the seed are left out. Empty where it was drawn for another command.
+    /// The arguments of `gauntlet run`, verbatim: the scenario and the flags that change the plan, without the store,
+    /// bug and seed. Empty if another command generated the plan.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub typed: Vec<String>,
-    /// Every choice drawn, as name and value, for the header on the terminal and the report.
+    /// Every sampled choice, as name and value, for display in the terminal and the report.
     pub drawn: Vec<(String, String)>,
-    /// The steps, counted from 0, that a further round begins with. None begins when traffic has had its
-    /// time.
+    /// The index of the first step of each additional round. No round starts after the traffic's time has elapsed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rounds: Vec<usize>,
-    /// Guarantees that the scenario is about: a run that did not put them to the test says nothing.
+    /// The guarantees that the scenario targets. A run that did not exercise them is inconclusive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tests: Vec<Guarantee>,
     pub cluster: ClusterPlan,
@@ -68,10 +66,10 @@ pub struct Plan {
     pub auth: Option<AuthPlan>,
     /// Clients and what they do.
     pub traffic: TrafficPlan,
-    /// A known fix that is taken out of the store at run time.
+    /// A known bug that is planted in the store at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<Planted>,
-    /// Further binaries, which steps swap members to.
+    /// The other binaries, which `swap` steps switch members to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub swaps: Vec<StorePin>,
     /// The spec of the store under test, if members start on another release and are upgraded to it.
@@ -89,18 +87,18 @@ impl Plan {
     /// The title of the plans of a hunt's sessions.
     pub const HUNT_TITLE: &str = "Requests drawn from the API's description";
 
-    /// Whether it is only the cluster of a hunt's session, whose requests are in `requests.jsonl` beside it.
+    /// Whether the plan only describes the cluster of a hunt session, whose requests are in `requests.jsonl`.
     pub fn is_hunt(&self) -> bool {
         self.title == Self::HUNT_TITLE && self.steps.is_empty()
     }
 }
 
-/// A known bug that every member has from its start on, though the store is sound without it.
+/// A known bug that is deliberately introduced in every member at startup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Planted {
-    /// The bug's number among etcd's issues, or the name of one of ours.
+    /// The bug's ID in the known-bug list.
     pub issue: String,
-    /// The damage, in a line.
+    /// The bug's one-line description.
     pub title: String,
     #[serde(flatten)]
     pub by: PlantedBy,
@@ -110,16 +108,13 @@ pub struct Planted {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum PlantedBy {
-    /// The embedded store is made to have it.
-    Flag {
-        /// The flag, for every member.
-        flag: String,
-    },
+    /// A flag enables the bug in the embedded store.
+    Flag { flag: String },
     /// A function of its fix is skipped.
     Skip {
-        /// The function, as a pattern; the first that the binary has.
+        /// Name patterns of the function. The first that matches in the binary is used.
         skip: Vec<String>,
-        /// Only when called, directly or not, from this one; a pattern.
+        /// Skip only calls made, directly or indirectly, by a function that matches this pattern.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         called_from: Option<String>,
         #[serde(default)]
@@ -127,21 +122,21 @@ pub enum PlantedBy {
     },
 }
 
-/// An expectation of some versions of etcd, or of the embedded store with a bug.
+/// The expected verdict for some versions of etcd, or for the embedded store with a planted bug.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expectation {
-    /// Version requirement, for example `>=3.5.0, <3.5.6`; empty where the row is of a bug.
+    /// A version requirement, such as `>=3.5.0, <3.5.6`. Empty if `bug` is set.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub versions: String,
-    /// Bugs of the embedded store, by their ids: the row is of runs with any of them planted.
+    /// IDs of embedded-store bugs. The expectation applies if any of them is planted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bug: Vec<String>,
     /// `holds` or `violated`.
     pub verdict: ExpectedVerdict,
-    /// Guarantees of which at least one is then broken; names of `checker::verdict::Guarantee`.
+    /// Names of `checker::verdict::Guarantee`, at least one of which is expected to be violated.
     #[serde(default)]
     pub guarantees: Vec<String>,
-    /// Why, with the issue.
+    /// The reason, which cites the issue.
     #[serde(default)]
     pub because: String,
 }

@@ -1,4 +1,4 @@
-//! Draws a plan from a scenario file and a seed.
+//! Generates a plan from a scenario file and a seed.
 
 use std::cell::RefCell;
 
@@ -11,24 +11,23 @@ use crate::error::{At, Error, Flaw, Problem};
 use crate::field::{Source, Table};
 use crate::fields::Fields;
 use crate::plan::{PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
-use crate::steps::Cast;
+use crate::steps::TargetScope;
 use crate::stores::pin::StorePin;
 use crate::stream::Stream;
 use crate::{Overrides, Scenario, bugs, check, cluster, overrides, steps, traffic};
 
-/// Seeds of the plans that a file is checked with: enough that any choice among a few is met.
+/// The number of seeds with which a file is validated: enough to cover every option of a small choice.
 const CHECKED_SEEDS: u64 = 64;
 
-/// Draws the plan of a scenario: the same seed and overrides give the same plan, byte for byte.
-/// Fails with [`Error::Set`] where an override does not fit, [`Error::Plan`] where the plan cannot be run with the
-/// overrides (a scenario alone was checked when it was read).
+/// Generates a scenario's plan. The same seed and overrides give the same plan, byte for byte.
+/// Fails with [`Error::Set`] if an override is invalid, or [`Error::Plan`] if the overridden plan cannot be run.
 pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Plan, Error> {
     if let Some(members) = overrides.members {
         cluster::members(members)
             .map_err(|message| Error::Plan(vec![format!("--members: {message}")]))?;
     }
     let Scenario { file, text, .. } = scenario;
-    let drawn = read(file, text, |root| Drawn::new(root, seed, overrides))?;
+    let drawn = read(file, text, |root| GeneratedPlan::new(root, seed, overrides))?;
     if !drawn.draft.flaws.is_empty() {
         return Err(check::refuse(&drawn.plan, &drawn.draft.flaws));
     }
@@ -43,13 +42,12 @@ pub fn plan(scenario: &Scenario, seed: u64, overrides: &Overrides) -> Result<Pla
         return Ok(plan);
     }
     let placed = read(file, text, |root| {
-        Drawn::new(root, seed, overrides).report(root.source, &flaws);
+        GeneratedPlan::new(root, seed, overrides).report(root.source, &flaws);
     });
     Err(placed.err().unwrap_or_else(|| check::refuse(&plan, &flaws)))
 }
 
-/// What is wrong with a step of a scenario's plan, counted from 0, that only its store could show: at its
-/// place in the file.
+/// Builds the error for a step that the store cannot execute, located in the scenario file. `step` counts from 0.
 pub fn refuse_step(scenario: &Scenario, plan: &Plan, step: usize, message: String) -> Error {
     let flaws = [Flaw {
         at: At::Step(step),
@@ -57,39 +55,38 @@ pub fn refuse_step(scenario: &Scenario, plan: &Plan, step: usize, message: Strin
     }];
     let seed = plan.seed.parse().unwrap_or_default();
     let placed = read(&scenario.file, &scenario.text, |root| {
-        let drawn = Drawn::new(root, seed, &Overrides::default());
+        let drawn = GeneratedPlan::new(root, seed, &Overrides::default());
         drawn.report(root.source, &flaws);
     });
     placed.err().unwrap_or_else(|| check::refuse(plan, &flaws))
 }
 
 impl Scenario {
-    /// Reads the text of a scenario file; `file` is what errors call it.
+    /// Parses a scenario file. `file` is its name in error messages.
     ///
-    /// Besides its syntax, the plans of some seeds are checked, so that what only some draws would
-    /// show (a restart of a member that was never stopped) is found here.
-    /// The error: every problem found, with line and column.
+    /// Also checks the plans of several seeds, to find problems that only some samples cause, such as restarting a
+    /// member that was never stopped. The error lists every problem with its line and column.
     pub fn parse(file: &str, text: &str) -> Result<Self, Error> {
         Self::checked(file, text, CHECKED_SEEDS)
     }
 
-    /// One that comes with gauntlet. It is checked by a test, not each time that gauntlet starts.
+    /// Parses a built-in scenario. A test validates these fully, so startup checks only one seed.
     pub(crate) fn built_in(file: &str, text: &str) -> Result<Self, Error> {
         Self::checked(file, text, 1)
     }
 
     fn checked(file: &str, text: &str, seeds: u64) -> Result<Self, Error> {
         let checked = |root: &Table<'_>, seed| {
-            let drawn = Drawn::new(root, seed, &Overrides::default());
-            if root.source.is_sound() {
+            let drawn = GeneratedPlan::new(root, seed, &Overrides::default());
+            if root.source.is_valid() {
                 drawn.report_flaws(root.source);
             }
             drawn
         };
-        let Drawn { plan, about, draft } = read(file, text, |root| {
+        let GeneratedPlan { plan, about, draft } = read(file, text, |root| {
             let first = checked(root, 0);
             (1..seeds)
-                .take_while(|_| root.source.is_sound())
+                .take_while(|_| root.source.is_valid())
                 .for_each(|seed| drop(checked(root, seed)));
             first
         })?;
@@ -106,7 +103,7 @@ impl Scenario {
     }
 }
 
-/// Does something with a file's table, and gives every problem that was reported meanwhile.
+/// Calls `with` on a file's root table, and fails with every problem that it reported.
 fn read<T>(file: &str, text: &str, with: impl FnOnce(&Table<'_>) -> T) -> Result<T, Error> {
     let refuse = |mut problems: Vec<Problem>| {
         problems.sort();
@@ -134,20 +131,20 @@ fn read<T>(file: &str, text: &str, with: impl FnOnce(&Table<'_>) -> T) -> Result
     }
 }
 
-/// The plan of a file and a seed; of no use where the file has problems.
-struct Drawn {
+/// The plan generated from a file and a seed. Meaningless if the file has problems.
+struct GeneratedPlan {
     plan: Plan,
     about: String,
     draft: Draft,
 }
 
-impl Drawn {
+impl GeneratedPlan {
     fn new(root: &Table<'_>, seed: u64, overrides: &Overrides) -> Self {
         let mut draft = Draft {
             seed,
             stream: Stream::new(seed, "cluster"),
             drawn: Vec::new(),
-            cast: Cast::default(),
+            cast: TargetScope::default(),
             step: 0,
             room: 0,
             releases: Vec::new(),
@@ -166,7 +163,7 @@ impl Drawn {
         let issue = f.optional("issue").unwrap_or_default();
         let about = f.optional("about").unwrap_or_default();
         f.draft.releases = releases(&mut f, overrides);
-        let known = Guarantee::ALL.map(|one| (one.name(), one));
+        let known = Guarantee::ALL.map(|guarantee| (guarantee.name(), guarantee));
         let tests = f
             .take("tests")
             .map(|field| field.known(&field.strings(), "guarantee", &known));
@@ -186,12 +183,12 @@ impl Drawn {
         }
         let traffic = f.part(At::Traffic, traffic, "traffic");
         let traffic = traffic::read(traffic, auth.as_ref(), overrides);
-        // Files of the first release have it. It is no field of today's, so that nobody is offered it.
+        // Only files from the first release have `expect`. It is taken only if present, so that errors never suggest it.
         if f.table.content.is_some_and(|it| it.get("expect").is_some()) {
             let expect = f.take("expect");
             f.draft.passed_over = expect.map(|field| {
-                let why = "expect: passed over: what is expected follows from the known bugs, see \
-                           `gauntlet list --bugs`; add yours by --known FILE";
+                let why = "expect: ignored: expectations come from the known-bug list, see \
+                           `gauntlet list --bugs`; add your own with --known FILE";
                 Problem::at(field.source.text, field.place(), why)
             });
         }
@@ -223,11 +220,11 @@ impl Drawn {
         Self { plan, about, draft }
     }
 
-    /// Reports everything wrong with the plan, at its place in the file.
     fn report_flaws(&self, source: &Source<'_>) {
-        let flaws = match self.draft.flaws.is_empty() {
-            true => check::flaws(&self.plan),
-            false => self.draft.flaws.clone(),
+        let flaws = if self.draft.flaws.is_empty() {
+            check::flaws(&self.plan)
+        } else {
+            self.draft.flaws.clone()
         };
         self.report(source, &flaws);
     }
@@ -245,14 +242,13 @@ impl Drawn {
 }
 
 impl<'t> Fields<'t, '_> {
-    /// The fields of one part of the plan.
     fn part(&mut self, at: At, table: Table<'t>, name: &str) -> Fields<'t, '_> {
         self.draft.origin(at, table.place.clone(), name);
         self.of(table, format!("{name}."))
     }
 }
 
-/// The stores that members go through: those of the command line, where the scenario names some.
+/// The stores that members are upgraded or downgraded to. The command line can override the scenario's list.
 fn releases(f: &mut Fields<'_, '_>, overrides: &Overrides) -> Vec<String> {
     let named = f.strings("releases");
     if overrides.releases.is_empty() {
@@ -261,9 +257,8 @@ fn releases(f: &mut Fields<'_, '_>, overrides: &Overrides) -> Vec<String> {
     if named.is_none() {
         f.draft.flaws.push(Flaw {
             at: At::Head,
-            message:
-                "--releases is for scenarios that name releases to go through, as upgrade does"
-                    .into(),
+            message: "--releases is for scenarios that have a list of releases, such as upgrade"
+                .into(),
         });
     }
     let given = format!("{} (given)", overrides.releases.join(", "));

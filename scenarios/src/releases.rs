@@ -6,7 +6,7 @@ use crate::bugs;
 use crate::plan::{Action, Plan};
 use crate::stores::pin::{StoreKind, StorePin};
 
-/// The first release with a way back to the one before.
+/// The first minor release that supports downgrading.
 const FIRST_WITH_DOWNGRADE: (u64, u64) = (3, 6);
 
 /// In `releases` and in steps: the store under test. A plan that uses it starts on [`PREVIOUS`].
@@ -97,7 +97,6 @@ impl Plan {
         }
     }
 
-    /// The stores that steps name.
     fn step_stores(&mut self) -> impl Iterator<Item = &mut String> {
         let steps = self.steps.iter_mut();
         steps.filter_map(|step| match &mut step.action {
@@ -106,7 +105,7 @@ impl Plan {
         })
     }
 
-    /// The releases of etcd that members run, in the order of the run; none of other stores.
+    /// The etcd releases that members run, in order. Other stores are omitted.
     pub fn releases(&self) -> Vec<Version> {
         let swapped = self.steps.iter().filter_map(|step| match &step.action {
             Action::Swap { store, .. } => self.swaps.iter().find(|pin| pin.spec == *store),
@@ -120,7 +119,7 @@ impl Plan {
         releases
     }
 
-    /// Why members cannot go from release to release as the plan says, if they cannot.
+    /// Returns an error message if etcd does not support one of the plan's upgrades or downgrades.
     pub fn leap(&self) -> Option<String> {
         let minor = |release: &Version| (release.major, release.minor);
         let mut steps = self.steps.iter();
@@ -129,25 +128,25 @@ impl Plan {
         releases.windows(2).find_map(|pair| {
             let (from, to) = (&pair[0], &pair[1]);
             let why = if from.major != to.major || from.minor.abs_diff(to.minor) > 1 {
-                "a cluster goes one minor release at a time"
+                "a cluster can change by only one minor release at a time"
             } else if minor(to) >= minor(from) {
                 return None;
             } else if minor(from) < FIRST_WITH_DOWNGRADE {
-                "there is no way back"
+                "this release does not support downgrades"
             } else if !asks {
-                "a cluster goes back by a downgrade, as in the scenario downgrade"
+                "an older minor release needs a downgrade step, as in the scenario downgrade"
             } else {
                 return None;
             };
             Some(format!(
-                "{why}: not from {from} to {to}; name others by --releases"
+                "{why}: cannot go from {from} to {to}; choose others with --releases"
             ))
         })
     }
 }
 
 impl StorePin {
-    /// The release of etcd that it is, if it is one.
+    /// The etcd version, if the store is etcd.
     pub fn release(&self) -> Option<Version> {
         let version = self.version.trim_start_matches('v');
         let release = Version::parse(version).ok();
@@ -231,10 +230,10 @@ mod tests {
         let leap = |from, to: &[&str]| through("downgrade", from, to).leap().unwrap_or_default();
         assert_eq!(leap("3.5.36", &["3.6.17", "3.7.4", "3.6.17", "3.5.36"]), "");
         assert_eq!(leap("3.4.23", &["3.5.0", "3.5.1"]), "");
-        assert!(leap("3.5.36", &["3.7.4"]).contains("not from 3.5.36 to 3.7.4"));
-        assert!(leap("3.5.36", &["3.4.23"]).contains("no way back"));
+        assert!(leap("3.5.36", &["3.7.4"]).contains("cannot go from 3.5.36 to 3.7.4"));
+        assert!(leap("3.5.36", &["3.4.23"]).contains("does not support downgrades"));
         let unasked = through("upgrade", "3.7.4", &["3.6.17"]).leap();
-        assert!(unasked.unwrap().contains("by a downgrade"));
+        assert!(unasked.unwrap().contains("needs a downgrade step"));
     }
 
     #[test]

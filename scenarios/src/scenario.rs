@@ -2,23 +2,22 @@
 
 use crate::error::Problem;
 
-/// A scenario: a name for a kind of run. A seed makes a [`crate::plan::Plan`] of it, by reading the
-/// text again.
+/// A named kind of run. [`crate::plan()`] generates a [`crate::plan::Plan`] from its text and a seed.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// The name, as in `gauntlet run NAME`.
     pub name: String,
-    /// Its subject, in a line.
+    /// A one-line description.
     pub title: String,
-    /// The issue it cites, as an address; empty where there is none.
+    /// The URL of the issue that it cites, or empty.
     pub issue: String,
-    /// Its mechanism and reasons, in some paragraphs.
+    /// A longer explanation of how it works and why.
     pub about: String,
-    /// Stores that members go through, one after the other; none in most scenarios.
+    /// The stores that members are upgraded or downgraded to, in order. Usually empty.
     pub releases: Vec<String>,
-    /// What of the file has no effect any more, and why.
+    /// Warnings about obsolete fields that were ignored.
     pub passed_over: Vec<Problem>,
-    /// The file, as it was named.
+    /// The path, as the user passed it.
     pub file: String,
     /// The text of the file.
     pub text: String,
@@ -33,8 +32,8 @@ impl Scenario {
     }
 }
 
-/// Changes to a scenario's plan. Draws stay what they are without the change: the same seed with
-/// another `time_ms` gives the same faults.
+/// Changes to a scenario's plan. They do not affect sampling: the same seed with a different `time_ms` gives the
+/// same faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides {
     /// `--time`: traffic time, in milliseconds.
@@ -45,12 +44,11 @@ pub struct Overrides {
     pub etcd_args: Vec<String>,
     /// `--tls`.
     pub tls: Option<bool>,
-    /// `--releases`: stores that members go through, instead of those that the scenario names.
+    /// `--releases`: replaces the scenario's `releases`.
     pub releases: Vec<String>,
     /// `--set path=value`: anything in the plan, by its path in `plan.toml`.
     ///
-    /// Elements of arrays count from 1 (`steps.2.after_us`), `*` means every one
-    /// (`traffic.clients.*.rate`). A value is read as what stands there now: text needs no quotes,
-    /// anything else is TOML.
+    /// Array elements count from 1 (`steps.2.after_us`), and `*` selects all (`traffic.clients.*.rate`). A value must
+    /// have the type of the one it replaces: strings need no quotes, and anything else is TOML.
     pub set: Vec<(String, String)>,
 }

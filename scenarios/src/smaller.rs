@@ -9,8 +9,8 @@ use crate::error::At;
 use crate::plan::{Action, Plan};
 
 impl Plan {
-    /// The plan without some of its steps, counted from 0, and without those that only go with them: the
-    /// restart goes with the kill. The others come when they did. `None` where the rest is no plan.
+    /// Removes the steps at these indexes, and those that depend on them, such as the restart after a kill. The
+    /// remaining steps keep their timing. `None` if the result is not a valid plan.
     pub fn without_steps(&self, gone: &BTreeSet<usize>) -> Option<Self> {
         let mut kept: Vec<_> = (0..self.steps.len())
             .filter(|step| !gone.contains(step))
@@ -63,7 +63,7 @@ impl Plan {
         plan
     }
 
-    /// The plan without some of its clients, counted from 0. `None` where there are no others.
+    /// Removes the clients at these indexes. `None` if no client remains.
     pub fn without_clients(&self, gone: &BTreeSet<usize>) -> Option<Self> {
         let mut plan = self.clone();
         let mut index = 0..;
@@ -73,11 +73,11 @@ impl Plan {
         plan.check().ok().map(|()| plan)
     }
 
-    /// The plan with so many members, which do what the others would have done. `None` where they cannot.
+    /// Shrinks the cluster, moving steps and clients to the remaining members. `None` if the result is invalid.
     pub fn with_members(&self, members: u32) -> Option<Self> {
         let mut steps = self.steps.iter().map(|step| &step.action);
         if members == 1 && steps.any(|action| matches!(action, Action::Cut(_))) {
-            return None; // nobody is left to be cut off from
+            return None; // a single member has no peer links to cut
         }
         let mut plan = self.clone();
         plan.cluster.members = members;
@@ -89,7 +89,7 @@ impl Plan {
         plan.check().ok().map(|()| plan)
     }
 
-    /// The plan in half the time: its traffic, and all waits between steps.
+    /// Halves the traffic's duration and all delays between steps.
     pub fn in_half_the_time(&self) -> Self {
         let mut plan = self.clone();
         plan.traffic.time_ms /= 2;
@@ -98,7 +98,7 @@ impl Plan {
     }
 }
 
-/// Names those of the first `of` members that are not among the first `members` after one that is.
+/// Maps the names of the removed members (`members + 1..=of`) to remaining members.
 fn rename(value: &mut Value, members: u32, of: u32) {
     match value {
         Value::String(text) => {

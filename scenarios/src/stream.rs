@@ -1,7 +1,7 @@
 //! Named streams of random numbers, all from one seed.
 //!
-//! Each component draws from a stream of its own (`cluster`, `traffic`, `steps`, `client/3`), so
-//! that one more draw in one component moves nothing in another.
+//! Each component has its own stream (`cluster`, `traffic`, `steps`, `client/3`), so an extra sample in one does not
+//! affect the others.
 //!
 //! A stream is ChaCha20 under a 32-byte key of four little-endian 64-bit words. Word *i* (0 to 3) is
 //!
@@ -9,9 +9,9 @@
 //! mix(mix(seed + (i + 1) * 0x9e3779b97f4a7c15) ^ fnv1a(name followed by the byte i))
 //! ```
 //!
-//! with 64-bit FNV-1a, the finaliser of SplitMix64 as `mix`, and arithmetic modulo 2^64. Uniform
-//! draws are made here, by rejection, and not by a library whose algorithm may change with its
-//! version: what a seed means changes only together with [`crate::plan::SEED_SCHEME`].
+//! with 64-bit FNV-1a, the finaliser of SplitMix64 as `mix`, and arithmetic modulo 2^64. Rejection sampling is
+//! implemented here, since a library's algorithm may change between versions, and a seed's plan may change only with
+//! [`crate::plan::SEED_SCHEME`].
 
 use failpoints::fnv1a;
 use rand::{Rng, SeedableRng};
@@ -41,7 +41,7 @@ impl Stream {
         self.0.next_u64()
     }
 
-    /// A number below `n`, each as likely.
+    /// Samples uniformly from `0..n`.
     ///
     /// # Panics
     ///
@@ -56,7 +56,7 @@ impl Stream {
         }
     }
 
-    /// A number from `low` to `high`, both included, each as likely.
+    /// Samples uniformly from `low..=high`.
     ///
     /// # Panics
     ///
@@ -69,7 +69,7 @@ impl Stream {
         }
     }
 
-    /// The generator itself, for code that wants one of `rand`'s.
+    /// The underlying generator, for code that needs a `rand` RNG.
     pub fn into_rng(self) -> ChaCha20Rng {
         self.0
     }

@@ -10,7 +10,7 @@ use crate::plan::{ClusterPlan, PLAN_MAJOR, Plan, Profile, TrafficPlan};
 use crate::stores::pin::{StoreKind, StorePin};
 
 impl Plan {
-    /// The plan as TOML: one step, client, drawn choice or expectation per line.
+    /// The plan as TOML, with one step, client, sampled choice or expectation per line.
     pub fn to_toml(&self) -> String {
         let Self {
             major,
@@ -180,17 +180,17 @@ impl Plan {
         text
     }
 
-    /// Reads a plan; `file` is what errors call it. Fields that this build does not know are
-    /// ignored, as a newer minor version may have added them.
-    /// Fails with [`Error::File`] where the text is not a plan, or one of a newer major version; [`Error::Plan`]
-    /// where the plan cannot be run.
+    /// Parses a plan. `file` is its name in error messages. Unknown fields are ignored, since a newer minor version may
+    /// have added them.
+    /// Fails with [`Error::File`] if the text is not a plan or has a newer major version, and with [`Error::Plan`] if
+    /// the plan cannot be run.
     pub fn from_toml(file: &str, text: &str) -> Result<Self, Error> {
         let refuse = |problem| Error::File {
             file: file.into(),
             problems: vec![problem],
         };
         let broken = |error: toml::de::Error| refuse(Problem::from_toml(text, &error));
-        let format: Format = toml::from_str(text).map_err(broken)?;
+        let format: FormatVersion = toml::from_str(text).map_err(broken)?;
         if *format.major.get_ref() > PLAN_MAJOR {
             let message = format!(
                 "this plan has format version {}.{}; this build reads versions up to {PLAN_MAJOR}.x",
@@ -204,16 +204,16 @@ impl Plan {
         Ok(plan)
     }
 
-    /// A plan that was changed as a value. By way of its text: what reads plans is much code, and built once.
+    /// Converts a TOML value to a plan. It goes through text, so that the large deserializer is compiled only once.
     pub(crate) fn of_value(value: &toml::Value) -> Result<Self, toml::de::Error> {
         let text = toml::to_string(value).expect("every value of a plan can be written as TOML");
         toml::from_str(&text)
     }
 }
 
-/// As much of a plan as shows whether the rest can be read.
+/// The version fields, which determine whether the rest of a plan can be read.
 #[derive(Deserialize)]
-struct Format {
+struct FormatVersion {
     major: toml::Spanned<u32>,
     #[serde(default)]
     minor: u32,

@@ -71,7 +71,7 @@ fn watchers_start_somewhere_and_log_in_as_nobody() {
     );
     refused(
         "[auth.users]\nalice = [\"k/\"]\n\n[[traffic.watchers]]\neach = 1\n",
-        "my.toml:6:3: traffic: watchers log in as nobody, so they go without [auth]",
+        "my.toml:6:3: traffic: watchers do not log in, so they cannot be used with [auth]",
     );
 }
 
@@ -81,8 +81,8 @@ fn armed_faults_say_where_and_what() {
         |rest: &str| format!("[[step]]\ndo = \"arm\"\ntarget = \"m1\"\nfault = \"f\"\n{rest}");
     refused(
         &arm("act = \"kill\"\n"),
-        "my.toml:3:1: step 1: name where: either \"symbol\", a function, or \"call\", a system call; \
-         and \"point\", a failpoint, where there is one",
+        "my.toml:3:1: step 1: set a location: either \"symbol\", a function, or \"call\", a system call; \
+         and \"point\", a failpoint, if there is one",
     );
     refused(
         &arm("symbol = \"a.b\"\npoint = \"return\"\nact = \"kill\"\n"),
@@ -91,7 +91,7 @@ fn armed_faults_say_where_and_what() {
     );
     refused(
         &arm("point = \"raftBeforeSave\"\nact = \"fail\"\n"),
-        "my.toml:3:1: step 1: a \"point\" alone can kill, hold and report",
+        "my.toml:3:1: step 1: a \"point\" alone can only kill, hold or report",
     );
     refused(
         &arm("symbol = \"a.b\"\nact = \"skip\"\n"),
@@ -138,7 +138,7 @@ fn every_problem_of_a_file_is_reported() {
              my.toml:7:6: step 1.1: unknown action \"killl\"; did you mean \"kill\"? \
              Allowed: {ACTIONS}\n\
              my.toml:10:11: cluster: members: this is of type string; allowed: 1, 3, 5, or an \
-             array of these to draw one of"
+             array of these to choose from"
         ),
     );
 }
@@ -174,7 +174,7 @@ fn restart_of_a_member_whose_system_calls_fail() {
 fn several_members_where_one_is_meant() {
     refused(
         "[[step]]\ndo = \"force_new_cluster\"\ntarget = \"all\"\n",
-        "my.toml:5:10: step 1: one member is meant, not all",
+        "my.toml:5:10: step 1: the target must be one member, not all",
     );
 }
 
@@ -211,7 +211,7 @@ fn all_but_several() {
     refused(
         "[[step]]\ndo = \"kill\"\ntarget = \"all\"\nas = \"x\"\n\
          [[step]]\ndo = \"restart\"\ntarget = \"all but x\"\n",
-        "my.toml:9:10: step 2: \"x\" is not one member here, so \"all but x\" says nothing",
+        "my.toml:9:10: step 2: \"x\" is not one member here, so \"all but x\" is meaningless",
     );
 }
 
@@ -219,7 +219,7 @@ fn all_but_several() {
 fn all_but_the_only_member() {
     refused(
         "[cluster]\nmembers = 1\n[[step]]\ndo = \"kill\"\ntarget = \"all but random\"\n",
-        "my.toml:7:10: step 1: all but m1 is nobody in a cluster of one",
+        "my.toml:7:10: step 1: all but m1 matches no member in a one-member cluster",
     );
 }
 
@@ -227,7 +227,7 @@ fn all_but_the_only_member() {
 fn members_that_make_no_cluster() {
     refused(
         "[cluster]\nmembers = 4\n",
-        "my.toml:4:11: cluster: members: allowed: 1, 3, 5, or an array of these to draw one of",
+        "my.toml:4:11: cluster: members: allowed: 1, 3, 5, or an array of these to choose from",
     );
 }
 
@@ -252,7 +252,7 @@ fn revocation_of_what_was_never_granted() {
     refused(
         "[auth.users]\nalice = [\"a/\"]\n\
          [[step]]\ndo = \"revoke_permission\"\nuser = \"alice\"\nprefix = \"b/\"\n",
-        "my.toml:6:6: step 1: user \"alice\" has no permission on \"b/\" by then",
+        "my.toml:6:6: step 1: user \"alice\" has no permission on \"b/\" at this step",
     );
 }
 
@@ -352,7 +352,7 @@ fn election_too_close_to_heartbeat() {
     );
     refused(
         "[cluster]\nheartbeat = \"100 ms\"\n",
-        "my.toml:3:1: cluster: \"heartbeat\" and \"election\" go together: give both or neither",
+        "my.toml:3:1: cluster: \"heartbeat\" and \"election\" go together: set both or neither",
     );
 }
 
@@ -360,9 +360,9 @@ fn election_too_close_to_heartbeat() {
 fn flags_that_the_harness_sets() {
     refused(
         "[cluster]\nflags = [\"--snapshot-count=5\", \"quiet\"]\n",
-        "my.toml:4:10: cluster: flags: flag \"--snapshot-count\" cannot be given here: use \
+        "my.toml:4:10: cluster: flags: flag \"--snapshot-count\" cannot be set here: use \
          cluster.snapshot_count\n\
-         my.toml:4:32: cluster: flags: \"quiet\" is no flag; \
+         my.toml:4:32: cluster: flags: \"quiet\" is not a flag; \
          allowed: for example \"--auto-compaction-retention=1\"",
     );
 }
@@ -374,7 +374,7 @@ fn steps_repeated_without_end() {
             "[[step]]\nrepeat = 1000\n[[step.steps]]\nrepeat = 1000\n[[step.steps.steps]]\n{inner}"
         )
     };
-    let many = "with all that is repeated there are more than 100000 steps; allowed: 100000";
+    let many = "after expanding repeats there are more than 100000 steps; allowed: 100000";
     refused(
         &nested("do = \"heal\"\n"),
         &format!("my.toml:5:1: step 1.1: {many}"),
@@ -426,7 +426,7 @@ fn cuts_that_mean_nothing() {
     );
     refused(
         &cut("shape = \"ring\"\nto = \"m2\""),
-        "my.toml:7:10: step 1: \"to\" goes with the shapes isolate and one_way only",
+        "my.toml:7:10: step 1: \"to\" is valid only with the shapes isolate and one_way",
     );
     refused(
         &cut("shape = \"one_way\"\nto = \"m9\""),
@@ -462,11 +462,11 @@ fn what_namespaces_cannot_do() {
     );
     refused(
         "[cluster]\nnetwork = \"namespaces\"\npeer_proxies = true\n",
-        "my.toml:3:1: cluster: peers in namespaces have no proxies; leave out peer_proxies",
+        "my.toml:3:1: cluster: peers in namespaces have no proxies; omit peer_proxies",
     );
     refused(
         "[cluster]\nnetwork = \"namespaces\"\n[[step]]\ndo = \"cut\"\ntarget = \"m1\"\n",
-        "my.toml:7:10: step 1: between members in namespaces only packets can be lost: a cut \
+        "my.toml:7:10: step 1: members in namespaces support only packet loss: use a cut \
          with how = \"blackhole\"",
     );
 }

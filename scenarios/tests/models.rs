@@ -53,7 +53,7 @@ fn a_counterexample_is_reported_in_sentences() {
     assert_eq!(
         reported,
         [
-            "A put of k is agreed on as entry 1 of the log.",
+            "A put of k is committed as entry 1 of the log.",
             "m1 begins entry 1.",
             "m1 applies entry 1 to its store in memory.",
             "m1 is asked to defragment, and first commits its batch.",

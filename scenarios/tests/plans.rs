@@ -136,12 +136,12 @@ fn overrides_that_do_not_fit_are_refused() {
     set_refused(
         "seed",
         "3",
-        "--set seed=3: \"seed\" says what the plan is and cannot be set",
+        "--set seed=3: \"seed\" identifies the plan and cannot be set",
     );
     set_refused(
         "steps.1.action.target",
         "{ member = \"m9\" }",
-        "plan: step 1 (defragment): m9 is not a member by then",
+        "plan: step 1 (defragment): m9 is not a member at this step",
     );
     set_refused(
         "traffic.clients.1.user",
@@ -175,8 +175,8 @@ fn members_can_be_overridden_where_the_scenario_allows() {
         members("auth-stale-permissions", 1)
             .unwrap_err()
             .to_string(),
-        "plan: step 4 (kill): all but stale@1 is nobody in a cluster of one\n\
-         plan: step 5 (restart): all but stale@1 is nobody in a cluster of one"
+        "plan: step 4 (kill): all but stale@1 matches no member in a one-member cluster\n\
+         plan: step 5 (restart): all but stale@1 matches no member in a one-member cluster"
     );
 }
 

@@ -74,7 +74,7 @@ fn a_scenario_is_skipped_where_the_store_lacks_what_it_is_about() {
         assert_eq!((code, lines.len()), (4, 1), "{scenario}: {lines:?}");
         assert_eq!(lines[0]["verdict"], "skipped");
         let why = lines[0]["error"].as_str().unwrap();
-        let reason = format!("needs {lacking}, which the store is without");
+        let reason = format!("needs {lacking}, which the store lacks");
         assert!(why.contains(part) && why.contains(&reason), "{why}");
     }
 }

@@ -1,4 +1,4 @@
-//! Derives a scenario's expectations from the record of bugs.
+//! Derives a scenario's expectations from the known-bug list.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,13 @@ use semver::Version;
 use super::{Bug, ETCD, Range, record};
 use crate::plan::{Expectation, ExpectedVerdict};
 
-/// What is expected of the scenario of this name, by release: `violated` where a bug shows in nearly
-/// every run, else `holds`.
+/// The expected verdicts of a scenario, by release: `violated` if a bug reproduces in nearly every run, else `holds`.
 pub fn expectations(scenario: &str) -> Vec<Expectation> {
-    let is = |name: &String| name == scenario;
+    let is_scenario = |name: &String| name == scenario;
     let shown: Vec<_> = record()
         .iter()
         .filter(|bug| bug.store == ETCD)
-        .filter(|bug| bug.scenarios.iter().chain(&bug.sometimes).any(is))
+        .filter(|bug| bug.scenarios.iter().chain(&bug.sometimes).any(is_scenario))
         .collect();
     let ranges = shown.iter().flat_map(|bug| bug.releases.ranges());
     let bounds: BTreeSet<&Version> = ranges
@@ -28,16 +27,16 @@ pub fn expectations(scenario: &str) -> Vec<Expectation> {
             from: (*from).clone(),
             to: after.next().map(|to| (*to).clone()),
         };
-        let has: Vec<_> = shown
+        let present: Vec<_> = shown
             .iter()
             .filter(|bug| bug.releases.affects(from))
             .collect();
-        if has.is_empty() {
+        if present.is_empty() {
             continue;
         }
-        let (always, sometimes): (Vec<&Bug>, Vec<&Bug>) = has
+        let (always, sometimes): (Vec<&Bug>, Vec<&Bug>) = present
             .into_iter()
-            .partition(|bug| bug.scenarios.iter().any(is));
+            .partition(|bug| bug.scenarios.iter().any(is_scenario));
         rows.push(match always.as_slice() {
             [] => holds(between.requirement(), &sometimes),
             always => violated(between.requirement(), always),
@@ -57,7 +56,10 @@ fn violated(versions: String, bugs: &[&Bug]) -> Expectation {
         versions,
         bug: Vec::new(),
         verdict: ExpectedVerdict::Violated,
-        guarantees: broken.into_iter().map(|one| one.name().into()).collect(),
+        guarantees: broken
+            .into_iter()
+            .map(|guarantee| guarantee.name().into())
+            .collect(),
         because: reasons.join("; "),
     }
 }
@@ -69,12 +71,13 @@ fn holds(versions: String, sometimes: &[&Bug]) -> Expectation {
         bug: Vec::new(),
         verdict: ExpectedVerdict::Holds,
         guarantees: Vec::new(),
-        because: match names.is_empty() {
-            true => "no known bug shows here".into(),
-            false => format!(
+        because: if names.is_empty() {
+            "no known bug shows here".into()
+        } else {
+            format!(
                 "{} can show here, but not in every run",
                 names.join(" and ")
-            ),
+            )
         },
     }
 }

@@ -1,7 +1,7 @@
-//! The record of known bugs: `scenarios/bugs/*.toml`, whose form `docs/bug-format.md` describes.
+//! The known-bug list: `scenarios/bugs/*.toml`, in the format that `docs/bug-format.md` describes.
 //!
-//! All facts about known bugs are read from here: what is expected of a scenario, what can
-//! be planted, what the self-test has to catch, and what verdicts name.
+//! It is the only source of facts about known bugs: scenario expectations, the bugs that can be planted, the bugs
+//! that the self-test must detect, and the bugs that verdicts name.
 
 mod by_design;
 mod expect;
@@ -34,8 +34,7 @@ use crate::stores::pin::{StoreKind, StorePin};
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bug {
-    /// Its number among etcd's issues; `PR 21432` where it has none, the number of an advisory, or the
-    /// name of one of ours.
+    /// The etcd issue number. Without an issue: a pull request (`PR 21432`), an advisory ID, or a descriptive name.
     pub id: String,
     /// Other accepted IDs: those of merged entries, and further names of advisories.
     #[serde(default)]
@@ -44,31 +43,31 @@ pub struct Bug {
     /// `--known`, so that existing files keep loading.
     #[serde(default)]
     replaceable: bool,
-    /// What is wrong, in a line that follows a colon.
+    /// A one-line description, worded to follow a colon.
     pub title: String,
-    /// What it costs a user, in a line.
+    /// The impact on users, in one line.
     pub costs: String,
-    /// How to live with it until a release without it runs, in a line.
+    /// A one-line workaround for releases that have the bug.
     pub workaround: Option<String>,
     pub severity: Severity,
-    /// The guarantees that it can break; none where gauntlet checks none of them.
+    /// The guarantees that it can violate. Empty if it violates none that gauntlet checks.
     #[serde(default)]
     pub breaks: Vec<Guarantee>,
     #[serde(default)]
     pub releases: Releases,
-    /// Whose releases these are: etcd's, or those of another store by the name of its program.
+    /// The store that `releases` refers to: etcd, or the name of another store's program.
     #[serde(default = "etcd")]
     pub store: String,
-    /// The scenarios that show it in nearly every run.
+    /// The scenarios that reproduce it in nearly every run.
     #[serde(default)]
     pub scenarios: Vec<String>,
-    /// Those that show it in some runs, too few to expect it of one.
+    /// The scenarios that reproduce it only in some runs.
     #[serde(default)]
     pub sometimes: Vec<String>,
-    /// Those that show it in nearly every run where it is a switch of the embedded store, if not
-    /// `scenarios`. A bug that no release has needs them.
+    /// The scenarios that reliably reproduce it when it is enabled in the embedded store, if they differ from
+    /// `scenarios`. Required for a bug that no release has.
     switched_on: Option<Vec<String>>,
-    /// How the row was checked.
+    /// How the entry was verified.
     pub source: Source,
     /// Kinds of finding, one of which must occur for attribution by scenario.
     #[serde(default)]
@@ -78,15 +77,15 @@ pub struct Bug {
     pub shows: Vec<Signature>,
     /// The trigger that scenarios avoid unless they are about this bug; only for minor bugs.
     pub avoid: Option<crate::Trigger>,
-    /// The faults in members' files by which `inspect` names it.
+    /// The symptoms in members' files by which `inspect` identifies it.
     #[serde(default)]
     pub on_disk: Vec<DiskSymptom>,
-    /// Whether the embedded store has it without any switch.
+    /// Whether the embedded store always has this bug.
     #[serde(default)]
     embedded: bool,
     /// Requests that most sessions of a hunt leave out, because the bug would mask others.
     pub hunt_avoids: Option<AvoidedRequests>,
-    /// How it is put back into releases that have its fix.
+    /// How to plant it in releases that have the fix.
     pub put_back: Option<PutBack>,
 }
 
@@ -98,28 +97,28 @@ pub enum AvoidedRequests {
     RejectableRead,
 }
 
-/// A call of the fix that is skipped, so that the bug is back.
+/// Reintroduces a bug by skipping a function call that its fix added.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PutBack {
-    /// The releases in which that works.
+    /// The releases in which the bug can be planted.
     pub into: Releases,
-    /// The function that is skipped; the first pattern that the binary has.
+    /// Name patterns of the function to skip. The first that matches in the binary is used.
     pub skip: Vec<String>,
-    /// Only under this function.
+    /// Skip only calls made, directly or indirectly, by this function.
     pub called_from: Option<String>,
     pub returns: Returns,
 }
 
-/// Makes the scale: a row is a step, its name in files, and what belongs there, the worst first.
+/// Defines `Severity`. Each row has a variant, its name in files, and its description, most severe first.
 macro_rules! severities {
     ($($step:ident $name:literal $about:literal;)+) => {
-        /// How bad a bug is, the worst first.
+        /// The severity of a bug, most severe first.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
         pub enum Severity { $(#[doc = $about] #[serde(rename = $name)] $step,)+ }
 
         impl Severity {
-            /// Every step, the worst first.
+            /// Every severity, most severe first.
             pub const ALL: &[Self] = &[$(Self::$step),+];
 
             /// The name, as in files.
@@ -127,7 +126,7 @@ macro_rules! severities {
                 match self { $(Self::$step => $name),+ }
             }
 
-            /// What belongs there.
+            /// Describes the bugs of this severity.
             pub fn about(self) -> &'static str {
                 match self { $(Self::$step => $about),+ }
             }
@@ -138,22 +137,22 @@ macro_rules! severities {
 severities! {
     Data "data" "acknowledged data is lost, or members hold different data";
     Answers "answers" "reads, events or leases are wrong";
-    Security "security" "somebody reads, writes or learns what he may not";
-    Availability "availability" "a member ends or does not start, or service is refused";
-    Minor "minor" "wrong, and easily lived with";
+    Security "security" "a user can read, write or learn something without permission";
+    Availability "availability" "a member crashes or does not start, or valid requests are rejected";
+    Minor "minor" "incorrect, but with little impact";
 }
 
-/// How a row was checked.
+/// How an entry of the known-bug list was verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
-    /// By running a release that has it.
+    /// By running an affected release.
     Run,
-    /// In the source of the releases.
+    /// By reading the releases' source code.
     Source,
-    /// It is taken from a changelog.
+    /// From a changelog.
     Changelog,
-    /// Somebody reported it; its cause is not known, so neither is which releases are without it.
+    /// From a user's report. The cause is unknown, and so are the unaffected releases.
     Report,
 }
 
@@ -176,19 +175,19 @@ impl Bug {
         self.id == id || self.id == bare || self.aliases.iter().any(|alias| alias == bare)
     }
 
-    /// The scenario to show it by; none where none shows it, or too rarely.
+    /// The scenario that best reproduces the bug. `None` if no scenario does so often enough.
     pub fn shown_by(&self) -> Option<&str> {
-        // What is known by its kind may show rarely: it is certain when it does.
+        // A rare reproduction is enough if the bug has a signature, since a match is conclusive.
         let rare = self.sometimes.first().filter(|_| !self.shows.is_empty());
         self.scenarios.first().or(rare).map(String::as_str)
     }
 
-    /// The scenarios that catch it where it is a switch of the embedded store.
+    /// The scenarios that detect the bug when it is enabled in the embedded store.
     pub fn switched_on(&self) -> &[String] {
         self.switched_on.as_ref().unwrap_or(&self.scenarios)
     }
 
-    /// The scenarios that catch it where it was planted so.
+    /// The scenarios that detect the bug when it is planted in this way.
     pub fn scenarios_with(&self, planted: &PlantedBy) -> &[String] {
         match planted {
             PlantedBy::Flag { .. } => self.switched_on(),
@@ -196,7 +195,7 @@ impl Bug {
         }
     }
 
-    /// Its page at etcd's; none where it has none.
+    /// The URL of its etcd issue or pull request, if any.
     pub fn url(&self) -> Option<String> {
         let (kind, number) = match self.id.strip_prefix("PR ") {
             Some(number) => ("pull", number),
@@ -206,7 +205,7 @@ impl Bug {
         Some(format!("https://github.com/etcd-io/etcd/{kind}/{number}"))
     }
 
-    /// As it is called in sentences.
+    /// The display name, such as `etcd #14685`.
     pub fn name(&self) -> String {
         named(&self.id)
     }
@@ -237,30 +236,29 @@ fn etcd() -> String {
 /// The release that the embedded store imitates.
 static EMBEDDED: Version = Version::new(3, 5, 16);
 
-static RECORD: OnceLock<Vec<Bug>> = OnceLock::new();
+static KNOWN_BUGS: OnceLock<Vec<Bug>> = OnceLock::new();
 
-/// Every known bug, the worst first.
+/// Every known bug, most severe first.
 pub fn record() -> &'static [Bug] {
-    RECORD.get_or_init(|| worst_first(built_in()))
+    KNOWN_BUGS.get_or_init(|| worst_first(built_in()))
 }
 
-/// Adds the bugs of a user's file to the record of this process.
-/// Fails with [`Error::Read`], and [`Error::File`]: what is wrong, by line and column.
+/// Adds the bugs in a user's file to this process's known-bug list.
+/// Fails with [`Error::Read`], or with [`Error::File`] if the file is invalid.
 ///
 /// # Panics
 ///
-/// If the record was read before: what was answered then would no longer hold.
+/// If the known-bug list has already been read.
 pub fn add(file: &str) -> Result<(), Error> {
     change(Some(file), &[])
 }
 
-/// Adds the bugs of a user's file, and leaves those of these ids out: they are unknown then, as if nobody had ever
-/// found them.
-/// Fails as [`add`], and with [`Error::Plan`] for an id that there is not.
+/// Adds the bugs in a user's file, and removes the `forgotten` ones, which are then reported as new.
+/// Fails like [`add`], and with [`Error::Plan`] for an unknown ID.
 ///
 /// # Panics
 ///
-/// If the record was read before: what was answered then would no longer hold.
+/// If the known-bug list has already been read.
 pub fn change(file: Option<&str>, forgotten: &[String]) -> Result<(), Error> {
     load(file, forgotten, &[]).map(drop)
 }
@@ -303,14 +301,17 @@ pub fn load(
                 &bugs.iter().map(|bug| bug.id.as_str()).collect::<Vec<_>>(),
             );
             let unknown = format!(
-                "--forget {id}: there is no such bug{hint}; `gauntlet list --bugs` has all"
+                "--forget {id}: there is no such bug{hint}; `gauntlet list --bugs` lists them all"
             );
             return Err(Error::Plan(vec![unknown]));
         }
     }
     bugs.retain(|bug| !forgotten.iter().any(|id| bug.has_id(id)));
-    let changed = RECORD.set(worst_first(bugs));
-    assert!(changed.is_ok(), "the record is changed before it is read");
+    let changed = KNOWN_BUGS.set(worst_first(bugs));
+    assert!(
+        changed.is_ok(),
+        "the known-bug list must be changed before it is read"
+    );
     Ok(warnings)
 }
 
@@ -333,7 +334,7 @@ fn built_in() -> Vec<Bug> {
     ];
     let parse = |(file, text)| match parse(file, text) {
         Ok(bugs) => bugs,
-        Err(error) => panic!("the built-in record is invalid:\n{error}"),
+        Err(error) => panic!("the built-in known-bug list is invalid:\n{error}"),
     };
     files.into_iter().flat_map(parse).collect()
 }
@@ -358,14 +359,14 @@ pub fn of_store(store: &StorePin) -> Vec<(&'static Bug, &'static Range)> {
     record().iter().filter_map(has).collect()
 }
 
-/// Those that this release of etcd has, the worst first, each with the range that it is in.
+/// The bugs of an etcd release, most severe first, each with the range that contains the release.
 pub fn of_release(version: &Version) -> Vec<(&'static Bug, &'static Range)> {
     let has = |bug: &'static Bug| Some((bug, bug.releases.range_of(version)?));
     let bugs = record().iter().filter(|bug| bug.store == ETCD);
     bugs.filter_map(has).collect()
 }
 
-/// A bug as it is called in sentences: `etcd #14685`, `etcd PR 21432`, or by the name that it has.
+/// The display name for a bug ID: `etcd #14685`, `etcd PR 21432`, or the ID itself.
 pub fn named(id: &str) -> String {
     match id.strip_prefix("PR ") {
         Some(number) => format!("etcd PR {number}"),
@@ -382,8 +383,10 @@ mod tests {
 
     #[test]
     fn every_row_names_what_there_is_and_no_bug_is_there_twice() {
-        let library = crate::library().iter();
-        let library: BTreeSet<_> = library.map(|scenario| scenario.name.as_str()).collect();
+        let library: BTreeSet<_> = crate::library()
+            .iter()
+            .map(|scenario| scenario.name.as_str())
+            .collect();
         let mut ids = BTreeSet::new();
         for bug in record() {
             assert!(ids.insert(&bug.id), "{bug} is there twice");
@@ -395,7 +398,7 @@ mod tests {
         assert!(ids.len() > 60);
     }
 
-    /// Members that differ for good answer and deliver differently, and one side of them lacks what was acknowledged.
+    /// Permanently diverged members also return different responses and events, and lack acknowledged writes.
     #[test]
     fn a_bug_by_which_data_differ_breaks_all_that_follows() {
         let data = record().iter().filter(|bug| bug.severity == Severity::Data);

@@ -1,8 +1,7 @@
 //! Plants known bugs in releases that have their fix.
 //!
-//! A harness earns trust by catching what is known to be there. A fix is often one call; where a
-//! stock binary has that call as a function of its own, it can be skipped at run time, and the bug
-//! is back.
+//! Detecting a planted bug shows that the harness works. A fix is often a single call. If the release binary has
+//! not inlined that function, skipping it at run time reintroduces the bug.
 
 use semver::Version;
 
@@ -10,37 +9,40 @@ use super::{Bug, find, named, record};
 use crate::error::Error;
 use crate::plan::{Expectation, ExpectedVerdict, Plan, Planted, PlantedBy};
 
-/// How planting a bug ended.
+/// The result of planting a bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Planting {
-    /// It is in the plan.
+    /// The bug was added to the plan.
     Planted,
-    /// The release has it as it is, so that nothing was planted.
+    /// The release already has the bug, so nothing was planted.
     AlreadyPresent,
 }
 
-/// Puts a bug back into the release of a plan whose store is known, as [`note`] does.
-/// Fails with [`Error::Plan`] where there is no such bug, or none for this release.
+/// Plants a bug in a plan whose store is pinned; see [`note`].
+/// Fails with [`Error::Plan`] if the bug is unknown or cannot be planted in this release.
 pub fn plant(plan: &mut Plan, id: &str) -> Result<Planting, Error> {
     let id = id.trim_start_matches('#');
-    let refuse = |message: String| Error::Plan(vec![format!("--bug {id}: {message}")]);
+    let reject = |message: String| Error::Plan(vec![format!("--bug {id}: {message}")]);
     let Some((bug, put_back)) = find(id).and_then(|bug| Some((bug, bug.put_back.as_ref()?))) else {
-        let known = record().iter().filter(|bug| bug.put_back.is_some());
-        let known: Vec<_> = known.map(|bug| bug.id.as_str()).collect();
-        return Err(refuse(format!(
+        let known: Vec<_> = record()
+            .iter()
+            .filter(|bug| bug.put_back.is_some())
+            .map(|bug| bug.id.as_str())
+            .collect();
+        return Err(reject(format!(
             "no such bug can be planted; allowed: {}",
             known.join(", ")
         )));
     };
     let version = plan.store.version.trim_start_matches('v');
     let version = Version::parse(version)
-        .map_err(|error| refuse(format!("the store's version {version:?}: {error}")))?;
+        .map_err(|error| reject(format!("the store's version {version:?}: {error}")))?;
     if bug.releases.affects(&version) {
         return Ok(Planting::AlreadyPresent);
     }
     if !put_back.into.affects(&version) {
         let allowed = &put_back.into;
-        return Err(refuse(format!(
+        return Err(reject(format!(
             "it cannot be planted in {version}; allowed: {allowed}"
         )));
     }
@@ -53,8 +55,8 @@ pub fn plant(plan: &mut Plan, id: &str) -> Result<Planting, Error> {
     Ok(Planting::Planted)
 }
 
-/// Notes in a plan that every member has this bug from its start on. The plan then expects what the bug
-/// breaks, or nothing where its scenario does not show it.
+/// Records in a plan that every member starts with this bug. The plan then expects the bug's violations, or has no
+/// expectation if its scenario does not reproduce the bug.
 pub fn note(plan: &mut Plan, bug: &Bug, by: PlantedBy) {
     let (versions, id) = match by {
         PlantedBy::Flag { .. } => (String::new(), vec![bug.id.clone()]),
@@ -65,7 +67,11 @@ pub fn note(plan: &mut Plan, bug: &Bug, by: PlantedBy) {
         versions,
         bug: id,
         verdict: ExpectedVerdict::Violated,
-        guarantees: bug.breaks.iter().map(|one| one.name().into()).collect(),
+        guarantees: bug
+            .breaks
+            .iter()
+            .map(|guarantee| guarantee.name().into())
+            .collect(),
         because: format!("{bug} is planted: {}", bug.title),
     });
     plan.expect = row.into_iter().collect();
@@ -76,7 +82,7 @@ pub fn note(plan: &mut Plan, bug: &Bug, by: PlantedBy) {
     });
 }
 
-/// A planted bug in a line, for verdicts and reports.
+/// Describes a planted bug in one line, for verdicts and reports.
 pub fn describe(planted: &Planted) -> String {
     let how = match &planted.by {
         PlantedBy::Flag { flag } => format!("every member is started with {flag}"),

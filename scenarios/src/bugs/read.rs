@@ -14,8 +14,8 @@ use crate::library;
 use crate::names::{meant, suggest};
 use crate::steps::ACTIONS;
 
-/// Reads the text of a file of bugs; `file` is what errors call it.
-/// Fails with [`Error::File`]: what is wrong, by line and column.
+/// Parses a known-bug file. `file` is its name in error messages.
+/// Fails with [`Error::File`], which lists each problem with its line and column.
 pub fn parse(file: &str, text: &str) -> Result<Vec<Bug>, Error> {
     let bugs = parse_beside(&[], file, text)?;
     Ok(bugs.into_iter().map(Spanned::into_inner).collect())
@@ -33,46 +33,46 @@ pub(super) fn parse_beside(
         #[serde(default)]
         bug: Vec<Spanned<Bug>>,
     }
-    let refuse = |problems| Error::File {
+    let reject = |problems| Error::File {
         file: file.into(),
         problems,
     };
     let File { bug: bugs } =
-        toml::from_str(text).map_err(|error| refuse(vec![Problem::from_toml(text, &error)]))?;
+        toml::from_str(text).map_err(|error| reject(vec![Problem::from_toml(text, &error)]))?;
     let mut problems = Vec::new();
     for (index, bug) in bugs.iter().enumerate() {
         let before = bugs[..index].iter().map(Spanned::get_ref);
-        if let Some(message) = flaw(bug.get_ref(), others.iter().chain(before)) {
+        if let Some(message) = validate(bug.get_ref(), others.iter().chain(before)) {
             problems.push(Problem::at(text, bug.span(), message));
         }
     }
     if problems.is_empty() {
         Ok(bugs)
     } else {
-        Err(refuse(problems))
+        Err(reject(problems))
     }
 }
 
-/// What the types do not say.
-fn flaw<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<String> {
+/// Checks the rules that deserialization does not enforce.
+fn validate<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<String> {
     let id = &bug.id;
     if id.is_empty() || bug.title.is_empty() || bug.costs.is_empty() {
-        return Some("a bug needs an id, a title, and what it costs".into());
+        return Some("a bug needs a non-empty id, title and costs".into());
     }
     if others.any(|other| other.id == *id) {
         return Some(format!(
-            "bug {id:?} has a row already, see `gauntlet list --bugs`; give yours another id"
+            "bug {id:?} is already listed, see `gauntlet list --bugs`; choose another id"
         ));
     }
     if bug.releases.ranges().is_empty() && bug.switched_on.is_none() {
         return Some(format!(
-            "bug {id:?} is of no release; name those that have it, for example releases = [\"3.5.0..3.5.6\"]"
+            "bug {id:?} has no releases; list the affected ones, for example releases = [\"3.5.0..3.5.6\"]"
         ));
     }
     let shown = !bug.scenarios.is_empty() || !bug.sometimes.is_empty() || !bug.shows.is_empty();
     if shown && bug.breaks.is_empty() {
         return Some(format!(
-            "bug {id:?} shows in runs, but \"breaks\" names no guarantee; name those that it can break"
+            "bug {id:?} has scenarios or signatures, but \"breaks\" names no guarantee; list those that it can violate"
         ));
     }
     if bug.avoid.is_some() && bug.severity != super::Severity::Minor {
@@ -86,18 +86,17 @@ fn flaw<'b>(bug: &Bug, mut others: impl Iterator<Item = &'b Bug>) -> Option<Stri
         .iter()
         .chain(&bug.sometimes)
         .chain(bug.switched_on());
-    let slip = named
+    let typo = named
         .filter_map(|name| Some((name, meant(name, &names)?)))
         .next();
-    if let Some((name, meant)) = slip {
+    if let Some((name, meant)) = typo {
         return Some(format!(
-            "bug {id:?} shows in scenario {name:?}, which there is not; did you mean {meant:?}?"
+            "bug {id:?} names the unknown scenario {name:?}; did you mean {meant:?}?"
         ));
     }
     bug.shows.iter().find_map(signature_error)
 }
 
-/// Why a signature is invalid, if it is.
 fn signature_error(signature: &Signature) -> Option<String> {
     let texts = [&signature.says, &signature.site];
     if signature.what.is_empty()
@@ -125,7 +124,7 @@ pub(super) fn signatures<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Signa
         type Value = Vec<Signature>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a table such as { what = \"lost\" }, or a list of such")
+            f.write_str("a table such as { what = \"lost\" }, or a list of such tables")
         }
 
         fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
@@ -207,8 +206,8 @@ mod tests {
                 "1:1",
                 "did you mean \"steady\"?",
             ),
-            (with(ROW), "8:1", "has a row already"),
-            (ROW.replace("releases", "#"), "1:1", "is of no release"),
+            (with(ROW), "8:1", "is already listed"),
+            (ROW.replace("releases", "#"), "1:1", "has no releases"),
             ("[[bug]]\nid = \"mine\"\n".into(), "1:1", "title"),
         ];
         for (text, place, says) in cases {

@@ -5,10 +5,10 @@ use std::fmt;
 use semver::Version;
 use serde::Deserialize;
 
-/// The release that the record begins with: whether one before it has a bug, it does not say.
+/// The oldest release that the known-bug list covers.
 pub const FIRST: Version = Version::new(3, 4, 0);
 
-/// The newest release of each branch that the record was held against.
+/// The newest release of each branch that the known-bug list was verified against.
 pub static NEWEST: [Version; 4] = [
     Version::new(3, 4, 45),
     Version::new(3, 5, 37),
@@ -16,7 +16,7 @@ pub static NEWEST: [Version; 4] = [
     Version::new(3, 7, 5),
 ];
 
-/// Some releases of etcd, as ranges in ascending order: `["3.4.0..3.4.32", "3.7.0.."]`.
+/// A set of etcd releases, as ascending ranges: `["3.4.0..3.4.32", "3.7.0.."]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Releases(Vec<Range>);
@@ -24,7 +24,7 @@ pub struct Releases(Vec<Range>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
     pub from: Version,
-    /// The first that is none of them any more; none where there is no such release yet.
+    /// The exclusive end: the release with the fix, or `None` if there is none yet.
     pub to: Option<Version>,
 }
 
@@ -35,26 +35,27 @@ impl Releases {
 
     /// The range that this version is in. A pre-release counts as the release it leads to.
     pub fn range_of(&self, version: &Version) -> Option<&Range> {
-        self.0.iter().find(|range| range.has(version))
+        self.0.iter().find(|range| range.contains(version))
     }
 
-    /// Whether this version is one of them.
+    /// Whether any range contains this version.
     pub fn affects(&self, version: &Version) -> bool {
         self.range_of(version).is_some()
     }
 }
 
 impl Range {
-    fn has(&self, version: &Version) -> bool {
+    fn contains(&self, version: &Version) -> bool {
         let release = Version::new(version.major, version.minor, version.patch);
         self.from <= release && self.to.as_ref().is_none_or(|to| release < *to)
     }
 
-    /// How a member of this range stands: `since 3.5.0, fixed in 3.5.6`, or `open`.
+    /// The bug's status for releases in this range: `since 3.5.0, fixed in 3.5.6`, or `open`.
     pub fn state(&self) -> String {
-        let since = match self.from == FIRST {
-            true => String::new(),
-            false => format!("since {}, ", self.from),
+        let since = if self.from == FIRST {
+            String::new()
+        } else {
+            format!("since {}, ", self.from)
         };
         match &self.to {
             Some(to) => format!("{since}fixed in {to}"),
@@ -62,7 +63,7 @@ impl Range {
         }
     }
 
-    /// The same as plans have it: `>=3.5.0, <3.5.6`.
+    /// The range as a version requirement: `>=3.5.0, <3.5.6`.
     pub fn requirement(&self) -> String {
         match &self.to {
             Some(to) => format!(">={}, <{to}", self.from),
@@ -91,13 +92,13 @@ impl TryFrom<Vec<String>> for Releases {
         for text in texts {
             let range = Range::parse(&text).ok_or_else(|| {
                 format!(
-                    "{text:?} is no range of releases; allowed: the first that has the bug and the first that fixes it, as \"3.5.0..3.5.6\", or \"3.7.0..\" where none does"
+                    "{text:?} is not a range of releases; allowed: the first that has the bug and the first that fixes it, as \"3.5.0..3.5.6\", or \"3.7.0..\" if there is no fix"
                 )
             })?;
             let last = ranges.last();
             if last.is_some_and(|last| last.to.as_ref().is_none_or(|to| *to >= range.from)) {
                 return Err(format!(
-                    "{text:?} overlaps the range before it, or stands before it; give ranges in ascending order"
+                    "{text:?} overlaps or precedes the previous range; list ranges in ascending order"
                 ));
             }
             ranges.push(range);
@@ -122,9 +123,10 @@ impl fmt::Display for Range {
             Some(to) if to.patch == 0 => write!(f, "{from} until {to}"),
             Some(to) => {
                 let last = Version::new(to.major, to.minor, to.patch - 1);
-                match last == *from {
-                    true => write!(f, "{from}"),
-                    false => write!(f, "{from} to {last}"),
+                if last == *from {
+                    write!(f, "{from}")
+                } else {
+                    write!(f, "{from} to {last}")
                 }
             }
         }
@@ -168,7 +170,7 @@ mod tests {
     fn what_is_no_range_is_refused() {
         for text in ["3.5.0", "3.5..3.5.6", "3.5.6..3.5.0", "..3.5.6"] {
             let error = releases(&[text]).unwrap_err();
-            assert!(error.contains("is no range of releases"), "{error}");
+            assert!(error.contains("is not a range of releases"), "{error}");
         }
         for second in ["3.5.3..3.5.9", "3.5.6..3.5.9", "3.4.0..3.4.1"] {
             let error = releases(&["3.5.0..3.5.6", second]).unwrap_err();

@@ -23,7 +23,6 @@ const TLS_FILES: [&str; 7] = [
 /// Placeholders of a store's command for the files of TLS.
 const TLS_PLACEHOLDERS: [&str; 3] = ["{cert_file}", "{key_file}", "{ca_file}"];
 
-/// Every step and flag that cannot work on the plan's cluster.
 pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
     let mut flaws = Vec::new();
     for flag in &plan.cluster.flags {

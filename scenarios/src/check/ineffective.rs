@@ -1,5 +1,5 @@
-//! Detects steps that can have no effect, given what earlier steps have certainly done. Plans
-//! of runs that are over may have some: they are refused where a plan is drawn, not where one is read.
+//! Detects steps that cannot have an effect, given the certain results of earlier steps. Such steps are rejected
+//! when a plan is generated, but accepted in stored plans.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,19 @@ use crate::error::At;
 use crate::plan::Plan;
 use crate::steps::{Action, Step, Target};
 
-/// The flag that says how many learners there may be, by its names in all releases.
+/// The spellings of the flag that limits the number of learners.
 const MAX_LEARNERS: [&str; 2] = ["--max-learners=", "--experimental-max-learners="];
 
-/// Reports every step that is in vain.
 pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
     let members = (1..=plan.cluster.members).map(|number| format!("m{number}"));
-    let mut walk = Walk {
+    let mut simulation = Simulation {
         learners_max: learners_max(plan),
-        facts: members.map(|name| (Who::Member(name), UP)).collect(),
+        facts: members.map(|name| (MemberRef::Member(name), UP)).collect(),
         acts: BTreeMap::new(),
         failing: false,
     };
     for (index, step) in plan.steps.iter().enumerate() {
-        if let Err(why) = walk.can(&step.action) {
+        if let Err(why) = simulation.check_action(&step.action) {
             let at = match step.action.target() {
                 Some(_) => At::Target(index),
                 None => At::Step(index),
@@ -31,13 +30,13 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
             flaw(at, why);
         }
         if let Action::Swap { store, .. } = &step.action
-            && walk.all_run()
+            && simulation.all_running()
             && !plan.steps[index + 1..].iter().any(may_start)
         {
-            let why = format!("nobody is started after this, so that nobody ever runs {store}");
+            let why = format!("no member is started after this step, so none ever runs {store}");
             flaw(At::Step(index), format!("{why}; add a restart"));
         }
-        walk.go(step);
+        simulation.apply(step);
     }
 }
 
@@ -50,7 +49,7 @@ fn learners_max(plan: &Plan) -> usize {
     given.next().and_then(|most| most.parse().ok()).unwrap_or(1)
 }
 
-/// Whether a process may start at this step, or be down after it: a member that is down is started in the end.
+/// Whether this step may start a process, or stop one: stopped members are restarted at the end of the run.
 fn may_start(step: &Step) -> bool {
     let starts = matches!(
         step.action,
@@ -63,11 +62,10 @@ fn may_start(step: &Step) -> bool {
             | Action::Terminate { .. }
             | Action::PowerLoss(_)
     );
-    starts || may_end(&step.action)
+    starts || may_exit(&step.action)
 }
 
-/// Whether members may end at some time after this step.
-fn may_end(action: &Action) -> bool {
+fn may_exit(action: &Action) -> bool {
     match action {
         Action::Arm(arm) => !matches!(arm.act, Act::Report | Act::Hold { .. }),
         Action::DiskFault(fault) => !matches!(fault.rule.kind, Effect::SlowFsync { .. }),
@@ -76,56 +74,55 @@ fn may_end(action: &Action) -> bool {
     }
 }
 
-/// A member by its name, or by the one under which an earlier step found it.
+/// A member identified by its name, or by the alias that an earlier step bound to a leader or follower.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Who {
+enum MemberRef {
     Member(String),
-    Found(String),
+    Alias(String),
 }
 
-/// What is certain of a member; none where it is not.
+/// A member's state. A field is `None` if it is uncertain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Fact {
+struct MemberState {
     down: Option<bool>,
     paused: Option<bool>,
     learner: Option<bool>,
-    gone: Option<bool>,
+    removed: Option<bool>,
 }
 
-const UP: Fact = Fact {
+const UP: MemberState = MemberState {
     down: Some(false),
     paused: Some(false),
     learner: Some(false),
-    gone: Some(false),
+    removed: Some(false),
 };
 
-/// Changes some of what is certain, as a step does to its targets.
-type Change = fn(&mut Fact);
+/// The effect of a step on the state of its targets.
+type Change = fn(&mut MemberState);
 
-struct Walk<'p> {
+struct Simulation<'p> {
     learners_max: usize,
-    facts: BTreeMap<Who, Fact>,
+    facts: BTreeMap<MemberRef, MemberState>,
     acts: BTreeMap<&'p str, &'p Act>,
-    /// Somebody may end at any time, and is started again in the end.
+    /// Set once an injected fault may make a member exit at any time. It is restarted at the end of the run.
     failing: bool,
 }
 
-impl<'p> Walk<'p> {
-    /// Whether a step can do what it says.
-    fn can(&self, action: &Action) -> Result<(), String> {
+impl<'p> Simulation<'p> {
+    fn check_action(&self, action: &Action) -> Result<(), String> {
         let Some(target) = action.target() else {
-            return self.can_without_target(action);
+            return self.check_untargeted(action);
         };
-        let is = |so: fn(&Fact) -> Option<bool>| self.is(target, so);
-        // Names that steps gave have the step behind them.
-        let name = target.to_string();
-        let name = name.split('@').next().unwrap_or_default();
-        let refuse = |why: &str| Err(format!("{name} {why}"));
-        if is(|fact| fact.gone) {
-            return refuse("has left the cluster by then");
+        let is = |property: fn(&MemberState) -> Option<bool>| self.is(target, property);
+        // Aliases have a step number after the `@`.
+        let alias = target.to_string();
+        let name = alias.split('@').next().unwrap_or_default();
+        let reject = |why: &str| Err(format!("{name} {why}"));
+        if is(|fact| fact.removed) {
+            return reject("has already left the cluster");
         }
         let down = is(|fact| fact.down);
-        // A run says something without an optional fault, also where nobody is there for it.
+        // An optional fault need not fire, so its target may be down.
         let optional = matches!(action, Action::Arm(arm) if arm.optional);
         match action {
             Action::Kill { .. }
@@ -137,87 +134,92 @@ impl<'p> Walk<'p> {
             | Action::WaitCaughtUp { .. }
                 if down && !optional =>
             {
-                refuse("is down by then")
+                reject("is down at this step")
             }
-            Action::Pause { .. } if is(|fact| fact.paused) => refuse("is paused by then"),
+            Action::Pause { .. } if is(|fact| fact.paused) => reject("is already paused"),
             Action::Resume { .. } if is(|fact| fact.paused.map(|paused| !paused)) => {
-                refuse("is not paused by then")
+                reject("is not paused at this step")
             }
             Action::MemberPromote { .. } if is(|fact| fact.learner.map(|learner| !learner)) => {
-                refuse("is a voter by then")
+                reject("is already a voter")
             }
             Action::MoveLeader { .. } if is(|fact| fact.learner) => {
-                refuse("is a learner by then, which cannot lead")
+                reject("is a learner at this step, and cannot become the leader")
             }
             _ => Ok(()),
         }
     }
 
-    fn can_without_target(&self, action: &Action) -> Result<(), String> {
+    fn check_untargeted(&self, action: &Action) -> Result<(), String> {
         match action {
             Action::MemberAdd { learner: true, .. } => {
                 let facts = self.facts.values();
-                let certain = |fact: &&Fact| (fact.learner, fact.gone) == (Some(true), Some(false));
+                let certain =
+                    |fact: &&MemberState| (fact.learner, fact.removed) == (Some(true), Some(false));
                 let (are, most) = (facts.filter(certain).count(), self.learners_max);
-                match are < most {
-                    true => Ok(()),
-                    false => Err(format!(
-                        "the cluster has all learners by then that etcd allows ({most}): promote or remove one \
-                         first, or give members --max-learners"
-                    )),
+                if are < most {
+                    Ok(())
+                } else {
+                    Err(format!(
+                        "the cluster already has the maximum number of learners ({most}): promote or remove one \
+                         first, or pass --max-learners to the members"
+                    ))
                 }
             }
             Action::Release { fault } => match self.acts.get(fault.as_str()) {
                 Some(Act::Hold { .. }) | None => Ok(()),
-                Some(_) => Err(format!("{fault:?} holds nobody: only act = \"hold\" does")),
+                Some(_) => Err(format!(
+                    "{fault:?} holds no thread: only act = \"hold\" does"
+                )),
             },
             _ => Ok(()),
         }
     }
 
-    /// Whether this is certain of everybody meant.
-    fn is(&self, target: &Target, so: fn(&Fact) -> Option<bool>) -> bool {
-        let is = |who: &Who| self.facts.get(who).and_then(so) == Some(true);
+    /// Whether a property certainly holds for every member of the target.
+    fn is(&self, target: &Target, property: fn(&MemberState) -> Option<bool>) -> bool {
+        let is = |who: &MemberRef| self.facts.get(who).and_then(property) == Some(true);
         let members = |but: &str| {
             let present = self
                 .facts
                 .iter()
-                .filter(|(_, fact)| fact.gone != Some(true));
-            let mut meant = present.filter_map(|(who, fact)| match who {
-                Who::Member(name) if name != but => Some(fact),
+                .filter(|(_, fact)| fact.removed != Some(true));
+            let mut targeted = present.filter_map(|(who, fact)| match who {
+                MemberRef::Member(name) if name != but => Some(fact),
                 _ => None,
             });
-            let first = meant.next();
+            let first = targeted.next();
             first.is_some()
                 && first
                     .into_iter()
-                    .chain(meant)
-                    .all(|fact| so(fact) == Some(true))
+                    .chain(targeted)
+                    .all(|fact| property(fact) == Some(true))
         };
         match target {
-            Target::Member(name) => is(&Who::Member(name.clone())),
-            Target::Bound(name) => is(&Who::Found(name.clone())),
+            Target::Member(name) => is(&MemberRef::Member(name.clone())),
+            Target::Bound(name) => is(&MemberRef::Alias(name.clone())),
             Target::All => members(""),
             Target::AllBut(name) => members(name),
-            // A leader or follower runs, and who it is only the run will tell.
+            // These are resolved at run time. A leader or follower is always running.
             Target::Leader(_) | Target::Follower(_) | Target::AllButBound(_) => false,
         }
     }
 
-    fn all_run(&self) -> bool {
+    fn all_running(&self) -> bool {
         let mut facts = self.facts.iter();
         !self.failing
-            && facts.all(|(who, fact)| matches!(who, Who::Found(_)) || fact.down == Some(false))
+            && facts
+                .all(|(who, fact)| matches!(who, MemberRef::Alias(_)) || fact.down == Some(false))
     }
 
-    fn go(&mut self, step: &'p Step) {
+    fn apply(&mut self, step: &'p Step) {
         let Step {
             action, background, ..
         } = step;
         if let Action::Arm(arm) = action {
             self.acts.insert(&arm.fault, &arm.act);
         }
-        self.failing |= may_end(action);
+        self.failing |= may_exit(action);
         let (change, sure): (Change, bool) = match action {
             Action::Kill { .. } | Action::Terminate { .. } | Action::PowerLoss(_) => (
                 |fact| (fact.down, fact.paused) = (Some(true), Some(false)),
@@ -230,12 +232,12 @@ impl<'p> Walk<'p> {
             Action::Pause { .. } => (|fact| fact.paused = Some(true), true),
             Action::Resume { .. } => (|fact| fact.paused = Some(false), true),
             Action::MemberPromote { .. } => (|fact| fact.learner = Some(false), true),
-            Action::MemberRemove { .. } => (|fact| fact.gone = Some(true), true),
-            _ if may_end(action) => (|fact| fact.down = Some(true), false),
+            Action::MemberRemove { .. } => (|fact| fact.removed = Some(true), true),
+            _ if may_exit(action) => (|fact| fact.down = Some(true), false),
             Action::MemberAdd { name, learner } => {
                 let learner = Some(*learner).filter(|_| !background);
-                let fact = Fact { learner, ..UP };
-                self.facts.insert(Who::Member(name.clone()), fact);
+                let fact = MemberState { learner, ..UP };
+                self.facts.insert(MemberRef::Member(name.clone()), fact);
                 return;
             }
             Action::Heal | Action::PowerCycle { .. } => {
@@ -244,10 +246,10 @@ impl<'p> Walk<'p> {
                 return;
             }
             Action::ForceNewCluster { .. } => {
-                // Who is left may be anybody.
+                // Any member may be the survivor.
                 self.facts
                     .values_mut()
-                    .for_each(|fact| *fact = Fact::default());
+                    .for_each(|fact| *fact = MemberState::default());
                 return;
             }
             _ => (|_| {}, true),
@@ -257,27 +259,26 @@ impl<'p> Walk<'p> {
         }
     }
 
-    /// Does this to whom a target means. Of others that may be meant, too, only that is certain which would be
-    /// so either way.
+    /// Applies a change to the target. A member that may or may not be targeted keeps only the facts that hold either way.
     fn change(&mut self, target: &Target, change: Change, sure: bool) {
         if let Target::Leader(name) | Target::Follower(name) = target {
-            self.facts.insert(Who::Found(name.clone()), UP);
+            self.facts.insert(MemberRef::Alias(name.clone()), UP);
         }
         for (who, fact) in &mut self.facts {
-            let meant = match (target, who) {
+            let targeted = match (target, who) {
                 (Target::All, _) => Some(true),
-                (Target::Member(name), Who::Member(who)) => Some(name == who),
-                (Target::AllBut(name), Who::Member(who)) => Some(name != who),
+                (Target::Member(name), MemberRef::Member(who)) => Some(name == who),
+                (Target::AllBut(name), MemberRef::Member(who)) => Some(name != who),
                 (
                     Target::Bound(name) | Target::Leader(name) | Target::Follower(name),
-                    Who::Found(who),
+                    MemberRef::Alias(who),
                 ) if name == who => Some(true),
-                (Target::AllButBound(name), Who::Found(who)) if name == who => Some(false),
+                (Target::AllButBound(name), MemberRef::Alias(who)) if name == who => Some(false),
                 _ => None,
             };
             let mut then = *fact;
             change(&mut then);
-            match meant {
+            match targeted {
                 Some(false) => {}
                 Some(true) if sure => *fact = then,
                 _ => *fact = fact.or(then),
@@ -286,15 +287,15 @@ impl<'p> Walk<'p> {
     }
 }
 
-impl Fact {
-    /// What is certain where either may be so.
+impl MemberState {
+    /// The facts that both states share.
     fn or(self, other: Self) -> Self {
-        let both = |one: Option<bool>, other| one.filter(|_| one == other);
+        let both = |left: Option<bool>, right| left.filter(|_| left == right);
         Self {
             down: both(self.down, other.down),
             paused: both(self.paused, other.paused),
             learner: both(self.learner, other.learner),
-            gone: both(self.gone, other.gone),
+            removed: both(self.removed, other.removed),
         }
     }
 }
@@ -304,7 +305,7 @@ mod tests {
     use crate::plan::Plan;
     use crate::{Overrides, Scenario, plan};
 
-    /// Steps in short: `kill m1; restart m1`, each with further fields after a comma.
+    /// Parses abbreviated steps such as `kill m1; restart m1`. Further fields follow a comma.
     fn parse(steps: &str) -> Result<Scenario, String> {
         let mut text = "name = \"s\"\ntitle = \"S\"\n[cluster]\nmembers = 3\n".to_owned();
         for step in steps.split("; ") {
@@ -324,44 +325,47 @@ mod tests {
         let hold = "arm m1, fault = \"f\", symbol = \"a.b\", act = \"hold\", for = \"1 s\"";
         let kill = "arm m1, fault = \"f\", symbol = \"a.b\", act = \"kill\"";
         for (steps, why) in [
-            ("kill m2; terminate m2", "m2 is down by then"),
-            ("kill follower, as = \"x\"; kill x", "x is down by then"),
+            ("kill m2; terminate m2", "m2 is down at this step"),
+            (
+                "kill follower, as = \"x\"; kill x",
+                "x is down at this step",
+            ),
             (
                 "terminate all; kill all but m1",
-                "all but m1 is down by then",
+                "all but m1 is down at this step",
             ),
-            ("pause m1; pause m1", "m1 is paused by then"),
-            ("kill m3; pause m3; restart m3", "m3 is down by then"),
+            ("pause m1; pause m1", "m1 is already paused"),
+            ("kill m3; pause m3; restart m3", "m3 is down at this step"),
             (
                 "pause m1; resume all; pause m2; resume m1",
                 "no earlier step pauses m1",
             ),
-            ("kill m3; move_leader m3", "m3 is down by then"),
+            ("kill m3; move_leader m3", "m3 is down at this step"),
             (
                 "member_add, learner = true; move_leader m4",
-                "m4 is a learner by then",
+                "m4 is a learner at this step",
             ),
             (
                 "member_add, learner = true; member_add, learner = true",
-                "the cluster has all learners by then",
+                "the cluster already has the maximum number of learners",
             ),
             (
                 "member_add, learner = true; member_promote m4; member_promote m4",
-                "m4 is a voter by then",
+                "m4 is already a voter",
             ),
             (
                 "member_remove leader, as = \"x\"; kill x",
-                "x has left the cluster by then",
+                "x has already left the cluster",
             ),
             (
                 "swap all, store = \"etcd@3.7.4\"; pause m1",
-                "nobody ever runs etcd@3.7.4",
+                "none ever runs etcd@3.7.4",
             ),
             (
                 &format!("{kill}; release, fault = \"f\""),
-                "\"f\" holds nobody",
+                "\"f\" holds no thread",
             ),
-            (&format!("kill m1; {hold}"), "m1 is down by then"),
+            (&format!("kill m1; {hold}"), "m1 is down at this step"),
         ] {
             let refused = parse(steps).expect_err(steps);
             assert!(refused.contains(why), "{steps}: {refused}");

@@ -1,4 +1,4 @@
-//! Checks the rules of a plan that its types do not state.
+//! Validates the rules of a plan that its types do not enforce.
 
 pub(crate) mod cluster_fit;
 mod ineffective;
@@ -16,15 +16,15 @@ pub(crate) use steps::all_members;
 use steps::unknown_user;
 
 impl Plan {
-    /// Checks that the plan can be run: that targets exist, that a restart follows a kill, that a
-    /// cut has a proxy, and so on. [`crate::plan()`] and [`Plan::from_toml`] have done so. That no step
-    /// is in vain, only the first has seen to.
-    /// Fails with [`Error::Plan`]: everything that is wrong.
+    /// Checks that the plan can be run: targets exist, a restart follows a kill, a cut has a proxy, and so on.
+    /// [`crate::plan()`] and [`Plan::from_toml`] both do this; only the former also rejects ineffective steps.
+    /// Fails with [`Error::Plan`], which lists every problem.
     pub fn check(&self) -> Result<(), Error> {
-        let flaws = unsound(self);
-        match flaws.is_empty() {
-            true => Ok(()),
-            false => Err(refuse(self, &flaws)),
+        let flaws = fatal_flaws(self);
+        if flaws.is_empty() {
+            Ok(())
+        } else {
+            Err(refuse(self, &flaws))
         }
     }
 }
@@ -47,17 +47,16 @@ pub(crate) fn refuse(plan: &Plan, flaws: &[Flaw]) -> Error {
     Error::Plan(lines.collect())
 }
 
-/// Everything wrong with a plan that is to be run for the first time.
+/// Finds every problem in a newly generated plan, including ineffective steps.
 pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
-    let mut flaws = unsound(plan);
+    let mut flaws = fatal_flaws(plan);
     if flaws.is_empty() {
         ineffective::check(plan, &mut |at, message| flaws.push(Flaw { at, message }));
     }
     flaws
 }
 
-/// What makes a plan one that cannot be run.
-fn unsound(plan: &Plan) -> Vec<Flaw> {
+fn fatal_flaws(plan: &Plan) -> Vec<Flaw> {
     let all = |at, messages: Vec<String>| {
         let flaw = move |message| Flaw { at, message };
         messages.into_iter().map(flaw)
@@ -75,22 +74,22 @@ fn unsound(plan: &Plan) -> Vec<Flaw> {
     flaws
 }
 
-/// The scenario's name is that of a directory, and a word of commands.
+/// Validates the name, seed and rounds. The name must be usable as a directory name and in commands.
 fn head(plan: &Plan) -> Vec<String> {
     let (name, seed) = (&plan.scenario, &plan.seed);
     let allowed = |char: char| char.is_alphanumeric() || "-_.".contains(char);
     let mut flaws = Vec::new();
     if name.is_empty() || name.starts_with(['-', '.']) || !name.chars().all(allowed) {
         flaws.push(format!(
-            "{name:?} cannot be its name; allowed: letters, digits, \"_\" and, but for the first, \"-\" and \".\""
+            "{name:?} is not a valid name; allowed: letters, digits, \"_\" and, except at the start, \"-\" and \".\""
         ));
     }
     if seed.parse::<u64>().is_err() {
-        flaws.push(format!("seed {seed:?} is no number"));
+        flaws.push(format!("seed {seed:?} is not a number"));
     }
     let ends = [&[0], &plan.rounds[..], &[plan.steps.len()]].concat();
     if !plan.rounds.is_empty() && !ends.is_sorted_by(|a, b| a < b) {
-        flaws.push("rounds are no steps in order".into());
+        flaws.push("rounds must be step indexes in ascending order".into());
     }
     flaws
 }
@@ -110,7 +109,7 @@ fn auth(plan: &Plan) -> Vec<String> {
             ));
         }
         if !seen.insert(name) {
-            flaws.push(format!("user {name:?} is there twice"));
+            flaws.push(format!("user {name:?} is defined twice"));
         }
         if prefixes.iter().chain(write_only).any(String::is_empty) {
             flaws.push(format!(
@@ -121,7 +120,6 @@ fn auth(plan: &Plan) -> Vec<String> {
     flaws
 }
 
-/// Everything wrong with a plan's traffic.
 fn traffic(plan: &Plan) -> Vec<String> {
     let traffic = &plan.traffic;
     let profile = &traffic.profile;
@@ -142,19 +140,21 @@ fn traffic(plan: &Plan) -> Vec<String> {
     let known = all_members(plan);
     let mut ids = BTreeSet::new();
     let mut messages = BTreeSet::new();
-    let watchers = traffic.watchers.iter();
-    let watchers = watchers.flat_map(|one| {
-        one.ids()
-            .map(move |id| ("watcher", id, &one.seed, &one.member))
+    let watchers = traffic.watchers.iter().flat_map(|watcher| {
+        watcher
+            .ids()
+            .map(move |id| ("watcher", id, &watcher.seed, &watcher.member))
     });
-    let clients = traffic.clients.iter();
-    let clients = clients.map(|one| ("client", one.id, &one.seed, &one.member));
+    let clients = traffic
+        .clients
+        .iter()
+        .map(|client| ("client", client.id, &client.seed, &client.member));
     for (what, id, seed, member) in watchers.chain(clients) {
         if !ids.insert(id) {
-            messages.insert(format!("client {id} is there twice"));
+            messages.insert(format!("client {id} is defined twice"));
         }
         if seed.parse::<u64>().is_err() {
-            messages.insert(format!("{what} {id}: seed {seed:?} is no number"));
+            messages.insert(format!("{what} {id}: seed {seed:?} is not a number"));
         }
         if !known.contains(member.as_str()) {
             let hint = suggest(member, known.iter().copied());
@@ -165,10 +165,10 @@ fn traffic(plan: &Plan) -> Vec<String> {
     }
     for watcher in &traffic.watchers {
         if watcher.of.is_empty() || watcher.starts.is_empty() {
-            messages.insert("a watcher has nothing to watch, or nowhere to start".into());
+            messages.insert("a watcher needs at least one key range and one start".into());
         }
         if plan.auth.is_some() {
-            messages.insert("watchers log in as nobody, so they go without [auth]".into());
+            messages.insert("watchers do not log in, so they cannot be used with [auth]".into());
         }
     }
     let users = traffic

@@ -12,7 +12,7 @@ use crate::steps::{Action, Clients, Cut, Event, Network, Shape, Step, StepPhase,
 
 const INITIAL: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
 
-/// Every member that is there at some time.
+/// The initial members and all that steps add.
 pub(crate) fn all_members(plan: &Plan) -> BTreeSet<&str> {
     let added = plan.steps.iter().filter_map(|step| match &step.action {
         Action::MemberAdd { name, .. } => Some(name.as_str()),
@@ -25,10 +25,9 @@ fn initial(plan: &Plan) -> impl Iterator<Item = &str> {
     INITIAL.into_iter().take(plan.cluster.members as usize)
 }
 
-/// Reports every step that cannot do what it says.
 pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
     let auth = plan.auth.iter().flat_map(|auth| &auth.users);
-    let mut walk = Walk {
+    let mut validator = StepValidator {
         plan,
         present: initial(plan).collect(),
         learners: BTreeSet::new(),
@@ -51,49 +50,47 @@ pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
             Some(_) => At::Target(index),
             None => At::Step(index),
         };
-        if let Err(message) = walk.before(step) {
+        if let Err(message) = validator.before(step) {
             flaw(At::Step(index), message);
         }
-        if let Err(message) = walk.step(&step.action) {
+        if let Err(message) = validator.step(&step.action) {
             flaw(at, message);
         }
         if step.background {
-            walk.in_flight.insert(step.action.name());
+            validator.in_flight.insert(step.action.name());
         }
     }
 }
 
-/// A hint for a name that no earlier step gave.
-fn earlier(name: &str, known: &BTreeSet<&str>) -> String {
-    match known.is_empty() {
-        true => "; allowed: none so far".into(),
-        false => suggest(name, known.iter().copied()),
+fn suggest_earlier(name: &str, known: &BTreeSet<&str>) -> String {
+    if known.is_empty() {
+        "; allowed: none so far".into()
+    } else {
+        suggest(name, known.iter().copied())
     }
 }
 
-struct Walk<'p> {
+struct StepValidator<'p> {
     plan: &'p Plan,
     present: BTreeSet<&'p str>,
     learners: BTreeSet<&'p str>,
-    /// Names under which a leader or follower has been found by then.
+    /// The aliases bound to a leader or follower so far.
     found: BTreeSet<&'p str>,
     granted: BTreeSet<(&'p str, &'p str)>,
-    /// Effects that last, by the action that ends them.
-    lasting: BTreeMap<&'static str, Faults<'p>>,
-    /// Faults that have been armed by then.
+    /// The active faults, by the action that ends them.
+    lasting: BTreeMap<&'static str, ActiveFaults<'p>>,
     armed: BTreeSet<&'p str>,
     disk_faults: BTreeSet<&'p str>,
-    /// Actions that have been begun in the background by then.
+    /// The actions started in the background so far.
     in_flight: BTreeSet<&'static str>,
-    /// A step of the traffic phase has come.
     traffic: bool,
 }
 
-impl<'p> Walk<'p> {
+impl<'p> StepValidator<'p> {
     /// Checks a step's event and its phase.
     fn before(&mut self, step: &'p Step) -> Result<(), String> {
         if self.traffic && step.phase == StepPhase::Setup {
-            return Err("a step of the set-up comes after one of the traffic".into());
+            return Err("a setup step cannot follow a traffic step".into());
         }
         self.traffic |= step.phase == StepPhase::Traffic;
         let Some(when) = &step.when else {
@@ -107,7 +104,7 @@ impl<'p> Walk<'p> {
                 if self.in_flight.contains(action.as_str()) {
                     return Ok(());
                 }
-                let hint = earlier(action, &self.in_flight);
+                let hint = suggest_earlier(action, &self.in_flight);
                 Err(format!(
                     "no earlier step does {action:?} in the background{hint}"
                 ))
@@ -124,7 +121,7 @@ impl<'p> Walk<'p> {
         if self.armed.contains(fault) {
             return Ok(());
         }
-        let hint = earlier(fault, &self.armed);
+        let hint = suggest_earlier(fault, &self.armed);
         Err(format!("no earlier step arms {fault:?}{hint}"))
     }
 
@@ -145,16 +142,19 @@ impl<'p> Walk<'p> {
     fn step(&mut self, action: &'p Action) -> Result<(), String> {
         let reach = match action.target() {
             Some(target) => self.reach(target)?,
-            None => Reach::default(),
+            None => TargetSet::default(),
         };
         self.links(action, &reach)?;
         let row = action.about();
         if row.one && action.target().is_some_and(Target::is_several) {
-            return Err(format!("one member is meant, not {}", reach.words));
+            return Err(format!(
+                "the target must be one member, not {}",
+                reach.words
+            ));
         }
         if let Some(done) = row.after {
             let any = self.lasting.entry(row.name).or_default().undo(&reach);
-            // All at once is how a scenario makes sure.
+            // Healing all links is always allowed, as a precaution.
             let sure = matches!(
                 action,
                 Action::HealNetwork {
@@ -170,11 +170,11 @@ impl<'p> Walk<'p> {
             Action::MemberAdd { name, learner } => {
                 if !is_member_name(name) {
                     return Err(format!(
-                        "{name:?} names no member; allowed: for example \"m4\""
+                        "{name:?} is not a member name; allowed: for example \"m4\""
                     ));
                 }
                 if !self.present.insert(name) {
-                    return Err(format!("{name} is there already"));
+                    return Err(format!("{name} is already a member"));
                 }
                 self.learners.extend(learner.then_some(name.as_str()));
             }
@@ -193,7 +193,7 @@ impl<'p> Walk<'p> {
                 self.permission(user, prefix)?;
                 if !self.granted.remove(&(user.as_str(), prefix.as_str())) {
                     return Err(format!(
-                        "user {user:?} has no permission on {prefix:?} by then"
+                        "user {user:?} has no permission on {prefix:?} at this step"
                     ));
                 }
             }
@@ -202,7 +202,10 @@ impl<'p> Walk<'p> {
                     return Err("the fault has no name".into());
                 }
                 if arm.at.is_none() && arm.point.is_none() {
-                    return Err(format!("{:?} is at no place and no point", arm.fault));
+                    return Err(format!(
+                        "{:?} needs a function, a system call or a failpoint",
+                        arm.fault
+                    ));
                 }
                 self.armed.insert(&arm.fault);
                 if arm.act.can_end() {
@@ -216,7 +219,7 @@ impl<'p> Walk<'p> {
                 }
                 self.disk_faults.insert(&fault.fault);
                 if !matches!(fault.rule.kind, Effect::SlowFsync { .. }) {
-                    // A store that meets it may stop, and rightly so.
+                    // A store may legitimately exit on a disk error.
                     until = Some("restart");
                 }
             }
@@ -262,11 +265,14 @@ impl<'p> Walk<'p> {
         }
     }
 
-    /// Whom a target may mean.
-    fn reach(&mut self, target: &'p Target) -> Result<Reach<'p>, String> {
-        let known = |name: &'p str| match self.present.contains(name) {
-            true => Ok(name),
-            false => Err(format!("{name} is not a member by then")),
+    /// Resolves a target to the members that it may refer to.
+    fn reach(&mut self, target: &'p Target) -> Result<TargetSet<'p>, String> {
+        let known = |name: &'p str| {
+            if self.present.contains(name) {
+                Ok(name)
+            } else {
+                Err(format!("{name} is not a member at this step"))
+            }
         };
         let (members, exact, name) = match target {
             Target::Member(member) => (BTreeSet::from([known(member)?]), true, None),
@@ -291,9 +297,11 @@ impl<'p> Walk<'p> {
             }
         };
         if members.is_empty() || (matches!(target, Target::AllButBound(_)) && members.len() == 1) {
-            return Err(format!("{target} is nobody in a cluster of one"));
+            return Err(format!(
+                "{target} matches no member in a one-member cluster"
+            ));
         }
-        Ok(Reach {
+        Ok(TargetSet {
             members,
             exact,
             name,
@@ -302,9 +310,9 @@ impl<'p> Walk<'p> {
     }
 }
 
-impl<'p> Walk<'p> {
-    /// Whether the links that an action is on are there.
-    fn links(&mut self, action: &'p Action, reach: &Reach<'p>) -> Result<(), String> {
+impl<'p> StepValidator<'p> {
+    /// Checks that the cluster has the links and proxies that a network fault needs.
+    fn links(&mut self, action: &'p Action, reach: &TargetSet<'p>) -> Result<(), String> {
         let (what, shape, to, clients) = match action {
             Action::Cut(cut) => ("a cut", cut.shape, &cut.to, cut.clients),
             Action::SlowLink(slow) => ("a slow link", Shape::Isolate, &slow.to, slow.clients),
@@ -327,7 +335,7 @@ impl<'p> Walk<'p> {
         );
         if clients != Clients::Only && namespaces && !blackhole {
             return Err(
-                "between members in namespaces only packets can be lost: a cut with how = \"blackhole\""
+                "members in namespaces support only packet loss: use a cut with how = \"blackhole\""
                     .into(),
             );
         }
@@ -343,18 +351,16 @@ impl<'p> Walk<'p> {
                 self.reach(to)?;
             }
             (_, Some(_), Clients::Also | Clients::Only) => {
-                return Err(
-                    "\"to\" names members, and \"clients\" means no member: give one".into(),
-                );
+                return Err("\"to\" and \"clients\" cannot be combined; set only one".into());
             }
             (_, Some(_), Clients::Spared) => {
-                return Err("\"to\" goes with the shapes isolate and one_way only".into());
+                return Err("\"to\" is valid only with the shapes isolate and one_way".into());
             }
             (Shape::Bridge | Shape::Ring, None, Clients::Also | Clients::Only) => {
-                return Err("clients have no part in the shapes bridge and ring".into());
+                return Err("the shapes bridge and ring do not apply to clients".into());
             }
             (Shape::OneWay, None, Clients::Spared) if everybody => {
-                return Err("one way from everybody to nobody; name \"to\", or a target".into());
+                return Err("a one-way cut from all members has no destination; set \"to\", or a smaller target".into());
             }
             _ => {}
         }
@@ -362,28 +368,28 @@ impl<'p> Walk<'p> {
     }
 }
 
-/// Whom a target may mean.
+/// The members that a target may refer to.
 #[derive(Default)]
-struct Reach<'p> {
+struct TargetSet<'p> {
     members: BTreeSet<&'p str>,
-    /// All of `members` are meant, rather than some that only the run will tell.
+    /// Whether all of `members` are targeted, rather than a subset chosen at run time.
     exact: bool,
-    /// The name bound at run time, and whether all others are meant.
+    /// The alias bound at run time, and whether the target is every other member.
     name: Option<(&'p str, bool)>,
     words: String,
 }
 
 /// Faults of one kind that are in effect.
 #[derive(Default)]
-struct Faults<'p>(Vec<Reach<'p>>);
+struct ActiveFaults<'p>(Vec<TargetSet<'p>>);
 
-impl<'p> Faults<'p> {
-    fn cause(&mut self, reach: Reach<'p>) {
+impl<'p> ActiveFaults<'p> {
+    fn cause(&mut self, reach: TargetSet<'p>) {
         self.0.push(reach);
     }
 
-    /// Takes back what `reach` covers; false where it certainly covers nothing.
-    fn undo(&mut self, reach: &Reach<'p>) -> bool {
+    /// Ends the faults that `reach` covers. Returns false if it certainly covers none.
+    fn undo(&mut self, reach: &TargetSet<'p>) -> bool {
         let any = self
             .0
             .iter()
@@ -403,7 +409,6 @@ impl<'p> Faults<'p> {
     }
 }
 
-/// Why this user cannot be used, if it cannot.
 pub(crate) fn unknown_user(plan: &Plan, user: &str, root: bool) -> Option<String> {
     let Some(auth) = &plan.auth else {
         return Some(format!("user {user:?} needs auth; add [auth] with users"));

@@ -1,30 +1,25 @@
-//! A model of how members of an etcd cluster reach the same answer about a permission, and of two ways in
-//! which they did not.
+//! A model of etcd's permission cache, and of two bugs that made members disagree on a permission.
 //!
-//! Whether a user may write is decided by each member for itself when it applies the entry, so
-//! all must decide alike. Users and roles are in the store, and each member keeps what follows
-//! from them for each user in memory, in a cache. Log entries that change permissions keep it
-//! right; but a member that joins, or that is behind what the leader still has of the log, gets
-//! the whole store by snapshot instead of entries (`authStore.Recover`, server/auth/store.go).
+//! Each member checks a user's permission itself when it applies an entry, so all must decide alike. Users and roles
+//! are in the store, and each member caches every user's permissions in memory. Applying a permission change updates
+//! the cache. But a member that joins, or falls behind the leader's compacted log, receives a snapshot instead of
+//! entries (`authStore.Recover`, server/auth/store.go).
 //!
-//! * #14571: 3.4.20, 3.4.21 and 3.5.5 fill the cache after each change of permissions (the last two at
-//!   the start, too), and take a user that is not in it for one without permissions. `Recover` did
-//!   not fill it: a member that joined by snapshot refused every user but root.
-//! * #13883: until 3.4.19 and 3.5.4 the cache is filled for a user when that user's first request is judged,
-//!   and emptied after each change. `Recover` did not empty it: a member that was cut off while a
-//!   permission changed went on with the old one.
+//! * #14571: 3.4.20, 3.4.21 and 3.5.5 fill the cache after each permission change (the last two also at startup),
+//!   and treat an uncached user as having no permissions. `Recover` did not fill it, so a member that joined by
+//!   snapshot rejected every user but root.
+//! * #13883: up to 3.4.19 and 3.5.4, the cache is filled on a user's first request and cleared after each change.
+//!   `Recover` did not clear it, so a member that was partitioned during a change kept the old permission.
 //!
-//! Left out: the store's keys but one, and users but one; root, who needs no cache; the revision of
-//! the auth store (an entry stamped with an old one is refused by every member alike, by what is
-//! replicated); tokens; crashes that lose a part of the store, which are the other model's matter:
-//! here a restarted member has all it had applied.
+//! The model has one key and one user. It omits root, who needs no cache; the auth revision (it is replicated, so all
+//! members reject a stale one alike); tokens; and crashes that lose data, which the other model covers.
 
 use stateright::{Model as _, Property};
 
 use super::Bug;
-use super::trace::{Described, pairs};
+use super::trace::{DescribeModel, pairs};
 
-pub(super) const TITLE: &str = "permissions, the cache of them, and joining by snapshot";
+pub(super) const TITLE: &str = "permissions, their cache, and joining by snapshot";
 
 const MEMBERS: u8 = 3;
 const ENTRIES: u8 = 4;
@@ -39,12 +34,12 @@ pub(super) const BOUNDS: [(&str, u8); 3] = [
 pub(super) const BUGS: [Bug; 2] = [
     Bug {
         issue: 14571,
-        what: "a snapshot does not fill the cache of permissions, and who is not in it is refused",
+        what: "a snapshot does not fill the permission cache, and uncached users are rejected",
         releases: "3.4.20 to 3.4.21 and 3.5.5",
     },
     Bug {
         issue: 13883,
-        what: "a snapshot does not empty the cache of permissions, which is filled when first used",
+        what: "a snapshot does not clear the permission cache, which is filled on first use",
         releases: "3.4.0 to 3.4.19 and 3.5.0 to 3.5.4",
     },
 ];
@@ -52,7 +47,6 @@ pub(super) const BUGS: [Bug; 2] = [
 const AGREE: &str = "members at the same index have the same revision and the same permissions";
 const ANSWER: &str = "members at the same index judge the user's next write alike";
 
-/// An entry of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Entry {
     /// The user's role may write the key from now on.
@@ -75,15 +69,15 @@ pub(super) struct Store {
 pub(super) struct Member {
     /// None before the first snapshot.
     store: Option<Store>,
-    /// The cache's word on the user, if it has the user.
+    /// The user's cached permission, if any.
     cache: Option<bool>,
 }
 
-/// The cluster. The first member leads; the last joins later.
+/// The cluster. The first member is the leader; the last joins later.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct State {
     log: Vec<Entry>,
-    /// Entries that the leader no longer has: members behind them get a snapshot.
+    /// The leader's compacted log index. Members behind it receive a snapshot.
     cut: u8,
     members: Vec<Member>,
     restarts: u8,
@@ -102,44 +96,45 @@ pub(super) enum Action {
 
 /// When the cache of permissions is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Filled {
+enum CacheFill {
     /// At the start and after each change.
     Eagerly,
-    /// When the user's first request is judged; a change empties it.
+    /// On the user's first request; a permission change clears it.
     WhenUsed,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Model {
-    filled: Filled,
+    filled: CacheFill,
     snapshot_leaves_cache: bool,
-    /// The only property looked at.
+    /// If set, only this property is checked.
     only: Option<&'static str>,
 }
 
 impl Model {
     pub(super) fn new(bug: Option<&Bug>) -> Self {
         Self {
-            filled: match bug == Some(&BUGS[1]) {
-                true => Filled::WhenUsed,
-                false => Filled::Eagerly,
+            filled: if bug == Some(&BUGS[1]) {
+                CacheFill::WhenUsed
+            } else {
+                CacheFill::Eagerly
             },
             snapshot_leaves_cache: bug.is_some(),
             only: None,
         }
     }
 
-    /// The cache just after it was made from what the store says.
-    fn made(&self, store: Store) -> Option<bool> {
-        (self.filled == Filled::Eagerly).then_some(store.allowed)
+    /// The cache's content just after it is rebuilt from the store.
+    fn rebuilt_cache(&self, store: Store) -> Option<bool> {
+        (self.filled == CacheFill::Eagerly).then_some(store.allowed)
     }
 
-    /// The member's answer to a write of the user.
-    fn judges(&self, member: &Member) -> Option<bool> {
+    /// Whether the member would allow the user's write.
+    fn allows_write(&self, member: &Member) -> Option<bool> {
         let store = member.store?;
         Some(match self.filled {
-            Filled::Eagerly => member.cache.unwrap_or(false),
-            Filled::WhenUsed => member.cache.unwrap_or(store.allowed),
+            CacheFill::Eagerly => member.cache.unwrap_or(false),
+            CacheFill::WhenUsed => member.cache.unwrap_or(store.allowed),
         })
     }
 
@@ -164,8 +159,8 @@ impl Model {
         self.differing(state, |_, store| store)
     }
 
-    fn judging_apart(&self, state: &State) -> Option<(usize, usize, u8)> {
-        self.differing(state, |member, _| self.judges(member))
+    fn inconsistent_permissions(&self, state: &State) -> Option<(usize, usize, u8)> {
+        self.differing(state, |member, _| self.allows_write(member))
     }
 }
 
@@ -181,7 +176,7 @@ impl stateright::Model for Model {
         };
         let member = Member {
             store: Some(store),
-            cache: self.made(store),
+            cache: self.rebuilt_cache(store),
         };
         vec![State {
             log: Vec::new(),
@@ -227,18 +222,18 @@ impl stateright::Model for Model {
             }),
             Action::Apply(m) => {
                 let member = state.members.get_mut(m)?;
-                let allowed = self.judges(member)?;
+                let allowed = self.allows_write(member)?;
                 let store = member.store.as_mut()?;
                 match *state.log.get(usize::from(store.index))? {
                     Entry::Put => {
                         store.revision += u8::from(allowed);
-                        if self.filled == Filled::WhenUsed {
+                        if self.filled == CacheFill::WhenUsed {
                             member.cache = Some(allowed);
                         }
                     }
                     change => {
                         store.allowed = change == Entry::Grant;
-                        member.cache = self.made(*store);
+                        member.cache = self.rebuilt_cache(*store);
                     }
                 }
                 store.index += 1;
@@ -247,12 +242,12 @@ impl stateright::Model for Model {
                 let member = state.members.get_mut(m)?;
                 member.store = Some(leader);
                 if !self.snapshot_leaves_cache {
-                    member.cache = self.made(leader);
+                    member.cache = self.rebuilt_cache(leader);
                 }
             }
             Action::Restart(m) => {
                 let member = state.members.get_mut(m)?;
-                member.cache = self.made(member.store?);
+                member.cache = self.rebuilt_cache(member.store?);
                 state.restarts += 1;
             }
         }
@@ -262,7 +257,7 @@ impl stateright::Model for Model {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
             Property::always(ANSWER, |model: &Self, state| {
-                model.judging_apart(state).is_none()
+                model.inconsistent_permissions(state).is_none()
             }),
             Property::always(AGREE, |model: &Self, state| {
                 model.disagreeing(state).is_none()
@@ -286,9 +281,9 @@ impl stateright::Model for Model {
 
     fn format_action(&self, action: &Action) -> String {
         match *action {
-            Action::Propose(entry) => format!("{} is agreed on", describe(entry)),
+            Action::Propose(entry) => format!("{} is committed", describe(entry)),
             Action::Apply(m) => format!("m{} applies its next entry", m + 1),
-            Action::CutLog => "m1 cuts its log up to where it has applied it".into(),
+            Action::CutLog => "m1 compacts its log up to its applied index".into(),
             Action::Join => format!("m{MEMBERS} joins, with an empty store"),
             Action::Snapshot(m) => format!("m{} gets a snapshot of m1's store", m + 1),
             Action::Restart(m) => format!("m{} is stopped and started again", m + 1),
@@ -308,7 +303,7 @@ fn describe(entry: Entry) -> &'static str {
     }
 }
 
-impl Described for Model {
+impl DescribeModel for Model {
     fn only(self, property: &'static str) -> Self {
         Self {
             only: Some(property),
@@ -319,7 +314,7 @@ impl Described for Model {
     fn sentence(&self, before: &State, action: &Action) -> String {
         match *action {
             Action::Propose(entry) => format!(
-                "{} is agreed on as entry {} of the log.",
+                "{} is committed as entry {} of the log.",
                 describe(entry),
                 before.log.len() + 1
             ),
@@ -327,9 +322,9 @@ impl Described for Model {
                 let member = before.members.get(m);
                 let index = member.and_then(|m| m.store).map_or(0, |store| store.index);
                 let put = before.log.get(usize::from(index)) == Some(&Entry::Put);
-                let answer = match member.and_then(|member| self.judges(member)) {
+                let answer = match member.and_then(|member| self.allows_write(member)) {
                     Some(true) if put => ": it allows the put",
-                    Some(false) if put => ": it refuses the put",
+                    Some(false) if put => ": it rejects the put",
                     _ => "",
                 };
                 format!("m{} applies entry {}{answer}.", m + 1, index + 1)
@@ -364,10 +359,10 @@ impl Described for Model {
     fn broken(&self, property: &str, state: &State) -> String {
         let of = |m: usize| &state.members[m];
         let sentence = if property == ANSWER {
-            self.judging_apart(state).map(|(a, b, at)| {
-                let says = |m: usize| match self.judges(of(m)) {
+            self.inconsistent_permissions(state).map(|(a, b, at)| {
+                let says = |m: usize| match self.allows_write(of(m)) {
                     Some(true) => "allow",
-                    _ => "refuse",
+                    _ => "reject",
                 };
                 format!(
                     "Both at index {at}, m{} would {} the user's next put, and m{} would {} it.",

@@ -1,28 +1,25 @@
-//! A model of how a member of etcd 3.5 keeps its file and the log in step, and of two bugs in that.
+//! A model of how an etcd 3.5 member keeps its database consistent with the WAL, and of two bugs in that.
 //!
-//! The log is agreed on and durable, and every member applies its entries in order to the store
-//! in memory. Applied entries gather in a batch; a commit writes the batch to the file, and
-//! with it the consistent index: the number of the last entry in it. After a crash a member loads
-//! the file and applies the log again from that index on. So the file must hold the effects of
-//! exactly the entries up to its index.
+//! The log is committed and durable, and every member applies its entries in order to the in-memory store. Applied
+//! entries accumulate in a batch. A commit writes the batch to the database file with the consistent index, the
+//! index of its last entry. After a crash, a member loads the file and replays the log from that index. So the file
+//! must hold the effects of exactly the entries up to its index.
 //!
-//! * #14685: a defragmentation first commits the batch, by another way than commits usually
-//!   take, and until 3.5.6 that way left out the index (`backend.defrag` calls
-//!   `batchTx.unsafeCommit`, the hook that saves the index was in `batchTxBuffered.commit`; both in
-//!   server/mvcc/backend at v3.5.1).
-//! * #13766: until 3.5.3 the index in memory moved when an entry was begun, before it was applied
-//!   (`applyEntryNormal` in server/etcdserver/server.go at v3.5.1), and a commit in between wrote
-//!   the new index without the effect. The fixed design moves it while the batch is locked for
-//!   the write.
+//! * #14685: defragmentation first commits the batch through a separate code path, which before 3.5.6 omitted the
+//!   index (`backend.defrag` calls `batchTx.unsafeCommit`, but the hook that saves the index was in
+//!   `batchTxBuffered.commit`; both in server/mvcc/backend at v3.5.1).
+//! * #13766: before 3.5.3, the in-memory index advanced before the entry was applied (`applyEntryNormal` in
+//!   server/etcdserver/server.go at v3.5.1), so a commit in between saved the new index without the entry's effect.
+//!   The fix advances it while the batch is locked for the write.
 //!
-//! Left out: raft (elections, a log that is cut off by snapshots), keys but one, transactions,
-//! leases and auth, and the copy that a defragmentation makes (it leaves the content as it is). A
-//! commit can come at any time, as etcd's do by timer, by size and by request.
+//! The model has one key. It omits raft (elections, log compaction), transactions, leases, auth, and the copy that
+//! defragmentation makes (which preserves the content). A commit can happen at any time, since etcd's are triggered
+//! by a timer, by size and by requests.
 
 use stateright::{Model as _, Property};
 
 use super::Bug;
-use super::trace::{Described, pairs};
+use super::trace::{DescribeModel, pairs};
 
 pub(super) const TITLE: &str =
     "applying, committing in batches, the consistent index, defragmenting, crashing, replaying";
@@ -53,7 +50,7 @@ pub(super) const BUGS: [Bug; 2] = [
 const ONCE: &str = "every entry up to a member's index was applied there once, and none twice";
 const AGREE: &str = "members that applied the whole log have the same revision and content";
 
-/// An entry's request, of the one key there is.
+/// A request on the model's only key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Write {
     Put,
@@ -103,9 +100,9 @@ impl Store {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Process {
-    /// Entries that were applied, or are held to be in the file it started from.
+    /// The last entry applied. It starts at the file's consistent index.
     index: u8,
-    /// The next entry was begun, and is not in the store yet.
+    /// Applying the next entry has started, but has not changed the store yet.
     begun: bool,
     store: Store,
     /// The batch is locked by a defragmentation.
@@ -155,7 +152,7 @@ pub(super) enum Action {
 pub(super) struct Model {
     defragment_omits_index: bool,
     index_moves_first: bool,
-    /// The only property looked at.
+    /// If set, only this property is checked.
     only: Option<&'static str>,
 }
 
@@ -265,7 +262,7 @@ impl stateright::Model for Model {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always(ONCE, |_, state| once(state).is_none()),
+            Property::always(ONCE, |_, state| misapplied_entry(state).is_none()),
             Property::always(AGREE, |_, state| differing(state).is_none()),
             Property::sometimes(
                 "after the last crash every member applies the whole log",
@@ -285,8 +282,8 @@ impl stateright::Model for Model {
     fn format_action(&self, action: &Action) -> String {
         let name = |m: usize| format!("m{}", m + 1);
         match *action {
-            Action::Propose(Write::Put) => "A put of k is agreed on".into(),
-            Action::Propose(Write::Delete) => "A delete of k is agreed on".into(),
+            Action::Propose(Write::Put) => "A put of k is committed".into(),
+            Action::Propose(Write::Delete) => "A delete of k is committed".into(),
             Action::Begin(m) => format!("{} begins its next entry", name(m)),
             Action::Apply(m) => format!("{} applies the entry to its store in memory", name(m)),
             Action::Commit(m) => format!("{} commits its batch to its file", name(m)),
@@ -307,7 +304,7 @@ impl stateright::Model for Model {
     }
 }
 
-impl Described for Model {
+impl DescribeModel for Model {
     fn only(self, property: &'static str) -> Self {
         Self {
             only: Some(property),
@@ -322,7 +319,7 @@ impl Described for Model {
         };
         match *action {
             Action::Propose(write) => format!(
-                "A {} of k is agreed on as entry {} of the log.",
+                "A {} of k is committed as entry {} of the log.",
                 match write {
                     Write::Put => "put",
                     Write::Delete => "delete",
@@ -363,9 +360,9 @@ impl Described for Model {
 
     fn broken(&self, property: &str, state: &State) -> String {
         let sentence = if property == ONCE {
-            once(state).map(|(m, entry, times)| match times {
+            misapplied_entry(state).map(|(m, entry, times)| match times {
                 0 => format!(
-                    "m{} never applied entry {}, and takes it for applied.",
+                    "m{} never applied entry {}, but considers it applied.",
                     m + 1,
                     entry + 1
                 ),
@@ -392,8 +389,8 @@ impl Described for Model {
     }
 }
 
-/// A member, an entry, and how often it has applied that, where that is wrong.
-fn once(state: &State) -> Option<(usize, usize, u8)> {
+/// Finds an entry that a member did not apply exactly once. Returns the member, the entry and the count.
+fn misapplied_entry(state: &State) -> Option<(usize, usize, u8)> {
     let running = state
         .members
         .iter()
@@ -408,7 +405,6 @@ fn once(state: &State) -> Option<(usize, usize, u8)> {
         .map(|(m, entry, times, _)| (m, entry, times))
 }
 
-/// Two members that applied the whole log and differ.
 fn differing(state: &State) -> Option<(usize, usize)> {
     let content = |m: usize| {
         let process = state.members[m].process.as_ref()?;

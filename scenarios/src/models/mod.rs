@@ -1,10 +1,8 @@
-//! Models of the designs behind two scenarios, small enough to be checked in every state.
+//! Models of the protocols behind two scenarios, small enough to check exhaustively.
 //!
-//! A scenario breaks a real etcd and finds a bug in some of its runs. The model beside it holds
-//! nothing but the protocol that the bug is in, and [`Protocol::check`] visits every state that
-//! the protocol can reach within its [bounds](Protocol::bounds), breadth first: a bug comes with
-//! a shortest way to it, and a fixed design is known to have none within those bounds. The search
-//! is stateright's.
+//! A scenario tests a real etcd and finds a bug in some runs. Its model contains only the protocol that has the bug.
+//! [`Protocol::check`] uses stateright to visit every state within the [bounds](Protocol::bounds), breadth first. It
+//! finds a shortest counterexample for a buggy design, and shows that a fixed design has none within those bounds.
 //!
 //! ```
 //! use scenarios::models::Protocol;
@@ -17,8 +15,8 @@
 //! assert_eq!(broken.counterexamples[0].steps.len(), 8);
 //! ```
 //!
-//! Each model says where it is defined what it leaves out. A design that holds here can still be
-//! built wrongly, and a bound can be too small to see a bug: it is an argument, not a verdict.
+//! Each model's module lists what it omits. A passing model is evidence, not a verdict: a correct design can be
+//! implemented wrongly, and the bounds can be too small to expose a bug.
 
 mod auth_member_add;
 mod defrag_crash;
@@ -37,7 +35,7 @@ pub struct Bug {
     pub releases: &'static str,
 }
 
-/// A protocol that there is a model of.
+/// A protocol that has a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// Applying, committing in batches, the consistent index, defragmenting, crashing and
@@ -51,7 +49,7 @@ pub enum Protocol {
 impl Protocol {
     pub const ALL: [Self; 2] = [Self::DefragCrash, Self::AuthMemberAdd];
 
-    /// Its name on the command line: that of its scenario.
+    /// Its name on the command line, which is also its scenario's.
     pub const fn name(self) -> &'static str {
         match self {
             Self::DefragCrash => "defrag-crash",
@@ -67,7 +65,7 @@ impl Protocol {
         }
     }
 
-    /// How much of it is explored: what is counted, and how many there are at most.
+    /// The limits of the search, as names and maximum counts.
     pub const fn bounds(self) -> &'static [(&'static str, u8)] {
         match self {
             Self::DefragCrash => &defrag_crash::BOUNDS,
@@ -75,7 +73,7 @@ impl Protocol {
         }
     }
 
-    /// The bugs that it can have, that of its scenario first.
+    /// The bugs that the model can include, starting with its scenario's.
     pub const fn bugs(self) -> &'static [Bug] {
         match self {
             Self::DefragCrash => &defrag_crash::BUGS,
@@ -83,8 +81,8 @@ impl Protocol {
         }
     }
 
-    /// Visits every state within the bounds: of the fixed design, or of the one with this bug,
-    /// until every broken property has its shortest counterexample.
+    /// Checks the fixed design, or the design with `bug`. The search ends when it has visited every state within the
+    /// bounds, or found a shortest counterexample for every property.
     pub fn check(self, bug: Option<&'static Bug>) -> Checked {
         match self {
             Self::DefragCrash => trace::check(defrag_crash::Model::new(bug)),
@@ -92,8 +90,8 @@ impl Protocol {
         }
     }
 
-    /// Serves stateright's Explorer for one variant, for as long as the process lives. `ready`
-    /// gets the address just before, with the port that port 0 has become.
+    /// Serves stateright's Explorer for one variant until the process exits. `ready` is called first with the bound
+    /// address, in which port 0 is resolved.
     /// Fails when the address is not on loopback (Explorer has no authentication) or cannot be bound.
     pub fn explore(
         self,
@@ -105,11 +103,11 @@ impl Protocol {
             return Err(std::io::Error::new(
                 std::io::ErrorKind::InvalidInput,
                 format!(
-                    "{address} is not on loopback, and the Explorer lets in whoever connects; give 127.0.0.1:PORT"
+                    "{address} is not on loopback, and the Explorer has no authentication; pass 127.0.0.1:PORT"
                 ),
             ));
         }
-        // stateright panics where it cannot bind: it is tried out first.
+        // stateright panics if it cannot bind, so test the address first.
         let address = TcpListener::bind(address)?.local_addr()?;
         ready(address);
         match self {

@@ -6,15 +6,13 @@ use std::net::SocketAddr;
 
 use stateright::{Checker as _, Expectation, Model, Path};
 
-/// A model whose actions and states can be described in sentences.
-pub(super) trait Described: Model + Clone {
-    /// The same model with this property alone.
+pub(super) trait DescribeModel: Model + Clone {
+    /// Restricts the model to one property.
     fn only(self, property: &'static str) -> Self;
 
     /// The event, as a sentence.
     fn sentence(&self, before: &Self::State, action: &Self::Action) -> String;
 
-    /// A line for each member.
     fn lines(&self, state: &Self::State) -> Vec<String>;
 
     /// How this state breaks the property, as a sentence.
@@ -24,20 +22,20 @@ pub(super) trait Described: Model + Clone {
 /// The result of visiting the states of a model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
-    /// Different states that were visited.
+    /// The number of distinct states visited.
     pub states: usize,
-    /// Steps of the longest way by which a state was first reached.
+    /// The depth of the search, in steps.
     pub depth: usize,
     /// The properties that always have to hold.
     pub properties: Vec<&'static str>,
-    /// Situations that the model has to reach for a check to mean anything, and did not.
+    /// States that the model must reach for the check to be meaningful, but did not.
     pub unreached: Vec<&'static str>,
-    /// A shortest counterexample for each property that is broken, the shortest first. If there
-    /// are none, every state within the bounds was visited.
+    /// A shortest counterexample for each violated property, shortest first. If there are none, every state within the
+    /// bounds was visited.
     pub counterexamples: Vec<Counterexample>,
 }
 
-/// A shortest way to break a property.
+/// A shortest sequence of steps that violates a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counterexample {
     pub property: &'static str,
@@ -51,13 +49,13 @@ pub struct Counterexample {
 pub struct Step {
     /// The event, as a sentence.
     pub happens: String,
-    /// The members that it changed, as they are then: a line each.
+    /// The new state of each member that the event changed.
     pub members: Vec<String>,
 }
 
 pub(super) fn check<M>(model: M) -> Checked
 where
-    M: Described + Send + Sync + 'static,
+    M: DescribeModel + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
@@ -88,12 +86,11 @@ where
     }
 }
 
-/// With one thread and one property stateright 0.31 stops at the first state that breaks it, which
-/// is the nearest. With more properties it goes on until all are broken, and reports the last
-/// state it saw for each.
+/// Finds a shortest counterexample. With one thread and one property, stateright 0.31 stops at the first violating
+/// state, which is the nearest. With more properties it continues, and reports the last violating state of each.
 fn shortest<M>(model: M, property: &'static str) -> Option<Counterexample>
 where
-    M: Described + Send + Sync + 'static,
+    M: DescribeModel + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
@@ -105,7 +102,7 @@ where
     ))
 }
 
-fn counterexample<M: Described>(
+fn counterexample<M: DescribeModel>(
     model: &M,
     property: &'static str,
     path: Path<M::State, M::Action>,
@@ -141,14 +138,14 @@ fn counterexample<M: Described>(
 
 pub(super) fn explore<M>(model: M, address: SocketAddr)
 where
-    M: Described + Send + Sync + 'static,
+    M: DescribeModel + Send + Sync + 'static,
     M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
     M::Action: Clone + Debug + PartialEq + Send + Sync,
 {
     model.checker().serve(address);
 }
 
-/// Every two of them, by their places.
+/// All unordered pairs of indexes.
 pub(super) fn pairs<T>(items: &[T]) -> impl Iterator<Item = (usize, usize)> {
     let len = items.len();
     (0..len).flat_map(move |a| (a + 1..len).map(move |b| (a, b)))
@@ -161,10 +158,10 @@ mod tests {
     use super::super::{Bug, auth_member_add, defrag_crash};
     use super::*;
 
-    /// Visits the states breadth first by hand, until each property is broken.
+    /// An independent breadth-first search, which runs until each property is violated.
     fn by_hand<M>(model: &M) -> (usize, usize, Vec<usize>)
     where
-        M: Described,
+        M: DescribeModel,
         M::State: Clone + Eq + Hash,
     {
         let mut depths = HashMap::new();
@@ -198,7 +195,7 @@ mod tests {
 
     fn agrees<M>(bugs: &'static [Bug], model: impl Fn(Option<&'static Bug>) -> M)
     where
-        M: Described + Send + Sync + 'static,
+        M: DescribeModel + Send + Sync + 'static,
         M::State: Clone + Debug + Eq + Hash + Send + Sync,
         M::Action: Clone + Debug + PartialEq + Send + Sync,
     {

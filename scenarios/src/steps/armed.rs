@@ -9,64 +9,60 @@ use crate::field::Field;
 use crate::fields::Fields;
 use crate::stores::pin::{StoreKind, StorePin};
 
-/// A fault at a place of a member's process: it acts when a thread gets there.
+/// A fault that fires when a thread of a member's process reaches a given location.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Arm {
-    /// The name that other steps know it by.
+    /// The name by which other steps refer to the fault.
     pub fault: String,
     pub target: Target,
-    /// Where, in any binary.
+    /// The location as a function or system call, which works without failpoint support.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Place>,
-    /// The same place by the name that it has in a store which serves failpoints, as builds with
-    /// gofail and the embedded store do.
+    /// The name of the failpoint at the same location, for gofail builds and the embedded store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
-    /// The first hit that it acts on, counted from 1 on each member.
+    /// The first hit on which the fault fires, counted from 1 on each member.
     pub hit: u64,
-    /// How many hits it acts on; 0 means all from then on.
+    /// The number of hits on which it fires; 0 means unlimited.
     pub times: u64,
-    /// Only when the function is called, directly or not, from this one; a pattern.
+    /// Fire only on calls made, directly or indirectly, by a function that matches this pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub called_from: Option<String>,
     pub act: Act,
-    /// The run says something even if it is never hit. Otherwise such a run cannot hold.
+    /// Whether the run can pass even if the fault never fires.
     #[serde(default)]
     pub optional: bool,
 }
 
-/// A place that threads come by.
+/// A location at which a fault can fire.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "in", rename_all = "snake_case")]
 pub enum Place {
     /// A function of the binary.
     Symbol {
-        /// Patterns of its name, since names differ between releases; the first that the binary
-        /// has.
+        /// Alternative name patterns, since names differ between releases. The first that matches is used.
         symbol: Vec<String>,
         edge: Edge,
     },
     Syscall {
-        /// Its names; any of them.
+        /// The names of the system calls to match.
         call: Vec<String>,
-        /// Only on this path: a pattern with `*`, of the last component where it has no `/`.
+        /// Match only calls on this path, a pattern with `*`. Without a `/`, it applies to the last component.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         path: Option<String>,
         edge: Edge,
     },
 }
 
-/// By the name in files.
 const EDGES: [(&str, Edge); 2] = [("entry", Edge::Entry), ("return", Edge::Return)];
 
-/// By the name in files.
 const RETURNS: [(&str, Returns); 3] = [
     ("nothing", Returns::Nothing),
     ("zero", Returns::Zero),
     ("one", Returns::One),
 ];
 
-/// How a fault gets to its place in a store.
+/// The mechanism by which a fault is injected into a store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Binding<'a> {
     Place(&'a Place),
@@ -80,12 +76,12 @@ impl Arm {
         let (at, point) = place(f);
         let act = f.kind("act", &ACTS);
         let hit = f.count("hit", 1..=1_000_000, 1);
-        // Skips and counts happen every time, the rest once.
+        // By default, `skip` and `report` fire on every hit, and the others once.
         let always = matches!(act, Some("skip" | "report"));
         let times = f.count("times", 0..=1_000_000, u64::from(!always));
         let called_from = f.optional("called_from");
         if called_from.is_some() && !matches!(at, Some(Place::Symbol { .. })) {
-            f.problem("\"called_from\" goes with \"symbol\"");
+            f.problem("\"called_from\" requires \"symbol\"");
         }
         let arm = Self {
             fault,
@@ -99,18 +95,18 @@ impl Arm {
             optional: f.boolean("optional", false),
         };
         if arm.at.is_none() && arm.point.is_some() && !arm.fits_points() {
-            f.problem("a \"point\" alone can kill, hold and report");
+            f.problem("a \"point\" alone can only kill, hold or report");
         }
         arm
     }
 
-    /// Whether failpoints can do it: a thread can be stopped at one, and killed where it stops. Who
-    /// calls a function is no question there: a failpoint is one place.
+    /// Whether a failpoint can implement this fault: it can hold a thread, kill the process or report the hit.
+    /// `called_from` is irrelevant, since a failpoint is a single location.
     pub fn fits_points(&self) -> bool {
         matches!(self.act, Act::Kill | Act::Hold { .. } | Act::Report)
     }
 
-    /// Its binding in this store.
+    /// Selects the injection mechanism for this store.
     pub fn binding(&self, store: &StorePin) -> Result<Binding<'_>, String> {
         let fault = &self.fault;
         if let (Some(point), true) = (&self.point, store.points && self.fits_points()) {
@@ -125,7 +121,7 @@ impl Arm {
             }
             Some(place) => Ok(Binding::Place(place)),
             None => Err(format!(
-                "{fault:?} is at the failpoint {}, and {} serves none",
+                "{fault:?} is at the failpoint {}, but {} has no failpoints",
                 self.point.as_deref().unwrap_or_default(),
                 store.spec
             )),
@@ -133,7 +129,7 @@ impl Arm {
     }
 }
 
-/// What an armed fault does, by the name in files, with the fields that each has.
+/// The actions of an armed fault, each with its own fields.
 const ACTS: [(&str, &[&str]); 6] = [
     ("kill", &[]),
     ("hold", &["for"]),
@@ -154,8 +150,9 @@ fn act(f: &mut Fields<'_, '_>, kind: &str) -> Act {
         "skip" => {
             let why = "the binary does not say whether the function has results; allowed: \
                        nothing, zero, one";
-            let returns = f.require("returns", why);
-            let returns = returns.and_then(|field| field.word("result", &RETURNS));
+            let returns = f
+                .require("returns", why)
+                .and_then(|field| field.word("result", &RETURNS));
             Act::Skip {
                 returns: returns.unwrap_or_default(),
             }
@@ -170,7 +167,7 @@ fn act(f: &mut Fields<'_, '_>, kind: &str) -> Act {
     }
 }
 
-/// A place in any binary, and the failpoint that is there in some.
+/// Reads the fault's location: a function or system call, a failpoint, or both.
 fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
     let symbol = f.take("symbol").map(|field| alternatives(&field));
     let call = f.take("call").map(|field| alternatives(&field));
@@ -178,12 +175,13 @@ fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
     let point = f.take("point").map(|field| point(&field));
     let edge = f.take("edge");
     let given = [("path", path.is_some()), ("edge", edge.is_some())];
-    let edge = edge.and_then(|field| field.word("edge", &EDGES));
-    let edge = edge.unwrap_or_default();
+    let edge = edge
+        .and_then(|field| field.word("edge", &EDGES))
+        .unwrap_or_default();
     let at = match (symbol, call) {
         (Some(symbol), None) => {
             if path.is_some() {
-                f.problem("\"path\" goes with \"call\"");
+                f.problem("\"path\" requires \"call\"");
             }
             Some(Place::Symbol { symbol, edge })
         }
@@ -196,8 +194,8 @@ fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
         }
         _ => {
             f.problem(
-                "name where: either \"symbol\", a function, or \"call\", a system call; and \"point\", \
-                 a failpoint, where there is one",
+                "set a location: either \"symbol\", a function, or \"call\", a system call; and \"point\", \
+                 a failpoint, if there is one",
             );
             None
         }
@@ -205,7 +203,6 @@ fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
     (at, point)
 }
 
-/// The name of a failpoint.
 fn point(field: &Field<'_>) -> String {
     let name = field.string().unwrap_or_default();
     if EDGES.iter().any(|(edge, _)| *edge == name) {
@@ -219,7 +216,7 @@ fn point(field: &Field<'_>) -> String {
     name
 }
 
-/// A string, or some of them: not to draw one, but because names differ.
+/// Reads one name or several. Unlike other arrays, these are all kept, since names differ between releases.
 fn alternatives(field: &Field<'_>) -> Vec<String> {
     let names = field.string_choices().unwrap_or_default();
     if names.iter().any(|name| name.trim().is_empty()) {

@@ -1,4 +1,4 @@
-//! Reads the targets of steps and draws those that are left open.
+//! Reads the targets of steps, sampling those that are random.
 
 use super::target::Target;
 use crate::draft::Draft;
@@ -8,7 +8,7 @@ use crate::fields::Fields;
 use crate::names::{is_member_name, suggest};
 
 impl Fields<'_, '_> {
-    /// Whom the step is aimed at, and what later steps call them: `target` and `as`.
+    /// Reads the step's `target`, and the alias that `as` gives it for later steps.
     pub(super) fn target(&mut self) -> Target {
         let field = self.require("target", "");
         let name = self.binding();
@@ -20,19 +20,19 @@ impl Fields<'_, '_> {
         self.choose(&field, "target", name)
     }
 
-    /// Others that a step is about.
+    /// Reads an optional second target, such as `to`.
     pub(super) fn others(&mut self, name: &'static str) -> Option<Target> {
         let field = self.take(name)?;
         Some(self.choose(&field, name, None))
     }
 
-    /// Whom this field names, without a choice.
-    pub(super) fn whom(&mut self, name: &'static str) -> Option<Target> {
+    /// Reads an optional target that cannot be a list of choices.
+    pub(super) fn optional_target(&mut self, name: &'static str) -> Option<Target> {
         let text = self.optional(name)?;
         Some(self.draft.find(&text, None))
     }
 
-    /// The leader at that moment, instead of the step's target.
+    /// Replaces the step's target with the current leader.
     pub(super) fn leader_instead(&mut self) -> Target {
         let name = self.draft.cast.binding.take().map(|(name, _)| name);
         let leader = self.draft.find("leader", name.as_deref());
@@ -40,8 +40,8 @@ impl Fields<'_, '_> {
         leader
     }
 
-    /// The next member, and what later steps call it.
-    pub(super) fn newcomer(&mut self) -> String {
+    /// Names the next member to be added, and binds its alias.
+    pub(super) fn new_member(&mut self) -> String {
         let name = self.binding();
         let cast = &mut self.draft.cast;
         cast.added += 1;
@@ -92,7 +92,7 @@ impl Fields<'_, '_> {
 }
 
 impl Draft {
-    /// Whom a text means at the step at hand; what is found at run time is known by `name` then.
+    /// Resolves a target for the current step. A leader or follower is bound to `name` at run time.
     fn find(&mut self, text: &str, name: Option<&str>) -> Target {
         let at_run_time = format!("{}@{}", name.unwrap_or_default(), self.step + 1);
         match text {
@@ -112,7 +112,7 @@ impl Draft {
             (Some(Target::Member(name)), true) => return Target::AllBut(name),
             (Some(Target::Bound(name)), true) => return Target::AllButBound(name),
             (Some(_), true) => {
-                format!("{name:?} is not one member here, so \"all but {name}\" says nothing")
+                format!("{name:?} is not one member here, so \"all but {name}\" is meaningless")
             }
             (None, _) => {
                 let members: Vec<_> = self.cast.members().collect();
@@ -133,5 +133,5 @@ impl Draft {
     }
 }
 
-/// Words that targets are made of, and that no step may bind.
+/// Target keywords, which cannot be used as aliases.
 const RESERVED: [&str; 5] = ["random", "all", "leader", "follower", "but"];

@@ -8,8 +8,7 @@ use crate::draw::{HOUR, MS, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
 
-/// Whether members keep their data on disks that can lose power: `true` is the usual form; `"strict"`
-/// and `"ordered"` name one.
+/// Reads `disk`, which gives members simulated disks: `"strict"`, `"ordered"`, or `true` for `"ordered"`.
 pub(crate) fn read_disk(field: &Field<'_>) -> Option<Metadata> {
     let known = [("ordered", Metadata::Ordered), ("strict", Metadata::Strict)];
     match field.text() {
@@ -18,14 +17,12 @@ pub(crate) fn read_disk(field: &Field<'_>) -> Option<Metadata> {
     }
 }
 
-/// By the name in files.
 const SURVIVALS: [(&str, Survival); 3] = [
     ("synced-only", Survival::SyncedOnly),
     ("torn", Survival::Torn),
     ("subset", Survival::Subset),
 ];
 
-/// By the name in files.
 const OPERATIONS: [(&str, Op); 4] = [
     ("read", Op::Read),
     ("write", Op::Write),
@@ -38,7 +35,7 @@ const OPERATIONS: [(&str, Op); 4] = [
 pub struct PowerLoss {
     pub target: Target,
     pub survival: Survival,
-    /// Where the draws of what survives come from.
+    /// Seeds the choice of which unsynced data survives.
     #[serde(with = "failpoints::decimal")]
     pub seed: u64,
 }
@@ -59,7 +56,7 @@ impl PowerLoss {
     }
 }
 
-/// A part of a record in a log.
+/// A part of a WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordPart {
@@ -68,19 +65,18 @@ pub enum RecordPart {
 }
 
 impl RecordPart {
-    /// By the name in files.
     pub(super) const ALL: [(&str, Self); 2] = [("data", Self::Data), ("length", Self::Length)];
 }
 
-/// A fault of single operations on members' disks.
+/// A fault that affects individual operations on members' disks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DiskFault {
-    /// The name that other steps know it by.
+    /// The name by which other steps refer to the fault.
     pub fault: String,
     pub target: Target,
     #[serde(flatten)]
     pub rule: Rule,
-    /// The run says something even if it is never hit. Otherwise such a run cannot hold.
+    /// Whether the run can pass even if the fault never fires.
     #[serde(default)]
     pub optional: bool,
 }
@@ -126,8 +122,9 @@ fn effect(f: &mut Fields<'_, '_>) -> Effect {
             seed: f.draft.sub_seed(),
         },
         _ => {
-            let op = f.take("op");
-            let op = op.and_then(|field| field.word("operation", &OPERATIONS));
+            let op = f
+                .take("op")
+                .and_then(|field| field.word("operation", &OPERATIONS));
             Effect::Eio {
                 op: op.unwrap_or(Op::Fsync),
             }

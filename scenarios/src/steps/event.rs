@@ -14,11 +14,11 @@ pub struct When {
     pub within_ms: u64,
 }
 
-/// Something that happens in a run. Those about a target are asked of its first member.
+/// An event in a run. An event with a target is observed on the target's first member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "on", rename_all = "snake_case")]
 pub enum Event {
-    /// An armed fault was hit and acted, since it was armed.
+    /// An armed fault has fired since it was armed.
     Hit {
         fault: String,
     },
@@ -27,7 +27,7 @@ pub enum Event {
         target: Target,
         text: String,
     },
-    /// A request that an earlier step in the background sent is in flight.
+    /// The request of an earlier background step is in flight.
     InFlight {
         /// The step's action, for example `defragment`.
         action: String,
@@ -36,21 +36,20 @@ pub enum Event {
     Leads {
         target: Target,
     },
-    /// A member knows a leader that is not itself.
+    /// A member reports another member as its leader.
     Follows {
         target: Target,
     },
-    /// Some member states this revision or a higher one.
+    /// Some member reports this revision or a higher one.
     Revision {
         at_least: i64,
     },
-    /// Some member states an alarm of this kind.
+    /// Some member reports an alarm of this kind.
     Alarm {
         /// The kind, as etcd calls it: `NOSPACE`, `CORRUPT`.
         kind: String,
     },
-    /// The leader's log in memory begins after what a member has, so that the member can only be
-    /// brought up to date by a snapshot.
+    /// The leader has compacted its raft log past the member's position, so the member needs a snapshot to catch up.
     NeedsSnapshot {
         target: Target,
     },
@@ -63,25 +62,31 @@ impl When {
         if let Some(fault) = f.optional("hit") {
             found.push(Event::Hit { fault });
         }
-        match (f.optional("log"), f.whom("of")) {
+        match (f.optional("log"), f.optional_target("of")) {
             (Some(text), Some(target)) => found.push(Event::Log { target, text }),
             (None, None) => {}
-            _ => f.problem(r#""log" and "of" go together: a text, and in whose log"#),
+            _ => f.problem(r#""log" and "of" go together: a text, and the member that logs it"#),
         }
-        match (f.optional("in_flight"), f.whom("at")) {
+        match (f.optional("in_flight"), f.optional_target("at")) {
             (Some(action), Some(target)) => found.push(Event::InFlight { action, target }),
             (None, None) => {}
-            _ => f.problem(r#""in_flight" and "at" go together: an action, and at whom"#),
+            _ => f.problem(r#""in_flight" and "at" go together: an action, and its target"#),
         }
-        found.extend(f.whom("leads").map(|target| Event::Leads { target }));
-        found.extend(f.whom("follows").map(|target| Event::Follows { target }));
+        found.extend(
+            f.optional_target("leads")
+                .map(|target| Event::Leads { target }),
+        );
+        found.extend(
+            f.optional_target("follows")
+                .map(|target| Event::Follows { target }),
+        );
         if f.take("revision").is_some() {
             let bounds = 1..=1_000_000_000;
             let at_least = f.number("revision", "event.at_least", Unit::Count, bounds, 1) as i64;
             found.push(Event::Revision { at_least });
         }
         found.extend(f.optional("alarm").map(|kind| Event::Alarm { kind }));
-        let behind = f.whom("needs_snapshot");
+        let behind = f.optional_target("needs_snapshot");
         found.extend(behind.map(|target| Event::NeedsSnapshot { target }));
         let within_ms = f.millis("within", MS..=HOUR, 10 * SECOND);
         if found.len() != 1 {

@@ -1,4 +1,4 @@
-//! Actions of the nemesis, a row for each.
+//! The table of nemesis actions.
 
 mod armed;
 mod choose;
@@ -23,8 +23,8 @@ pub(crate) use step::read;
 pub use step::{Step, StepPhase};
 pub use table::About;
 use table::actions;
-pub(crate) use target::Cast;
 pub use target::Target;
+pub(crate) use target::TargetScope;
 
 use crate::draw::{HOUR, MS, SECOND};
 use crate::fields::Fields;
@@ -41,8 +41,7 @@ actions! { f;
     Pause "pause" [until = Some("resume"), effect = "was paused"] { target: Target = f.target() }
     /// SIGCONT.
     Resume "resume" [after = Some("pauses"), quiet = true] { target: Target = f.target() }
-    /// Start again after a kill or a termination, with the same data; and wait, unless that is switched off,
-    /// until a linearizable read through it succeeds.
+    /// Restart a killed or terminated member on its data. With `wait_ready`, wait until it serves a linearizable read.
     Restart "restart" [after = Some("kills or terminates")] {
         target: Target = f.target(),
         wait_ready: bool = f.boolean("wait_ready", true)
@@ -51,15 +50,15 @@ actions! { f;
     Cut "cut" [until = Some("heal_network"), effect = "was cut off"] (Cut)
     /// Make links slow: both ways between the members and all others, or one way to `to`.
     SlowLink "slow_link" [until = Some("heal_network"), effect = "had slow links"] (SlowLink)
-    /// Reset the connections that links have now, once.
+    /// Reset the links' current connections, once.
     DropConnections "drop_connections" [effect = "lost its connections"] (DropConnections)
-    /// Undo every `cut` and `slow_link` that had one of these as a target.
+    /// Undo every `cut` and `slow_link` on these targets.
     HealNetwork "heal_network" [after = Some("cuts or slows"), quiet = true] {
         target: Target = f.target()
     }
     /// Add a new member, start it, give it clients.
     MemberAdd "member_add" [needs = &[Feature::Membership, Feature::Clusters], effect = "joined the cluster"] {
-        name: String = f.newcomer(),
+        name: String = f.new_member(),
         learner: bool = f.boolean("learner", false)
     }
     /// Promote a learner.
@@ -70,99 +69,94 @@ actions! { f;
     MemberRemove "member_remove" [needs = &[Feature::Membership, Feature::Clusters]] {
         target: Target = f.target()
     }
-    /// Cluster.MemberUpdate: the member's peer address gets a second name.
+    /// Cluster.MemberUpdate: add a second name for the member's peer address.
     MemberUpdate "member_update" [needs = &[Feature::Membership]] { target: Target = f.target() }
-    /// Users and roles, made, changed in every way there is, and some of them deleted.
+    /// Create users and roles, modify them with every auth operation, and delete some.
     Accounts "accounts" [needs = &[Feature::Auth]] { count: u32 = f.count("count", 1..=1_000, 3) as u32 }
     /// Let a user's role, which has the same name, read and write another prefix.
     GrantPermission "grant_permission" [needs = &[Feature::Auth]] {
         user: String = f.string("user"),
         prefix: String = f.string("prefix")
     }
-    /// Take that away again.
+    /// Revoke a permission on a prefix from a user's role.
     RevokePermission "revoke_permission" [needs = &[Feature::Auth]] {
         user: String = f.string("user"),
         prefix: String = f.string("prefix")
     }
-    /// Puts by the harness itself (as root where auth is on), through the members that serve.
+    /// Send puts from the harness to the available members, as root if auth is on.
     Puts "puts" [quiet = true] {
         count: u32 = f.count("count", 1..=1_000_000, "how many") as u32,
         prefix: String = f.string("prefix")
     }
-    /// Puts of a megabyte each by the harness, one after the other, all of one key: the log grows by so many.
+    /// Grow the WAL by `megabytes`, with sequential one-megabyte puts to one key.
     FillLog "fill_log" { megabytes: u32 = f.count("megabytes", 1..=1_000, 70) as u32 }
     /// Compact at the newest revision less `behind`; `physical` waits for the disk.
     Compact "compact" [needs = &[Feature::Compact]] {
         behind: i64 = f.count("behind", 0..=1_000_000, 0) as i64,
         physical: bool = f.boolean("physical", false)
     }
-    /// Wait until the members' applied index has reached what the leader's was. Where that takes too
-    /// long the step fails, and the run goes on.
+    /// Wait until the members' applied index reaches the leader's. On timeout the step fails, and the run continues.
     WaitCaughtUp "wait_caught_up" [quiet = true] {
         target: Target = f.target(),
         timeout_ms: u64 = f.millis("timeout", MS..=HOUR, 10 * SECOND)
     }
     /// Arm a fault at a function or system call of the member's process.
     Arm "arm" (Arm)
-    /// Disarm a fault that an earlier step armed, on every member; what it holds goes on.
+    /// Disarm a fault on every member, and release the threads that it holds.
     Disarm "disarm" { fault: String = f.string("fault") }
-    /// Let the threads go on that an armed fault holds. It stays armed.
+    /// Release the threads that an armed fault holds. The fault stays armed.
     Release "release" { fault: String = f.string("fault") }
     /// Maintenance.Snapshot, read to its end.
     Snapshot "snapshot" [needs = &[Feature::Snapshot]] { target: Target = f.target() }
-    /// What tools of operators ask a member: its hashes, and its pages of metrics, health and version.
+    /// Query a member as monitoring tools do: its hashes, and its metrics, health and version endpoints.
     Inspect "inspect" [quiet = true] { target: Target = f.target() }
     /// Maintenance.MoveLeader: the target becomes the leader.
     MoveLeader "move_leader" [one = true, needs = &[Feature::MoveLeader, Feature::Clusters]] {
         target: Target = f.target()
     }
-    /// Maintenance.Alarm: raises NOSPACE for the member, so that the cluster refuses writes.
+    /// Maintenance.Alarm: raise NOSPACE for the member, so that the cluster rejects writes.
     AlarmRaise "alarm_raise" [one = true, needs = &[Feature::Alarm]] { target: Target = f.target() }
-    /// Maintenance.Alarm: takes every alarm of the member back.
+    /// Maintenance.Alarm: clear all of the member's alarms.
     AlarmClear "alarm_clear" [one = true, needs = &[Feature::Alarm]] { target: Target = f.target() }
-    /// Maintenance.Alarm: raises CORRUPT for the member, so that the cluster serves nobody, and takes it back
-    /// some time later.
+    /// Maintenance.Alarm: raise CORRUPT for the member, so that the cluster stops serving, and clear it after a delay.
     CorruptAlarm "corrupt_alarm" [one = true, needs = &[Feature::Alarm]] {
         target: Target = f.target(),
         for_ms: u64 = f.millis("for", MS..=HOUR, 100 * MS)
     }
-    /// Auth off, as root.
+    /// Disable auth, as root.
     AuthDisable "auth_disable" [needs = &[Feature::Auth]]
-    /// Auth on again.
+    /// Enable auth again.
     AuthEnable "auth_enable" [needs = &[Feature::Auth]]
     /// Leases granted by the harness, each with one key, and then revoked, one after the other.
     LeaseChurn "lease_churn" [needs = &[Feature::Lease]] {
         count: u32 = f.count("count", 1..=10_000, "how many") as u32,
         prefix: String = f.string("prefix")
     }
-    /// Transactions of a put and a hundred reads of all keys, sorted by value, one after the other: slow
-    /// for the member that is asked, while etcd's others leave the reads out.
+    /// Send sequential transactions of one put and a hundred sorted reads of all keys. They are slow only on the
+    /// target, since etcd's other members skip the reads.
     SortedReads "sorted_reads" [one = true, needs = &[Feature::Txn, Feature::AllKeys]] {
         target: Target = f.target(),
         count: u32 = f.count("count", 1..=10_000, 1) as u32
     }
     /// SIGKILL of every member at the same time, then a restart of all on their data.
     PowerCycle "power_cycle" [effect = "was killed with all others"] { down_ms: u64 = f.millis("down", 0..=HOUR, 100 * MS) }
-    /// SIGKILL of every member at the same time, and a restart of one with `--force-new-cluster`: it
-    /// begins anew alone, and the others never come back.
+    /// SIGKILL every member at once, and restart one with `--force-new-cluster`. The others stay down permanently.
     ForceNewCluster "force_new_cluster" [one = true, needs = &[Feature::ForceNewCluster], effect = "was made a cluster of its own"] {
         target: Target = f.target()
     }
-    /// SIGTERM and restart of one member after the other, each only when the one before serves.
+    /// SIGTERM and restart the members one at a time, waiting until each serves again.
     RollingRestart "rolling_restart" [effect = "was restarted"] { target: Target = f.target() }
     /// The members' next start uses this binary, named as for `--store`: an upgrade or a downgrade.
     /// Its pin is among the plan's `swaps`.
     Swap "swap" { target: Target = f.target(), store: String = f.store("store") }
-    /// Maintenance.Downgrade, where members are to run an older minor release next: asks for it, and
-    /// waits until the data of each are ready. Does nothing where the store is no older.
+    /// Maintenance.Downgrade: enable a downgrade to `store`, and wait until every member's data is ready. Does nothing
+    /// unless `store` is an older minor release.
     Downgrade "downgrade" [needs = &[Feature::Downgrade]] { store: String = f.store("store") }
-    /// Maintenance.Downgrade to the minor release before, taken back before a member runs that.
+    /// Maintenance.Downgrade: enable a downgrade to the previous minor release, and cancel it before any member runs it.
     DowngradeCancel "downgrade_cancel" [needs = &[Feature::Downgrade]]
-    /// Wait until every member knows that the cluster is of the release that all run, and that no
-    /// downgrade is under way.
+    /// Wait until every member reports the running release as the cluster version, with no downgrade in progress.
     WaitClusterVersion "wait_cluster_version" [needs = &[Feature::Downgrade], quiet = true]
-    /// Set a failpoint of a binary that was built with gofail, by gofail's terms, for example
-    /// `1*sleep(100)`; empty ones clear it.
+    /// Set a failpoint in a gofail build. `terms` use gofail's syntax, such as `1*sleep(100)`; empty terms clear it.
     Gofail "gofail" {
         target: Target = f.target(),
         failpoint: String = f.string("failpoint"),
@@ -171,24 +165,22 @@ actions! { f;
     /// Power off: SIGKILL of the members at the same time, and their disks lose what was not
     /// synced. They stay down until a `restart`.
     PowerLoss "power_loss" [until = Some("restart"), effect = "lost power"] (PowerLoss)
-    /// Flip one bit of a record in the log of a member that is down. The same again flips it back, if the log is as
-    /// it was.
+    /// Flip one bit of a WAL record on a stopped member. Repeating the step flips it back, if the WAL is unchanged.
     FlipBit "flip_bit" [one = true, needs = &[Feature::EtcdLog], effect = "had a bit of its log flipped"] {
         target: Target = f.target(),
         part: RecordPart = f.pick("part", "part of a record", &RecordPart::ALL)
     }
     /// Make members' disks fail in some operations.
     DiskFault "disk_fault" [effect = "had a failing disk"] (DiskFault)
-    /// Take every disk fault back.
+    /// Remove every disk fault.
     DiskHeal "disk_heal" { target: Target = f.target() }
-    /// Undo every fault, start who is down, let clients go on; and wait until all members serve and have
-    /// caught up.
+    /// Undo every fault, restart stopped members, resume clients, and wait until all members serve and have caught up.
     Heal "heal" [quiet = true]
-    /// Clients send nothing any more; waits until each has the answer to its last request.
+    /// Pause the clients, and wait for the responses to their in-flight requests.
     ClientsPause "clients_pause" [quiet = true]
-    /// Clients go on.
+    /// Resume the clients.
     ClientsResume "clients_resume" [quiet = true]
-    /// Nothing, for `after`.
+    /// Do nothing; only wait for `after`.
     Sleep "sleep" [quiet = true]
 }
 
@@ -198,7 +190,7 @@ impl Action {
     }
 }
 
-/// The row of the action of this name.
+/// Looks up an action's metadata by name.
 pub fn about(name: &str) -> Option<&'static About> {
     ACTIONS.iter().find(|row| row.name == name)
 }

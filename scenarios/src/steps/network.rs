@@ -1,4 +1,4 @@
-//! Links between members, and between clients and members: which ones an action is on.
+//! Network faults, and the peer and client links that they affect.
 
 use failpoints::network::{How, Slow};
 use serde::{Deserialize, Serialize};
@@ -7,35 +7,34 @@ use super::Target;
 use crate::draw::{HOUR, Unit};
 use crate::fields::Fields;
 
-/// The widest link that is called slow, in bytes per second.
+/// The highest bandwidth limit allowed, in bytes per second.
 const BANDWIDTH_MAX: u64 = 10_000_000_000;
 
-/// A kind of links between members.
+/// How members are connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Network {
-    /// Loopback, through proxies where the plan has them.
+    /// Loopback, through proxies if the plan has them.
     #[default]
     Proxies,
-    /// Network namespaces, one per member, whose packets can be lost. For root.
+    /// One network namespace per member, so that packets can be dropped. Requires root.
     Namespaces,
 }
 
 impl Network {
-    /// By the name in files.
     pub(crate) const ALL: [(&str, Self); 2] =
         [("proxies", Self::Proxies), ("namespaces", Self::Namespaces)];
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cut {
-    /// Whose; what that means is up to the shape.
+    /// The members to cut off; `shape` determines how.
     pub target: Target,
     #[serde(default, skip_serializing_if = "is_default")]
     pub how: How,
     #[serde(default, skip_serializing_if = "is_default")]
     pub shape: Shape,
-    /// Instead of all others: with `Isolate` and `OneWay`.
+    /// Cut only the links to these members. Valid with `Isolate` and `OneWay`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Target>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -62,7 +61,7 @@ impl Cut {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SlowLink {
     pub target: Target,
-    /// Only to these, and one way.
+    /// Slow only the traffic to these members, in one direction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Target>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -99,7 +98,7 @@ impl SlowLink {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DropConnections {
     pub target: Target,
-    /// Only those with these.
+    /// Reset only the connections with these members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Target>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -116,33 +115,31 @@ impl DropConnections {
     }
 }
 
-/// By the name in files.
 const HOWS: [(&str, How); 3] = [
     ("reset", How::Reset),
     ("blackhole", How::Blackhole),
     ("lossy", How::Lossy),
 ];
 
-/// Which links between members a cut is on.
+/// The topology of a network partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
     /// Each target from all others, both ways.
     #[default]
     Isolate,
-    /// The smaller half from the larger one: the first target, and whoever comes after it in name
-    /// order.
+    /// The minority from the majority. The minority is the first target and the members after it in name order.
     Halves,
     /// All others in two halves, which see each other only through the first target.
     Bridge,
-    /// Every member sees a majority, and no two the same; in name order.
+    /// Members form a ring in name order, so that each reaches a different majority.
     Ring,
     /// From the targets to all others, one way.
     OneWay,
 }
 
 impl Shape {
-    /// By the name in files; none stands for the leader away, which is a leader isolated.
+    /// The names in scenario files. `None` is `leader_away`, which isolates the leader.
     pub(crate) const ALL: [(&str, Option<Self>); 6] = [
         ("isolate", Some(Self::Isolate)),
         ("halves", Some(Self::Halves)),
@@ -153,16 +150,16 @@ impl Shape {
     ];
 }
 
-/// Whether links between clients and members are meant.
+/// Whether a network fault affects client links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Clients {
     /// Only links between members.
     #[default]
     Spared,
-    /// Those of the same members' clients too.
+    /// Links between members, and the targets' client links.
     Also,
-    /// Only those of the members' clients.
+    /// Only the targets' client links.
     Only,
 }
 
@@ -183,7 +180,7 @@ impl Clients {
     }
 }
 
-/// Whether a field has its default, which files leave out.
+/// Whether a field has its default value, and so is omitted from files.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

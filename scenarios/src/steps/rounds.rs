@@ -1,15 +1,15 @@
-//! Further rounds of a scenario's steps, for traffic that goes on for longer than they take.
+//! Repeats a scenario's steps when the traffic lasts longer than one round.
 
 use super::{Action, Step, StepPhase, Target};
 use crate::draw::SECOND;
 use crate::field::Field;
 use crate::fields::Fields;
 
-/// What a round takes at least, healing included.
-const ROUND_LEAST: u64 = SECOND;
+/// The minimum duration of a round, including healing.
+const ROUND_MIN: u64 = SECOND;
 
-/// Draws rounds until their waits alone take this long, and notes where each begins. Each begins with
-/// putting right what the one before has left.
+/// Generates rounds until their delays add up to `time_ms`, and returns the index at which each starts. Each round
+/// first undoes the effects of the previous one.
 pub(crate) fn read<'t>(
     f: &mut Fields<'t, '_>,
     steps: &Field<'t>,
@@ -19,9 +19,9 @@ pub(crate) fn read<'t>(
     let time = time_ms.saturating_mul(1_000);
     let mut rounds = Vec::new();
     let mut last = 0;
-    let mut planned = length(out);
-    while planned < time && !out.is_empty() && f.table.source.is_sound() {
-        match between(&out[last..]) {
+    let mut planned = total_delay(out);
+    while planned < time && !out.is_empty() && f.table.source.is_valid() {
+        match reset_steps(&out[last..]) {
             Ok(steps) => {
                 rounds.push(out.len());
                 out.extend(steps);
@@ -34,7 +34,7 @@ pub(crate) fn read<'t>(
             }
         }
         super::read(f, steps, out);
-        planned += length(&out[last..]).max(ROUND_LEAST);
+        planned += total_delay(&out[last..]).max(ROUND_MIN);
     }
     if !rounds.is_empty() {
         let most = rounds.len() + 1;
@@ -46,13 +46,13 @@ pub(crate) fn read<'t>(
     rounds
 }
 
-/// The waits of these steps, in microseconds.
-fn length(steps: &[Step]) -> u64 {
+/// The total delay of these steps, in microseconds.
+fn total_delay(steps: &[Step]) -> u64 {
     steps.iter().map(|step| step.after_us).sum()
 }
 
-/// The steps after which the cluster is as it was before this round, or why no steps can do that.
-fn between(round: &[Step]) -> Result<Vec<Step>, &'static str> {
+/// The steps that restore the cluster to its state before this round, or the reason why that is impossible.
+fn reset_steps(round: &[Step]) -> Result<Vec<Step>, &'static str> {
     let mut added = Vec::new();
     let mut others_removed = 0;
     let mut permissions: Vec<(&str, &str, bool)> = Vec::new();
@@ -70,7 +70,7 @@ fn between(round: &[Step]) -> Result<Vec<Step>, &'static str> {
             Action::MemberRemove { target } => {
                 let before = added.len();
                 if let Target::Member(name) = target {
-                    added.retain(|one| one != name);
+                    added.retain(|added_name| added_name != name);
                 }
                 others_removed += usize::from(before == added.len());
             }
@@ -105,9 +105,10 @@ fn between(round: &[Step]) -> Result<Vec<Step>, &'static str> {
             .rev()
             .map(|(user, prefix, granted)| {
                 let (user, prefix) = (user.to_owned(), prefix.to_owned());
-                match granted {
-                    true => Action::RevokePermission { user, prefix },
-                    false => Action::GrantPermission { user, prefix },
+                if granted {
+                    Action::RevokePermission { user, prefix }
+                } else {
+                    Action::GrantPermission { user, prefix }
                 }
             }),
     );
@@ -121,7 +122,7 @@ fn between(round: &[Step]) -> Result<Vec<Step>, &'static str> {
     Ok(steps.into_iter().map(step).collect())
 }
 
-/// Notes a change of permissions, unless it takes an earlier one back.
+/// Records a permission change, or cancels the earlier change that it reverts.
 fn permission<'s>(
     changes: &mut Vec<(&'s str, &'s str, bool)>,
     user: &'s str,

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::{ACTIONS, Action, When};
-use crate::draw::{Draw, HOUR, Unit};
+use crate::draw::{Dist, HOUR, Unit};
 use crate::error::At;
 use crate::field::{Field, Table};
-use crate::fields::{Fields, Or};
+use crate::fields::{Fields, IfMissing};
 use crate::names::suggest;
 
 /// One step of the nemesis.
@@ -15,14 +15,13 @@ pub struct Step {
     /// Part of the run that the step belongs to.
     #[serde(default, skip_serializing_if = "StepPhase::is_traffic")]
     pub phase: StepPhase,
-    /// Wait for this first. Where it does not come in time the step is not done, and recorded as
-    /// failed.
+    /// An event to wait for first. On timeout, the step is not executed and is recorded as failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<When>,
-    /// Wait this long after the step before has been started (or, unless that is in the
-    /// background, has ended), and after `when`, in microseconds.
+    /// The delay in microseconds, counted after `when` and from the end of the previous step (from its start, if it
+    /// runs in the background).
     pub after_us: u64,
-    /// The action is not waited for: the next step's wait begins at once.
+    /// Do not wait for the action: the next step's delay starts immediately.
     #[serde(default)]
     pub background: bool,
     pub action: Action,
@@ -31,14 +30,13 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepPhase {
-    /// While members are waited for, keys preloaded and users made.
+    /// While the harness waits for members, preloads keys and creates users.
     Setup,
     #[default]
     Traffic,
 }
 
 impl StepPhase {
-    /// By the name in files.
     const ALL: [(&str, Self); 2] = [("setup", Self::Setup), ("traffic", Self::Traffic)];
 
     fn is_traffic(&self) -> bool {
@@ -46,16 +44,16 @@ impl StepPhase {
     }
 }
 
-/// Steps that one round may have, with all that is repeated.
+/// The maximum number of steps in a round, after expanding repeats.
 const STEPS_MAX: usize = 100_000;
 
 /// Adds the steps of a file to `out`: one round.
 pub(crate) fn read<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, out: &mut Vec<Step>) {
     f.draft.room = STEPS_MAX;
-    lay_out(f, field, "step ", out);
+    expand(f, field, "step ", out);
 }
 
-fn lay_out<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str, out: &mut Vec<Step>) {
+fn expand<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str, out: &mut Vec<Step>) {
     for table in field.tables("step", label) {
         if !f.has_room(&table) {
             return;
@@ -72,12 +70,11 @@ fn lay_out<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str, out: &mut
 }
 
 impl<'t> Fields<'t, '_> {
-    /// Whether one more step fits into this round, or one more turn of what is repeated: repeated steps may
-    /// repeat others, and so on. The first that does not is reported.
+    /// Counts one step or repetition against the round's limit, which bounds nested repeats. Reports the first excess.
     fn has_room(&mut self, table: &Table<'t>) -> bool {
         let room = &mut self.draft.room;
         if *room == 1 {
-            let wrong = format!("with all that is repeated there are more than {STEPS_MAX} steps");
+            let wrong = format!("after expanding repeats there are more than {STEPS_MAX} steps");
             let message = format!("{}: {wrong}; allowed: {STEPS_MAX}", table.label);
             table.source.problem(table.place.clone(), message);
         }
@@ -86,16 +83,17 @@ impl<'t> Fields<'t, '_> {
     }
 }
 
-/// Lays out steps as often as is drawn.
+/// Expands a `repeat` block a sampled number of times.
 fn repeat(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
-    let rounds = rounds.draw(Unit::Count, 0..=1_000);
-    let rounds = rounds.unwrap_or(Draw::Fixed(0));
+    let rounds = rounds
+        .draw(Unit::Count, 0..=1_000)
+        .unwrap_or(Dist::Fixed(0));
     let path = format!("rounds from step {}", out.len() + 1);
     let rounds = f.draft.draw(path, &rounds, Unit::Count);
     let steps = f.require("steps", "");
     f.finish();
     let Some(steps) = steps else { return };
-    // Without a round they are read all the same, for their problems.
+    // With zero repetitions, the steps are still parsed once, to report their problems.
     let without = (rounds == 0).then(|| (f.draft.clone(), out.len()));
     let label = format!("{}.", f.table.label);
     let table = f.table.clone();
@@ -103,7 +101,7 @@ fn repeat(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
         if !f.has_room(&table) {
             return;
         }
-        lay_out(f, &steps, &label, out);
+        expand(f, &steps, &label, out);
     }
     if let Some((draft, steps)) = without {
         *f.draft = draft;
@@ -111,7 +109,7 @@ fn repeat(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
     }
 }
 
-/// Lays out steps once for each release that members go through.
+/// Expands a block once for each entry of `releases`.
 fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<Step>) {
     let steps = f.require("steps", "");
     f.finish();
@@ -123,7 +121,7 @@ fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<St
     let label = format!("{}.", f.table.label);
     for release in f.draft.releases.clone() {
         f.draft.next = Some(release);
-        lay_out(f, &steps, &label, out);
+        expand(f, &steps, &label, out);
     }
     f.draft.next = None;
 }
@@ -143,7 +141,7 @@ fn step(f: &mut Fields<'_, '_>, out: &mut Vec<Step>) {
     f.draft.step = index;
     f.path = format!("steps.{}.", index + 1);
     let or = match name.as_str() {
-        "sleep" => Or::Missing("how long to sleep"),
+        "sleep" => IfMissing::Missing("how long to sleep"),
         _ => 0.into(),
     };
     let after_us = f.micros("after", 0..=HOUR, or);

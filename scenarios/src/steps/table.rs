@@ -2,22 +2,22 @@
 
 use crate::stores::Feature;
 
-/// The facts of an action beside what it does.
+/// The metadata of an action.
 #[derive(Clone, Copy, Debug)]
 pub struct About {
     /// Its name in scenario files, `faults.jsonl` and reports.
     pub name: &'static str,
-    /// It is for one member at a time.
+    /// Whether the target must be a single member.
     pub one: bool,
-    /// The parts of etcd that it needs.
+    /// The etcd features that it needs.
     pub needs: &'static [Feature],
-    /// The action that ends its effect: until then it lasts.
+    /// The action that ends its effect, if the effect lasts.
     pub until: Option<&'static str>,
-    /// The verb for what an earlier step must have done to its target.
+    /// If an earlier step must have acted on the target, the verb for error messages, such as "pauses".
     pub after: Option<&'static str>,
-    /// What befalls its target, as in "m1 was killed"; empty where that explains nothing.
+    /// A phrase for reports, such as "was killed". Empty if the action would not explain a violation.
     pub effect: &'static str,
-    /// It only marks when something was awaited, written or put right: it disturbs nobody.
+    /// Whether the action only waits, writes or heals, and so is not a fault.
     pub quiet: bool,
 }
 
@@ -33,16 +33,15 @@ impl About {
     };
 }
 
-/// Makes the enum `Action` of its rows, and everything that has to know all actions but for what
-/// they do. A row is
+/// Defines the `Action` enum with its metadata and parser. A row is
 ///
 /// ```text
 /// /// Its effect.
-/// Variant "name in files" [columns of `About`] { field: type = how it is read and drawn }
+/// Variant "name in files" [columns of `About`] { field: type = how it is read and sampled }
 /// ```
 ///
-/// or, where the order of draws is not that of the fields, `Variant "name" (Struct)` with a
-/// `Struct::read`. `f` are the step's fields; fields are read, and drawn, in the order of the row.
+/// or `Variant "name" (Struct)` with a `Struct::read`, if fields are not sampled in declaration order. `f` is the
+/// step's table. Fields are read and sampled in the order of the row.
 macro_rules! actions {
     ($f:ident; $(
         $(#[$about:meta])*
@@ -62,7 +61,6 @@ macro_rules! actions {
             )+ })?,
         )* }
 
-        /// Every action there is.
         pub(crate) const ACTIONS: &[About] = &[$(
             About { name: $name, $($($column: $value,)+)? ..About::PLAIN },
         )*];
@@ -73,7 +71,7 @@ macro_rules! actions {
                 match self { $(Self::$variant { .. } => $name,)* }
             }
 
-            /// Whom it acts on, if that is up to the step.
+            /// The action's target, if it has one.
             pub fn target(&self) -> Option<&Target> {
                 match self {
                     $($(Self::$variant($own { target, .. }) => Some(target),)?)*
@@ -85,7 +83,7 @@ macro_rules! actions {
                 }
             }
 
-            /// Reads and draws the action of this name; none where there is no such action.
+            /// Reads the action of this name, sampling its fields. `None` if there is no such action.
             pub(super) fn read(name: &str, $f: &mut Fields<'_, '_>) -> Option<Self> {
                 Some(match name {
                     $($name => Self::$variant $(($own::read($f)))? $({ $($field: $read),+ })?,)*

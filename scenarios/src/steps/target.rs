@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// This member, drawn from the seed.
+    /// A named member, possibly sampled from the seed.
     Member(String),
     /// Every member but this one.
     AllBut(String),
@@ -18,9 +18,9 @@ pub enum Target {
     Leader(String),
     /// A voter that does not lead at that moment: the first after the leader in name order.
     Follower(String),
-    /// Whom an earlier `Leader` or `Follower` of this name found.
+    /// The member that an earlier `Leader` or `Follower` bound to this name.
     Bound(String),
-    /// Every member but whom an earlier `Leader` or `Follower` of this name found.
+    /// Every member except the one bound to this name.
     AllButBound(String),
 }
 
@@ -37,26 +37,23 @@ impl fmt::Display for Target {
 }
 
 impl Target {
-    /// Whether it may mean more than one member.
     pub(crate) fn is_several(&self) -> bool {
         matches!(self, Self::All | Self::AllBut(_) | Self::AllButBound(_))
     }
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Cast {
-    /// Members that are there from the start.
+pub(crate) struct TargetScope {
+    /// The number of initial members.
     pub(crate) members: u32,
-    /// Those that steps have added by then.
+    /// The number of members that steps have added so far.
     pub(crate) added: u32,
-    /// Names that earlier steps have bound.
     pub(super) bound: BTreeMap<String, Target>,
-    /// The name that the step at hand binds.
     pub(super) binding: Option<(String, Target)>,
 }
 
-impl Cast {
-    /// The names that a step binds are for the steps after it.
+impl TargetScope {
+    /// Makes the current step's alias visible to later steps.
     pub(super) fn settle(&mut self) {
         self.bound.extend(self.binding.take());
     }

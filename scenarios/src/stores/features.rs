@@ -1,21 +1,20 @@
-//! Parts of etcd that a store may lack.
+//! The etcd features that a store may lack.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Makes the enum of its rows. A row is the feature, its name in `--without`, and the releases of etcd that
-/// have it where not all do.
+/// Defines `Feature`. Each row has a variant, its name in `--without`, and optionally the etcd releases that have it.
 macro_rules! features {
     ($(
         $(#[$about:meta])*
         $variant:ident $name:literal $([$releases:literal])?
     )*) => {
-        /// A part of etcd that a store may lack.
+        /// An etcd feature that a store may lack.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Feature { $($(#[$about])* $variant,)* }
 
         impl Feature {
-            /// Every one of them.
+            /// Every feature.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// Its name, as in `--without`.
@@ -23,7 +22,7 @@ macro_rules! features {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// The releases of etcd that have it; none where all do.
+            /// The etcd releases that have the feature, or `None` if all do.
             pub(super) fn releases(self) -> Option<&'static str> {
                 $($(if self == Self::$variant { return Some($releases) })?)*
                 None
@@ -49,7 +48,7 @@ features! {
     Defragment "defragment"
     /// Maintenance.HashKV.
     HashKv "hashkv"
-    /// Members that are listed, added and removed.
+    /// Listing, adding and removing members.
     Membership "membership"
     /// Learners.
     Learner "learner"
@@ -61,38 +60,37 @@ features! {
     MoveLeader "move-leader"
     /// Peers that dial the advertised address, where a proxy can be.
     PeerProxies "peer-proxies"
-    /// Members that go to another release of etcd, and back.
+    /// Upgrades and downgrades between etcd releases.
     Downgrade "downgrade"
     /// TLS.
     Tls "tls"
-    /// Tokens that are signed, so that every member knows them.
+    /// Signed JWT tokens, which every member can verify.
     Jwt "jwt"
-    /// Leaders that note how long leases have yet to live, for those after them.
+    /// Lease checkpoints, which preserve remaining TTLs across leader changes.
     LeaseCheckpoints "lease-checkpoints"
-    /// Users by the names in their certificates.
+    /// Authentication by the common name of a client certificate.
     CertificateUsers "certificate-users"
-    /// Checks of its own for members that differ, at a start and while it runs.
+    /// The store's own corruption checks, at startup and periodically.
     CorruptionChecks "corruption-checks"
-    /// The same at each compaction.
+    /// The corruption check after each compaction.
     CompactionChecks "compaction-checks" [">=3.5.5"]
-    /// Compactions that nobody asks for.
+    /// Automatic compaction.
     AutoCompaction "auto-compaction"
-    /// A log in etcd's form, in etcd's place.
+    /// A WAL in etcd's format and location.
     EtcdLog "etcd-log"
     /// A start with `--force-new-cluster`.
     ForceNewCluster "force-new-cluster"
     /// More than one member.
     Clusters "clusters"
-    /// Reads of a member's own state.
+    /// Serializable reads, served from a member's local state.
     Serializable "serializable"
-    /// Versions of keys, an answer to each operation of a transaction, and events of deletes that have nothing but
-    /// key and revision.
+    /// Key versions, a response for each operation of a transaction, and delete events with only key and revision.
     Details "details"
-    /// Reads and watches of all keys there are.
+    /// Reads and watches of the entire keyspace.
     AllKeys "all-keys"
-    /// Watches that get events in time on a connection that large answers keep busy.
+    /// Timely watch events on a connection that is busy with large responses.
     FairConnections "fair-connections"
-    /// New stores that are empty, and at revision 1.
+    /// A new store is empty and at revision 1.
     EmptyStart "empty-start"
 }
 
@@ -106,13 +104,10 @@ impl FromStr for Feature {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let known = Self::ALL.iter().find(|one| one.name() == text);
+        let known = Self::ALL.iter().find(|feature| feature.name() == text);
         known.copied().ok_or_else(|| {
-            let names: Vec<_> = Self::ALL.iter().map(|one| one.name()).collect();
-            format!(
-                "there is no {text:?} to be without; allowed: {}",
-                names.join(", ")
-            )
+            let names: Vec<_> = Self::ALL.iter().map(|feature| feature.name()).collect();
+            format!("unknown feature {text:?}; allowed: {}", names.join(", "))
         })
     }
 }

@@ -9,29 +9,29 @@ use crate::plan::Plan;
 const OMITTED: &str = "cluster.flags_omitted";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum By {
-    /// The harness, to every member of these releases; the text says why a scenario cannot.
+enum SetBy {
+    /// The harness sets it for these releases. `text` explains why a scenario cannot.
     Harness,
-    /// Nobody; the text says why a scenario cannot.
+    /// It is never set. `text` explains why a scenario cannot.
     Nobody,
-    /// Scenarios, by the name that it has in these releases; the text is its name in `others`. Where a release has
-    /// neither, the flag is left out. A row with a value is of that value alone.
+    /// Scenarios may set it. It is spelled `flag` in `releases` and `text` in `others`, and omitted in any other release.
+    /// A row that includes a value applies only to that value.
     Scenarios,
 }
 
 struct Flag {
-    by: By,
+    by: SetBy,
     flag: &'static str,
     releases: &'static str,
     text: &'static str,
-    /// The releases in which the text is its name.
+    /// The releases in which the flag is spelled `text`.
     others: &'static str,
 }
 
 macro_rules! flags {
     ($($by:ident $flag:literal $releases:literal $text:literal $($others:literal)?)*) => {
         const FLAGS: &[Flag] = &[$(Flag {
-            by: By::$by,
+            by: SetBy::$by,
             flag: $flag,
             releases: $releases,
             text: $text,
@@ -40,8 +40,8 @@ macro_rules! flags {
     };
 }
 
-// Words in braces are places that the harness fills for each member (runner/src/cluster/flags.rs); a
-// flag whose value comes out empty is left out.
+// The harness fills in the placeholders in braces for each member (runner/src/cluster/flags.rs), and omits a flag
+// whose value is empty.
 flags! {
     Harness "--name={name}" "*" "the harness sets it"
     Harness "--data-dir={data_dir}" "*" "the harness sets it"
@@ -56,7 +56,7 @@ flags! {
     Harness "--initial-cluster-token={token}" "*" "the harness sets it"
     Harness "--heartbeat-interval={heartbeat_ms}" "*" "use cluster.heartbeat"
     Harness "--election-timeout={election_ms}" "*" "use cluster.election"
-    // Always given: by default it is 100,000, and 10,000 since 3.6.
+    // Always passed, because the default varies: 100,000, or 10,000 since 3.6.
     Harness "--snapshot-count={snapshot_count}" "*" "use cluster.snapshot_count"
     Harness "--max-wals=0" "*" "ground truth would be purged"
     Harness "--max-snapshots=0" "*" "ground truth would be purged"
@@ -67,8 +67,7 @@ flags! {
     Harness "--key-file={key_file}" "*" "use cluster.tls"
     Harness "--peer-cert-file={cert_file}" "*" "use cluster.tls"
     Harness "--peer-key-file={key_file}" "*" "use cluster.tls"
-    // Only between peers: for clients etcd would ask for a certificate too, whose name then counts as
-    // a user.
+    // Only for peers. For clients, etcd would then require a certificate and treat its name as a user.
     Harness "--peer-trusted-ca-file={ca_file}" "*" "use cluster.tls"
     Harness "--peer-client-cert-auth={tls}" "*" "use cluster.tls"
     Scenarios "--compaction-batch-limit" ">=3.6" "--experimental-compaction-batch-limit" "<3.6"
@@ -104,33 +103,33 @@ flags! {
         ">=3.4.11, <3.6"
 }
 
-/// The flags that the harness gives to members of this release, with places to fill.
+/// The flags that the harness passes to members of this release, with placeholders.
 pub fn of_harness(release: &Version) -> impl Iterator<Item = &'static str> {
-    let flags = FLAGS.iter().filter(|row| row.by == By::Harness);
+    let flags = FLAGS.iter().filter(|row| row.by == SetBy::Harness);
     flags
         .filter(|row| is_in(row.releases, release))
         .map(|row| row.flag)
 }
 
-/// Whether a scenario may give this flag to every member.
+/// Checks that a scenario may pass this flag to members.
 pub(crate) fn given(flag: &str) -> Result<(), String> {
     let given = name(flag);
     if !given.starts_with("--") || given.len() < 3 {
         return Err(format!(
-            "{flag:?} is no flag; allowed: for example \"--auto-compaction-retention=1\""
+            "{flag:?} is not a flag; allowed: for example \"--auto-compaction-retention=1\""
         ));
     }
     let row = FLAGS.iter().find(|row| name(row.flag) == given);
-    match row.filter(|row| row.by != By::Scenarios) {
-        Some(row) => Err(format!("flag {given:?} cannot be given here: {}", row.text)),
+    match row.filter(|row| row.by != SetBy::Scenarios) {
+        Some(row) => Err(format!("flag {given:?} cannot be set here: {}", row.text)),
         None => Ok(()),
     }
 }
 
-/// A scenario's flag as this release calls it; empty where the release has no such flag.
+/// Translates a scenario's flag to this release's spelling. Empty if the release has no such flag.
 pub fn called(flag: &str, release: &Version) -> String {
     let known = |given: &str| {
-        let mut rows = FLAGS.iter().filter(|row| row.by == By::Scenarios);
+        let mut rows = FLAGS.iter().filter(|row| row.by == SetBy::Scenarios);
         rows.find(|row| [row.flag, row.text].contains(&given))
     };
     let called = |row: &Flag| {
@@ -222,7 +221,7 @@ mod tests {
             }
         }
         let has = |release: &str, flag: &str| {
-            of_harness(&release.parse().unwrap()).any(|one| name(one) == flag)
+            of_harness(&release.parse().unwrap()).any(|other| name(other) == flag)
         };
         assert!(has("3.7.4", "--max-snapshots"));
         assert!(!has("3.5.16", "--wal-dir"));
@@ -247,7 +246,7 @@ mod tests {
         assert_eq!(called(gate, "3.5.36"), old);
     }
 
-    /// By `etcdmain/config.go` of the releases on both sides.
+    /// The expected values come from `etcdmain/config.go` in the releases before and after each change.
     #[test]
     fn a_release_that_has_no_such_flag_is_not_given_it() {
         for (flag, without, with, named) in [

@@ -1,4 +1,4 @@
-//! Peculiarities of stores: their flags, by release, and the parts of etcd they lack.
+//! Differences between stores: flags by release, and missing etcd features.
 
 mod features;
 pub mod flags;
@@ -10,8 +10,7 @@ use semver::{Version, VersionReq};
 pub use features::Feature;
 pub use without::{Without, lacks};
 
-/// Whether a release is among these. A pre-release counts as the release that it leads to, but where it is named
-/// itself.
+/// Whether a release matches a version requirement. A pre-release also matches as its final release.
 fn is_in(releases: &str, release: &Version) -> bool {
     let leads_to = Version::new(release.major, release.minor, release.patch);
     VersionReq::parse(releases)

@@ -5,10 +5,9 @@ use serde::{Deserialize, Serialize};
 /// The binary a plan is pinned to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorePin {
-    /// As given to `--store`.
+    /// As passed to `--store`.
     pub spec: String,
-    /// The version of etcd that the binary states, or behaves as. Of a command: what it was declared
-    /// to be, if anything.
+    /// The etcd version that the binary reports or imitates. For a command, the declared version, if any.
     pub version: String,
     /// SHA-256 of the binary, hex.
     pub sha256: String,
@@ -17,20 +16,20 @@ pub struct StorePin {
     /// Whether it serves failpoints, as builds with gofail do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub points: bool,
-    /// The parts of etcd that it lacks, by the names of `--without`.
+    /// The etcd features that it lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,
 }
 
 impl StorePin {
-    /// The program that a command starts, by its name: `kine`.
+    /// The name of a custom command's program: `kine`.
     pub fn program(&self) -> Option<String> {
         let words = shlex::split(self.spec.strip_prefix("cmd:")?)?;
         let name = words.first()?.rsplit('/').next()?;
         Some(name.to_owned())
     }
 
-    /// What people call a store that a command starts: `kine 0.17.6`.
+    /// The display name of a custom command's store: `kine 0.17.6`.
     pub fn called(&self) -> String {
         let name = self.program().unwrap_or_else(|| self.spec.clone());
         format!("{name} {}", self.version).trim_end().to_owned()
@@ -53,9 +52,9 @@ pub enum StoreKind {
     /// A release or build of etcd.
     #[default]
     Etcd,
-    /// The store that gauntlet itself has.
+    /// The store built into gauntlet.
     Embedded,
-    /// Any other, started by a command of the user's.
+    /// Any other store, started by a user's command.
     Command,
 }
 

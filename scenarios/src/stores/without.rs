@@ -14,18 +14,18 @@ pub fn lacks(plan: &Plan, feature: Feature) -> bool {
     plan.store.without.iter().any(|name| name == feature.name())
 }
 
-/// The parts that a store lacks.
+/// The features that a store lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Without(BTreeSet<Feature>);
 
 impl Without {
-    /// Reads the names of a plan.
+    /// Parses the feature names stored in a plan.
     pub fn of_names(names: &[String]) -> Result<Self, String> {
         let features: Result<_, _> = names.iter().map(|name| name.trim().parse()).collect();
         Ok(Self(features?))
     }
 
-    /// What this release of etcd lacks.
+    /// The features that this etcd release lacks.
     pub fn of_release(release: &Version) -> Self {
         let lacks = |feature: &Feature| feature.releases().is_some_and(|has| !is_in(has, release));
         Self(Feature::ALL.iter().copied().filter(lacks).collect())
@@ -41,21 +41,21 @@ impl Without {
         self.0.contains(&feature)
     }
 
-    /// Lacks what another does, too.
+    /// Adds the features that `other` lacks.
     pub fn merge(&mut self, other: &Self) {
         self.0.extend(&other.0);
     }
 
-    /// Lacks these, too.
+    /// Adds missing features.
     pub fn add(&mut self, features: impl IntoIterator<Item = Feature>) {
         self.0.extend(features);
     }
 
-    /// Leaves out of a plan's traffic what the store lacks, and notes it among what was drawn. What
-    /// else the plan needs and the store lacks is given: the plan cannot be run then.
+    /// Removes unsupported operations from a plan's traffic and records that in [`Plan::drawn`]. Returns a message for
+    /// each missing feature that the plan cannot do without; if there are any, the plan cannot be run.
     ///
-    /// Operations that the scenario adds to its profile are what it is about, and so is most of the
-    /// traffic: a run without them would hold and say nothing.
+    /// Operations cannot be removed if the scenario adds them to its profile, or if they are most of the traffic: a
+    /// pass without them would be meaningless.
     pub fn fit(&self, plan: &mut Plan) -> Vec<String> {
         let parts = needed_by_parts(plan).into_iter();
         let mut needed: Vec<_> = parts
@@ -76,11 +76,11 @@ impl Without {
         needed.dedup();
         let missing = needed.into_iter();
         missing
-            .map(|(feature, of)| format!("{of} needs {feature}, which the store is without"))
+            .map(|(feature, of)| format!("{of} needs {feature}, which the store lacks"))
             .collect()
     }
 
-    /// Gives what it leaves out, and as much of it as the scenario is about.
+    /// Removes unsupported operations. Returns their names, and those that the scenario needs, by feature.
     fn leave_out(&self, traffic: &mut Profile) -> (Vec<&'static str>, Vec<(Feature, String)>) {
         let weights = traffic.weights.entries();
         let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
@@ -91,8 +91,7 @@ impl Without {
                 continue;
             };
             *traffic.weights.of_mut(operation) = 0;
-            // Who has no RangeStream is asked for the whole list, as Kubernetes does; but not where the scenario
-            // is about streams.
+            // Without RangeStream, fall back to a plain list as Kubernetes does, unless the scenario targets streams.
             if operation == Operation::ListStream && 5 * weight < total {
                 traffic.weights.list += weight;
                 replaced.push(operation.name());
@@ -136,7 +135,7 @@ fn needed_by_parts(plan: &Plan) -> Vec<(Feature, &'static str)> {
         (Feature::Clusters, "a cluster of several members", plan.cluster.members > 1),
         (Feature::Clusters, "a broken link between members", any(plan, breaks_peer_links)),
         (Feature::AllKeys, "a watcher of all keys", plan.traffic.watchers.iter().any(watches_all)),
-        (Feature::FairConnections, "a watcher with readers", plan.traffic.watchers.iter().any(|one| one.readers > 0)),
+        (Feature::FairConnections, "a watcher with readers", plan.traffic.watchers.iter().any(|watcher| watcher.readers > 0)),
     ];
     let flags = flags.map(|(feature, flag)| (feature, flag, is_given(plan, flag)));
     let all = parts.into_iter().chain(flags);
@@ -148,12 +147,15 @@ fn watches_all(watcher: &WatcherPlan) -> bool {
     watcher.of.contains(&WatchOf::All) || watcher.readers > 0
 }
 
-fn any(plan: &Plan, so: fn(&Action) -> bool) -> bool {
-    plan.steps.iter().any(|step| so(&step.action))
+fn any(plan: &Plan, predicate: fn(&Action) -> bool) -> bool {
+    plan.steps.iter().any(|step| predicate(&step.action))
 }
 
 fn is_given(plan: &Plan, flag: &str) -> bool {
-    plan.cluster.flags.iter().any(|one| one.starts_with(flag))
+    plan.cluster
+        .flags
+        .iter()
+        .any(|passed| passed.starts_with(flag))
 }
 
 fn adds_learner(action: &Action) -> bool {
@@ -214,7 +216,7 @@ mod tests {
         };
         assert_eq!(
             fit("3.4.23"),
-            ["--compact-hash-check-time needs compaction-checks, which the store is without"]
+            ["--compact-hash-check-time needs compaction-checks, which the store lacks"]
         );
         assert!(fit("3.5.5").is_empty());
     }
@@ -263,7 +265,7 @@ mod tests {
         let missing = |scenario: &str, names: &[&str]| without(names).fit(&mut plan_of(scenario));
         assert_eq!(
             missing("defrag-crash", &["defragment"]),
-            ["the step defragment needs defragment, which the store is without"]
+            ["the step defragment needs defragment, which the store lacks"]
         );
         assert!(missing("auth-txn-read", &["auth"])[0].starts_with("[auth] needs auth"));
         assert!(missing("auth-member-add", &["membership"])[0].contains("member_add"));

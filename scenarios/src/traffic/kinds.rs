@@ -1,17 +1,17 @@
-//! Kinds of traffic: a row for each operation that clients draw.
+//! The table of operations that clients send.
 
 use serde::{Deserialize, Serialize};
 
 use crate::stores::Feature;
 
-/// Makes the enum of operations and the struct of their weights. A row is the operation, its name in
-/// files, its weight in the profile `default`, and what of etcd it needs beyond keys.
+/// Defines `Operation` and `Weights`. Each row has a variant, its name in files, its weight in the `default` profile,
+/// and the etcd features that it needs.
 macro_rules! weights {
     ($(
         $(#[$about:meta])*
         $variant:ident $name:ident = $default:literal $([$($needs:ident),+])?
     )*) => {
-        /// An operation that clients draw.
+        /// An operation that clients send.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Operation { $($(#[$about])* $variant,)* }
 
@@ -25,7 +25,7 @@ macro_rules! weights {
         }
 
         impl Operation {
-            /// Every operation, in the order of drawing.
+            /// Every operation, in sampling order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// Its name in files.
@@ -33,7 +33,7 @@ macro_rules! weights {
                 match self { $(Self::$variant => stringify!($name),)* }
             }
 
-            /// The parts of etcd that it needs.
+            /// The etcd features that it needs.
             pub fn needs(self) -> &'static [Feature] {
                 match self { $(Self::$variant => &[$($(Feature::$needs,)+)?],)* }
             }
@@ -48,12 +48,12 @@ macro_rules! weights {
                 match operation { $(Operation::$variant => self.$name,)* }
             }
 
-            /// Every operation with its weight, in the order of drawing.
+            /// Every operation with its weight, in sampling order.
             pub fn entries(&self) -> Vec<(Operation, u32)> {
-                Operation::ALL.iter().map(|one| (*one, self.of(*one))).collect()
+                Operation::ALL.iter().map(|operation| (*operation, self.of(*operation))).collect()
             }
 
-            /// The weight of an operation, to be changed.
+            /// A mutable reference to an operation's weight.
             pub fn of_mut(&mut self, operation: Operation) -> &mut u32 {
                 match operation { $(Operation::$variant => &mut self.$name,)* }
             }
@@ -76,7 +76,7 @@ weights! {
     Count count = 2
     /// Serializable range of a prefix.
     ListSerializable list_serializable = 2 [Serializable]
-    /// Linearizable range of a prefix whose answer comes in parts (KV.RangeStream); some have a limit.
+    /// Linearizable range of a prefix, streamed with KV.RangeStream; some have a limit.
     ListStream list_stream = 2 [RangeStream]
     /// Range of a prefix in some order, by key, version, revision or value; some have a limit, bounds by
     /// revision, or a past revision.
@@ -85,7 +85,7 @@ weights! {
     Put put = 30
     /// Put with a lease that this client holds.
     PutLease put_lease = 3 [Lease]
-    /// Put that leaves the value or the lease as it is, and is refused where there is no key.
+    /// Put with `ignore_value` or `ignore_lease`, which is rejected if the key does not exist.
     PutHalf put_half = 1
     /// Delete of one key; half of them ask for the previous key-value.
     Delete delete = 5
@@ -95,19 +95,19 @@ weights! {
     TxnCas txn_cas = 10 [Txn]
     /// Transaction of several operations on distinct keys of one prefix.
     TxnMulti txn_multi = 5 [Txn]
-    /// Transaction of a hundred reads of all keys, sorted by value: slow where there are many.
+    /// Transaction of a hundred reads of all keys, sorted by value; slow if there are many keys.
     TxnSortedReads txn_sorted_reads = 0 [Txn, AllKeys]
-    /// As `txn_multi`, on keys of any prefixes. Off by default: where a user may use only some of them,
-    /// etcd before 3.7 checks other permissions on the proposing member than on the rest, and
-    /// members diverge (a sibling of <https://github.com/etcd-io/etcd/issues/18667>).
+    /// Like `txn_multi`, across prefixes. Off by default: if a user may access only some of them, etcd before 3.7
+    /// checks different permissions on the proposing member than on the rest, and members diverge (related to
+    /// <https://github.com/etcd-io/etcd/issues/18667>).
     TxnAcrossPrefixes txn_across_prefixes = 0 [Txn]
     /// A put or read of one key by a transaction within a transaction.
     TxnNested txn_nested = 0 [Txn]
     /// A put that asks for the previous key-value, in a transaction of its own.
     TxnPrevKv txn_prev_kv = 0 [Txn]
-    /// A read of one to three lists in one transaction and, if it was answered, a transaction that
-    /// appends to one or two of them, guarded by their mod revisions. Lists are keys of their own,
-    /// whatever the prefixes. Off by default, as it is for users without permission on them.
+    /// A transaction that reads one to three lists and, if it succeeds, one that appends to one or two of them, guarded
+    /// by their mod revisions. Lists have their own keys outside the prefixes. Off by default, and for users who lack
+    /// permission on those keys.
     ListAppend list_append = 0 [Txn]
     /// Lease grant.
     LeaseGrant lease_grant = 2 [Lease]
@@ -127,8 +127,8 @@ weights! {
     LeaseTimeToLiveAny lease_time_to_live_any = 0 [Lease]
     /// List of the leases.
     LeaseList lease_list = 1 [Lease]
-    /// Compaction at a put of this client's own (a put where there is none since its last), so never
-    /// at a delete: see `compact_delete`.
+    /// Compaction at the revision of this client's own put (sent first if there was none since its last compaction),
+    /// so never at a delete: see `compact_delete`.
     Compact compact = 1 [Compact]
     /// A watch of a prefix or key.
     Watch watch = 2 [Watch]
@@ -138,8 +138,7 @@ weights! {
     MemberList member_list = 0 [Membership]
     /// List of the alarms.
     AlarmList alarm_list = 0 [Alarm]
-    /// A request that has to be refused: without a key, with one key twice, of a revision to come, of a
-    /// lease that nobody has.
+    /// A request that must be rejected: an empty key, a duplicate key, a future revision, or a nonexistent lease.
     Wrong wrong = 1 [Txn, Lease, Compact]
     /// A delete of one key and, if it deleted it, a compaction at exactly its revision and a watch of
     /// the key from that revision on.
@@ -147,28 +146,27 @@ weights! {
     /// A transaction that deletes a key and all after it and puts the key again, and a compaction at exactly its
     /// revision.
     CompactRewrite compact_rewrite = 0 [Compact, Txn]
-    /// Keep-alive of the next lease that any client has revoked, as soon as that is acknowledged: a
-    /// renewal by an owner who does not know yet. A grant where none is revoked within 100 ms.
+    /// Keep-alive of the next lease that any client revokes, right after the revocation is acknowledged, like an owner
+    /// who is unaware of it. A grant instead if no lease is revoked within 100 ms.
     LeaseKeepAliveRevoked lease_keep_alive_revoked = 0 [Lease]
-    // As Kubernetes' API server asks, whose transactions every store for Kubernetes takes.
-    /// A put of a key that is not there.
+    // Requests in the form that the Kubernetes API server sends, which every store for Kubernetes supports.
+    /// A put, on condition that the key does not exist.
     KubeCreate kube_create = 0
-    /// A put of a key that is as this client knows it, and again if it was not.
+    /// A put, on condition that the key is unchanged since this client saw it; retried on conflict.
     KubeUpdate kube_update = 0
-    /// A delete of a key that is as this client knows it, and again if it was not.
+    /// A delete, on condition that the key is unchanged since this client saw it; retried on conflict.
     KubeDelete kube_delete = 0
     /// A read of one key.
     KubeGet kube_get = 0
-    /// A list of a prefix, page by page at one revision; as streams where the store has them.
+    /// A paginated list of a prefix at one revision; streamed if the store supports that.
     KubeList kube_list = 0
-    /// A read of a key that is never there, for the revision in the header: a list from a cache waits for
-    /// progress to that revision.
+    /// A read of a nonexistent key, to get the current revision. A list served from a cache waits for that revision.
     KubeRevision kube_revision = 0
     /// The number of keys of a prefix, by a count or by the keys alone.
     KubeCount kube_count = 0
     /// As `kube_update`, of a key of the last prefix, with a lease that many keys share.
     KubeEvent kube_event = 0 [Lease]
-    /// A turn at compacting, which all clients agree on by `compact_rev_key`: whoever wins compacts up to the
-    /// revision that it saw at its last turn.
+    /// A compaction, coordinated through `compact_rev_key`: the client that wins compacts up to the revision that it
+    /// saw on its previous attempt.
     KubeCompact kube_compact = 0 [Compact]
 }

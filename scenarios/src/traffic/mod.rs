@@ -12,28 +12,28 @@ pub use watchers::{WatchOf, WatchStart, WatcherPlan};
 
 use crate::Overrides;
 use crate::cluster::AuthPlan;
-use crate::draw::{Draw, HOUR, MS, SECOND, Unit};
+use crate::draw::{Dist, HOUR, MS, SECOND, Unit};
 use crate::fields::Fields;
 use crate::stream::Stream;
 
-/// Requests per second that a client may reach by itself: a higher limit changes nothing.
-const RATE_FELT: u64 = 500;
+/// The requests per second that an unthrottled client reaches. A higher limit has no effect.
+const UNTHROTTLED_RATE: u64 = 500;
 
-/// Requests of a run's clients, about. All of a history is in memory when it is judged; so the longer a run
-/// goes on, the slower its clients are.
+/// The approximate maximum number of requests in a run. The whole history is checked in memory, so longer runs
+/// throttle their clients.
 const REQUESTS_MAX: u64 = 500_000;
 
 /// Clients and what they do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrafficPlan {
-    /// How long clients run at least, in milliseconds; they run on until the last step is done.
+    /// The minimum duration of the traffic, in milliseconds. Clients continue until the last step is done.
     pub time_ms: u64,
     /// Clients' requests time out after this, in milliseconds.
     pub request_timeout_ms: u64,
     /// Keys written before traffic starts, to give the backend some size.
     #[serde(default)]
     pub preload_keys: u32,
-    /// Bytes of padding in the values of these keys, where it is not that of all others.
+    /// Bytes of padding in the preloaded values, if that differs from `value_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preload_bytes: Option<u32>,
     /// Bytes of padding in each value.
@@ -42,7 +42,7 @@ pub struct TrafficPlan {
     /// The clients' mix of operations.
     pub profile: Profile,
     pub clients: Vec<ClientPlan>,
-    /// The watchers beside them.
+    /// Clients that only watch.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watchers: Vec<WatcherPlan>,
 }
@@ -64,7 +64,7 @@ pub struct ClientPlan {
     pub rate: u32,
 }
 
-/// A mix of operations: one is drawn with probability weight / sum of weights.
+/// A mix of operations. Each is sampled with probability weight / sum of weights.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Profile {
@@ -113,18 +113,18 @@ pub(crate) fn read(
         let known = PROFILES.map(|name| (name, name));
         profile(field.word("profile", &known)?)
     });
-    let time_ms = f.millis("time", 0..=HOUR, Draw::Range(2 * SECOND, 3 * SECOND));
+    let time_ms = f.millis("time", 0..=HOUR, Dist::Range(2 * SECOND, 3 * SECOND));
     let request_timeout_ms = f.millis("request_timeout", 10 * MS..=HOUR, SECOND);
     let clients = f.number(
         "clients",
         "clients_a_member",
         COUNT,
         1..=64,
-        Draw::Range(2, 4),
+        Dist::Range(2, 4),
     );
     let rate = f.number("rate", "clients.*.rate", COUNT, 0..=100_000, 0) as u32;
     let preload_keys = f.number("preload", "preload_keys", COUNT, 0..=1_000_000, 0) as u32;
-    let paddings = Draw::AnyOf([0, 64, 512].map(Draw::Fixed).into());
+    let paddings = Dist::AnyOf([0, 64, 512].map(Dist::Fixed).into());
     let value_bytes = f.count("value_bytes", 0..=1 << 20, paddings) as u32;
     let usual = u64::from(value_bytes);
     let preload_bytes = f.count("preload_bytes", 0..=1 << 20, usual) as u32;
@@ -154,12 +154,12 @@ pub(crate) fn read(
     let watchers = watchers::read(&mut f, &profile.name, members, clients.len() as u32);
     f.finish();
     if let Some(time_ms) = overrides.time_ms {
-        // As many as there are at a time. What one writes comes back to each watcher.
+        // Count only the clients that run at the same time. Every write also yields an event for each watcher.
         let present =
             clients.len() as u64 / u64::from(members.max(1)) * u64::from(f.draft.cast.members);
         let received = present * (1 + watchers.len() as u64 / u64::from(members.max(1)));
         let most = REQUESTS_MAX * 1_000 / (time_ms.max(1) * received.max(1));
-        if most < RATE_FELT && (rate == 0 || most < u64::from(rate)) {
+        if most < UNTHROTTLED_RATE && (rate == 0 || most < u64::from(rate)) {
             let rate = most.max(1) as u32;
             clients.iter_mut().for_each(|client| client.rate = rate);
             f.note("clients.*.rate", &format!("{rate}, for so long a time"));
@@ -177,7 +177,7 @@ pub(crate) fn read(
     }
 }
 
-/// A profile, with what the scenario says otherwise.
+/// Applies the scenario's settings to a base profile.
 fn profile_of(f: &mut Fields<'_, '_>, base: Profile) -> Profile {
     let weights = f.section("weights");
     let path = f.path.len();
@@ -193,12 +193,12 @@ fn profile_of(f: &mut Fields<'_, '_>, base: Profile) -> Profile {
         range_limit: f.count("range_limit", 1..=1_000_000, base.range_limit as u64) as i64,
         ..base
     };
-    let mut weighed = f.of(weights, format!("{}weights.", f.path));
+    let mut weight_fields = f.of(weights, format!("{}weights.", f.path));
     for operation in Operation::ALL {
         let weight = profile.weights.of_mut(*operation);
-        *weight = weighed.count(operation.name(), 0..=1_000_000, u64::from(*weight)) as u32;
+        *weight = weight_fields.count(operation.name(), 0..=1_000_000, u64::from(*weight)) as u32;
     }
-    weighed.finish();
+    weight_fields.finish();
     f.path.truncate(path);
     profile
 }

@@ -12,7 +12,7 @@ pub const PROFILES: [&str; 6] = [
     "kubernetes",
 ];
 
-/// Types of Kubernetes' objects, those that expire last.
+/// Kubernetes resource types. The last one is attached to leases.
 const TYPES: [&str; 5] = ["pods", "configmaps", "leases", "endpointslices", "events"];
 
 /// The profile of this name.
@@ -20,13 +20,12 @@ const TYPES: [&str; 5] = ["pods", "configmaps", "leases", "endpointslices", "eve
 /// - `default`: every operation, the weights of [`Weights::default`].
 /// - `writes`: mostly puts and compare-and-sets; no leases, compactions or watches. For scenarios
 ///   that need entries in flight at a given moment.
-/// - `auth`: what a user with permission on some prefixes can do; no leases, compactions or
-///   watches, whose refusals depend on more than the user's prefixes.
-/// - `lists`: mostly reads of lists and appends to them in transactions, with some of the rest.
-/// - `watches`: puts, deletes, transactions and compactions, for watchers to see; where a scenario
-///   names no watchers it has some.
-/// - `kubernetes`: what Kubernetes' API server asks, of some types of objects; where a scenario names no
-///   watchers it has caches.
+/// - `auth`: the operations open to a user with permission on some prefixes; no leases, compactions or watches,
+///   whose authorization depends on more than the user's prefixes.
+/// - `lists`: mostly transactions that read lists and append to them, with a few other operations.
+/// - `watches`: puts, deletes, transactions and compactions, with default watchers unless the scenario has its own.
+/// - `kubernetes`: the Kubernetes API server's requests on several resource types, with watchers that act like its
+///   caches unless the scenario has its own.
 pub fn profile(name: &str) -> Option<Profile> {
     let weights = match name {
         "default" => Weights::default(),

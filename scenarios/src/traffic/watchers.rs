@@ -1,24 +1,21 @@
-//! Watchers: beside the clients, each watches one thing after the other on a channel of its own.
+//! Watchers: clients that open one watch after another, each on its own connection.
 
 use serde::{Deserialize, Serialize};
 
-use crate::draw::{Draw, HOUR, MS, Unit};
+use crate::draw::{Dist, HOUR, MS, Unit};
 use crate::fields::Fields;
 use crate::stream::Stream;
 
-/// Watchers of a group per member, at most.
 const EACH_MAX: u64 = 64;
 
-/// Watches of a stream, at most.
 const TOGETHER_MAX: u64 = 64;
 
-/// Readers beside a watcher, at most.
 const READERS_MAX: u64 = 256;
 
 /// A watcher, pinned to a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WatcherPlan {
-    /// Its number as a client; those of the clients come before.
+    /// Its client ID. Watchers are numbered after the other clients.
     pub id: u32,
     /// The member, for example `m1`.
     pub member: String,
@@ -26,22 +23,22 @@ pub struct WatcherPlan {
     pub seed: String,
     /// How long each watch lives, in milliseconds; 0 means until traffic ends.
     pub lives_ms: u64,
-    /// The keys of a watch; one of these is drawn for each.
+    /// The key ranges to watch. One is sampled for each watch.
     pub of: Vec<WatchOf>,
-    /// Where a watch starts; one of these is drawn for each.
+    /// The start revisions. One is sampled for each watch.
     pub starts: Vec<WatchStart>,
-    /// How many revisions back a start in the past is, at most.
+    /// The maximum distance of a past start from the current revision.
     pub past: u32,
-    /// How many revisions ahead a start in the future is, at most.
+    /// The maximum distance of a future start from the current revision.
     pub future: u32,
     /// Time between requests for progress, in milliseconds; 0 means none.
     #[serde(default)]
     pub progress_ms: u64,
-    /// How long a watch is read slowly from its start on, in milliseconds; 0 means never.
+    /// For how many milliseconds after its start a watch is read slowly; 0 means never.
     #[serde(default)]
     pub slow_ms: u64,
-    /// Time between two messages that are read meanwhile, in milliseconds. Unread
-    /// messages fill the stream's window of HTTP/2 and then the store's own buffers.
+    /// The delay between reads during that period, in milliseconds. Unread messages fill the HTTP/2 stream window, and
+    /// then the store's own buffers.
     #[serde(default)]
     pub pause_ms: u64,
     /// How many watches share a stream, as those of etcd's own client do.
@@ -67,12 +64,12 @@ impl WatcherPlan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchOf {
-    /// One key of the traffic's.
+    /// One of the traffic's keys.
     Key,
     /// All keys of a prefix.
     Prefix,
     All,
-    /// The key by which Kubernetes' API servers take turns at compacting.
+    /// `compact_rev_key`, with which Kubernetes API servers coordinate compaction.
     Turns,
 }
 
@@ -93,15 +90,14 @@ impl WatchOf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchStart {
-    /// At a revision some way back, each as likely.
+    /// At a uniformly sampled past revision.
     Past,
     Now,
-    /// At a revision some way ahead.
+    /// At a future revision.
     Future,
-    /// At the revision that was last compacted; in the past where none was.
+    /// At the last compacted revision, or at a past revision if there was no compaction.
     Compacted,
-    /// Right after the revision of a list of the same keys, as caches do; the next watch goes on from where
-    /// this one ended.
+    /// Right after the revision of a list of the same keys, as caches do. The next watch resumes where this one ended.
     Listed,
 }
 
@@ -115,23 +111,23 @@ impl WatchStart {
         ("listed", Self::Listed),
     ];
 
-    /// Those at a revision that nobody has to ask for first.
+    /// The default starts, which need no list request first.
     const USUAL: [Self; 4] = [Self::Past, Self::Now, Self::Future, Self::Compacted];
 }
 
-/// Watchers that are alike: so many per member, each with draws of its own.
-struct Group {
-    each: Draw,
-    lives: Draw,
+/// The settings of a group of watchers. Each member has `each` of them, sampled independently.
+struct WatcherGroup {
+    each: Dist,
+    lives: Dist,
     of: Vec<WatchOf>,
     starts: Vec<WatchStart>,
-    past: Draw,
-    future: Draw,
-    progress: Draw,
-    slow: Draw,
-    pause: Draw,
-    together: Draw,
-    readers: Draw,
+    past: Dist,
+    future: Dist,
+    progress: Dist,
+    slow: Dist,
+    pause: Dist,
+    together: Dist,
+    readers: Dist,
 }
 
 /// The scenario's watchers, or those of its profile. They are numbered after the clients.
@@ -144,11 +140,13 @@ pub(super) fn read(
     let groups = match f.take("watchers") {
         Some(field) => {
             let tables = field.tables("traffic.watchers", "watchers ").into_iter();
-            tables.map(|table| Group::read(f.of(table, ""))).collect()
+            tables
+                .map(|table| WatcherGroup::read(f.of(table, "")))
+                .collect()
         }
         None => match profile {
-            "watches" => Group::usual(),
-            "kubernetes" => Group::caches(),
+            "watches" => WatcherGroup::usual(),
+            "kubernetes" => WatcherGroup::caches(),
             _ => Vec::new(),
         },
     };
@@ -162,7 +160,7 @@ pub(super) fn read(
                 let last = plans.last().map_or(clients, |last| last.id + last.readers);
                 let id = last + 1;
                 let seed = Stream::new(f.draft.seed, &format!("watcher/{id}")).bits();
-                let mut millis = |draw: &Draw| f.draft.draw_one(draw, Unit::Millis);
+                let mut millis = |draw: &Dist| f.draft.draw_one(draw, Unit::Millis);
                 let slow_ms = millis(&group.slow);
                 plans.push(WatcherPlan {
                     id,
@@ -185,15 +183,15 @@ pub(super) fn read(
     plans
 }
 
-impl Group {
+impl WatcherGroup {
     fn read(mut f: Fields<'_, '_>) -> Self {
         let time = Unit::Millis;
-        let pauses = Draw::Range(100 * MS, 300 * MS);
+        let pauses = Dist::Range(100 * MS, 300 * MS);
         let group = Self {
             each: f.draw("each", Unit::Count, 0..=EACH_MAX, 1),
             lives: f.draw("lives", time, 0..=HOUR, 0),
-            of: some(&mut f, "of", WatchOf::NAMED).unwrap_or_else(WatchOf::usual),
-            starts: some(&mut f, "start", WatchStart::NAMED)
+            of: read_options(&mut f, "of", WatchOf::NAMED).unwrap_or_else(WatchOf::usual),
+            starts: read_options(&mut f, "start", WatchStart::NAMED)
                 .unwrap_or_else(|| WatchStart::USUAL.into()),
             past: f.draw("past", Unit::Count, 1..=1_000_000, 100),
             future: f.draw("future", Unit::Count, 1..=1_000_000, 50),
@@ -207,67 +205,67 @@ impl Group {
         group
     }
 
-    /// The watchers of the profile `watches`: of everything at any start, some that ask for progress
-    /// often, one that lives as long as traffic, and one that is slow to read.
+    /// The watchers of the `watches` profile: short-lived ones with any range and start that request progress often,
+    /// one that lasts for the whole traffic, and a slow reader.
     fn usual() -> Vec<Self> {
         let any = || Self {
-            each: Draw::Fixed(2),
-            lives: Draw::Range(200 * MS, 800 * MS),
+            each: Dist::Fixed(2),
+            lives: Dist::Range(200 * MS, 800 * MS),
             of: WatchOf::usual(),
             starts: WatchStart::USUAL.into(),
-            past: Draw::Fixed(100),
-            future: Draw::Fixed(50),
-            progress: Draw::Range(20 * MS, 500 * MS),
-            slow: Draw::Fixed(0),
-            pause: Draw::Fixed(0),
-            together: Draw::Fixed(1),
-            readers: Draw::Fixed(0),
+            past: Dist::Fixed(100),
+            future: Dist::Fixed(50),
+            progress: Dist::Range(20 * MS, 500 * MS),
+            slow: Dist::Fixed(0),
+            pause: Dist::Fixed(0),
+            together: Dist::Fixed(1),
+            readers: Dist::Fixed(0),
         };
         let whole = Self {
-            each: Draw::Fixed(1),
-            lives: Draw::Fixed(0),
+            each: Dist::Fixed(1),
+            lives: Dist::Fixed(0),
             starts: vec![WatchStart::Past, WatchStart::Now],
             ..any()
         };
         let slow = Self {
-            each: Draw::Fixed(1),
-            lives: Draw::Range(1_000 * MS, 2_000 * MS),
+            each: Dist::Fixed(1),
+            lives: Dist::Range(1_000 * MS, 2_000 * MS),
             of: vec![WatchOf::Prefix, WatchOf::All],
-            slow: Draw::Range(500 * MS, 1_500 * MS),
-            pause: Draw::Range(50 * MS, 300 * MS),
+            slow: Dist::Range(500 * MS, 1_500 * MS),
+            pause: Dist::Range(50 * MS, 300 * MS),
             ..any()
         };
         vec![any(), whole, slow]
     }
 
-    /// The watchers of the profile `kubernetes`: caches of API servers, controllers that come back again and
-    /// again, and who wants to know what was compacted.
+    /// The watchers of the `kubernetes` profile: API server caches, controllers that keep reconnecting, and a watcher
+    /// of the compaction key.
     fn caches() -> Vec<Self> {
         let cache = |each, lives| Self {
-            each: Draw::Fixed(each),
+            each: Dist::Fixed(each),
             lives,
             of: vec![WatchOf::Prefix],
             starts: vec![WatchStart::Listed],
-            past: Draw::Fixed(0),
-            future: Draw::Fixed(0),
-            progress: Draw::Fixed(100 * MS),
-            slow: Draw::Fixed(0),
-            pause: Draw::Fixed(0),
-            together: Draw::Fixed(1),
-            readers: Draw::Fixed(0),
+            past: Dist::Fixed(0),
+            future: Dist::Fixed(0),
+            progress: Dist::Fixed(100 * MS),
+            slow: Dist::Fixed(0),
+            pause: Dist::Fixed(0),
+            together: Dist::Fixed(1),
+            readers: Dist::Fixed(0),
         };
-        let controllers = Draw::Range(100 * MS, 600 * MS);
+        let controllers = Dist::Range(100 * MS, 600 * MS);
         let turns = Self {
             of: vec![WatchOf::Turns],
-            progress: Draw::Fixed(0),
-            ..cache(1, Draw::Fixed(0))
+            progress: Dist::Fixed(0),
+            ..cache(1, Dist::Fixed(0))
         };
-        vec![cache(5, Draw::Fixed(0)), cache(2, controllers), turns]
+        vec![cache(5, Dist::Fixed(0)), cache(2, controllers), turns]
     }
 }
 
-/// Some of the names, of which one is drawn for each watch.
-fn some<T: Copy, const N: usize>(
+/// Reads a list of options, one of which is sampled for each watch.
+fn read_options<T: Copy, const N: usize>(
     f: &mut Fields<'_, '_>,
     name: &'static str,
     known: [(&str, T); N],
