@@ -1,4 +1,4 @@
-//! Pairs the requests of both streams with their responses.
+//! Pairs the requests in the client history and in the harness's observations with their responses.
 
 use std::collections::BTreeMap;
 
@@ -13,50 +13,49 @@ use crate::run::OperationId;
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub id: OperationId,
-    /// None for the harness itself.
+    /// `None` for the harness's own requests.
     pub client: Option<u32>,
     pub member: &'a str,
-    /// Nanoseconds since the run's start.
+    /// The invocation time, in nanoseconds since the start of the run.
     pub at: u64,
-    /// Likewise; [`NEVER`] where there was no response.
+    /// The return time; [`NEVER`] if there was no response.
     pub until: u64,
     pub request: &'a Request,
     pub returned: Option<&'a Outcome>,
 }
 
-/// Where the invocation and the return of one number stand in the history.
+/// The history indices of one operation's invocation and return records.
 #[derive(Clone, Copy)]
-struct Pair {
+struct RecordIndices {
     invoke: u32,
-    back: u32,
+    ret: u32,
 }
 
 const NONE: u32 = u32::MAX;
 
-/// How many records are fetched at once.
-pub(super) const AHEAD: usize = 64;
+/// The number of records prefetched at once.
+pub(super) const PREFETCH_BATCH: usize = 64;
 
-const NEITHER: Pair = Pair {
+const NO_RECORDS: RecordIndices = RecordIndices {
     invoke: NONE,
-    back: NONE,
+    ret: NONE,
 };
 
 pub(super) struct Calls<'a> {
     history: &'a [Record],
     observations: &'a [ObservationRecord],
-    /// By number: numbers usually have no gaps.
-    close: Vec<Pair>,
-    /// Those whose numbers are too high for that.
-    far: BTreeMap<u64, Pair>,
-    /// Where the harness's own requests stand in the observations, by number.
+    /// Indexed by operation ID, since IDs are usually consecutive.
+    dense: Vec<RecordIndices>,
+    /// Operations whose IDs are too large for `dense`.
+    sparse: BTreeMap<u64, RecordIndices>,
+    /// The index in `observations` of each of the harness's own requests, by ID.
     asked: BTreeMap<u64, usize>,
     watched: Vec<u32>,
-    /// Requests about leases, and those whose answers may show another state than that of their
-    /// place in the order.
+    /// Lease requests, serializable reads, and requests that read at a past revision.
     aside: Vec<OperationId>,
-    /// How many invocations there are, of any API.
+    /// The number of invocations, of any API.
     pub invoked: usize,
-    /// Why the recording itself is wrong, in words.
+    /// A description of the defect if the recording itself is invalid.
     pub damaged: Option<String>,
 }
 
@@ -65,8 +64,8 @@ impl<'a> Calls<'a> {
         Self::read(history, observations, |_| ())
     }
 
-    /// The same, and shows each call while its records are at hand: when it returns, and last of all those
-    /// that never did, by number.
+    /// Like [`of`](Self::of), but also passes each call to `each` while its records are in the CPU cache: in order of
+    /// return, followed by the calls that never returned, in order of ID.
     pub(super) fn read(
         history: &'a [Record],
         observations: &'a [ObservationRecord],
@@ -75,8 +74,8 @@ impl<'a> Calls<'a> {
         let mut this = Self {
             history,
             observations,
-            close: vec![NEITHER; history.len()],
-            far: BTreeMap::new(),
+            dense: vec![NO_RECORDS; history.len()],
+            sparse: BTreeMap::new(),
             asked: BTreeMap::new(),
             watched: Vec::new(),
             aside: Vec::new(),
@@ -84,24 +83,24 @@ impl<'a> Calls<'a> {
             damaged: None,
         };
         for (at, record) in history.iter().enumerate() {
-            if at % AHEAD == 0 {
-                fetch(history[at..].iter().take(AHEAD));
+            if at % PREFETCH_BATCH == 0 {
+                fetch(history[at..].iter().take(PREFETCH_BATCH));
             }
             let at = u32::try_from(at).expect("a record takes more than a byte");
             match record {
                 Record::Invoke(invoke) => {
                     this.invoked += 1;
                     let before = std::mem::replace(&mut this.pair(invoke.id).invoke, at);
-                    this.once(before, invoke.id, "is invoked");
+                    this.check_unique(before, invoke.id, "is invoked");
                     if is_aside(&invoke.request) {
                         this.aside.push(OperationId::History(invoke.id));
                     }
                 }
-                Record::Return(back) => {
-                    let pair = this.pair(back.id);
-                    let before = std::mem::replace(&mut pair.back, at);
+                Record::Return(ret) => {
+                    let pair = this.pair(ret.id);
+                    let before = std::mem::replace(&mut pair.ret, at);
                     let whole = *pair;
-                    this.once(before, back.id, "returns");
+                    this.check_unique(before, ret.id, "returns");
                     this.call(whole).into_iter().for_each(&mut each);
                 }
                 Record::Watch(_) => this.watched.push(at),
@@ -119,58 +118,58 @@ impl<'a> Calls<'a> {
                 }
             }
         }
-        let open = |pair: &Pair| pair.back == NONE || pair.back < pair.invoke;
-        let close = this.close.iter().filter(|pair| open(pair));
-        let all = close.chain(this.far.values().filter(|pair| open(pair)));
+        let open = |pair: &RecordIndices| pair.ret == NONE || pair.ret < pair.invoke;
+        let dense = this.dense.iter().filter(|pair| open(pair));
+        let all = dense.chain(this.sparse.values().filter(|pair| open(pair)));
         all.filter_map(|pair| this.call(*pair)).for_each(&mut each);
         this.asked
             .values()
-            .filter_map(|at| this.own(*at))
+            .filter_map(|at| this.harness_call(*at))
             .for_each(each);
         this
     }
 
-    fn pair(&mut self, id: u64) -> &mut Pair {
+    fn pair(&mut self, id: u64) -> &mut RecordIndices {
         match usize::try_from(id) {
-            Ok(close) if close < self.close.len() => &mut self.close[close],
-            _ => self.far.entry(id).or_insert(NEITHER),
+            Ok(dense) if dense < self.dense.len() => &mut self.dense[dense],
+            _ => self.sparse.entry(id).or_insert(NO_RECORDS),
         }
     }
 
-    fn once(&mut self, before: u32, id: u64, what: &str) {
+    fn check_unique(&mut self, before: u32, id: u64, what: &str) {
         if before != NONE {
             self.damaged
                 .get_or_insert_with(|| format!("operation {id} {what} twice"));
         }
     }
 
-    /// The request of a number, if it is one of the key-value or lease API.
+    /// The call with this ID, if it belongs to the key-value or lease API.
     pub(super) fn get(&self, id: OperationId) -> Option<Call<'a>> {
         match id {
             OperationId::History(number) => {
-                let close = usize::try_from(number).ok().and_then(|n| self.close.get(n));
-                self.call(*close.or_else(|| self.far.get(&number))?)
+                let dense = usize::try_from(number).ok().and_then(|n| self.dense.get(n));
+                self.call(*dense.or_else(|| self.sparse.get(&number))?)
             }
-            OperationId::Observation(number) => self.own(*self.asked.get(&number)?),
+            OperationId::Observation(number) => self.harness_call(*self.asked.get(&number)?),
         }
     }
 
-    /// Has what is recorded of these requests fetched.
+    /// Prefetches the records of these operations into the CPU cache.
     pub(super) fn fetch(&self, ids: impl Iterator<Item = OperationId>) {
         let pairs = ids.filter_map(|id| match id {
-            OperationId::History(number) => self.close.get(usize::try_from(number).ok()?),
+            OperationId::History(number) => self.dense.get(usize::try_from(number).ok()?),
             OperationId::Observation(_) => None,
         });
-        let places = pairs.flat_map(|pair| [pair.invoke, pair.back]);
+        let places = pairs.flat_map(|pair| [pair.invoke, pair.ret]);
         fetch(places.filter_map(|at| self.history.get(at as usize)));
     }
 
-    fn call(&self, pair: Pair) -> Option<Call<'a>> {
+    fn call(&self, pair: RecordIndices) -> Option<Call<'a>> {
         let Record::Invoke(invoke) = self.history.get(pair.invoke as usize)? else {
             return None;
         };
-        let back = match self.history.get(pair.back as usize) {
-            Some(Record::Return(back)) => Some(back),
+        let ret = match self.history.get(pair.ret as usize) {
+            Some(Record::Return(ret)) => Some(ret),
             _ => None,
         };
         is_modelled(&invoke.request).then(|| Call {
@@ -178,13 +177,13 @@ impl<'a> Calls<'a> {
             client: Some(invoke.client),
             member: &invoke.member,
             at: invoke.at,
-            until: back.map_or(NEVER, |back| back.at),
+            until: ret.map_or(NEVER, |ret| ret.at),
             request: &invoke.request,
-            returned: back.map(|back| &back.outcome),
+            returned: ret.map(|ret| &ret.outcome),
         })
     }
 
-    fn own(&self, at: usize) -> Option<Call<'a>> {
+    fn harness_call(&self, at: usize) -> Option<Call<'a>> {
         let ObservationRecord::Asked(asked) = &self.observations[at] else {
             return None;
         };
@@ -199,22 +198,21 @@ impl<'a> Calls<'a> {
         })
     }
 
-    /// The numbers of all requests: clients', then the harness's own linearizable ones.
+    /// The IDs of all requests: the clients' first, then the harness's own non-serializable ones.
     pub(super) fn ids(&self) -> impl Iterator<Item = OperationId> {
-        let close = (0..).zip(&self.close);
-        let close = close.filter(|(_, pair)| pair.invoke != NONE);
-        let clients = close.map(|(id, _)| id).chain(self.far.keys().copied());
-        let own = self.asked.keys().copied().map(OperationId::Observation);
-        clients.map(OperationId::History).chain(own)
+        let dense = (0..).zip(&self.dense);
+        let dense = dense.filter(|(_, pair)| pair.invoke != NONE);
+        let clients = dense.map(|(id, _)| id).chain(self.sparse.keys().copied());
+        let harness_call = self.asked.keys().copied().map(OperationId::Observation);
+        clients.map(OperationId::History).chain(harness_call)
     }
 
-    /// All requests, by number.
+    /// All requests, in order of ID.
     pub(super) fn all(&self) -> impl Iterator<Item = Call<'a>> {
         self.ids().filter_map(|id| self.get(id))
     }
 
-    /// Those about leases, and those whose answers may show another state than that of their place
-    /// in the order.
+    /// Lease requests, serializable reads, and requests that read at a past revision.
     pub(super) fn aside(&self) -> impl Iterator<Item = Call<'a>> {
         self.aside.iter().filter_map(|id| self.get(*id))
     }
@@ -228,8 +226,8 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// Has records and what they point to fetched, many at once: they lie far apart in memory, and a loop that goes from
-/// one to the next waits for each.
+/// Prefetches a batch of records and their heap data. They are scattered in memory, so a loop that handled them one at
+/// a time would stall on every cache miss.
 fn fetch<'a>(records: impl Iterator<Item = &'a Record>) {
     let first = |bytes: &Bytes| i64::from(bytes.as_slice().first().copied().unwrap_or(0));
     let seen = records.map(|record| match record {
@@ -248,7 +246,7 @@ fn fetch<'a>(records: impl Iterator<Item = &'a Record>) {
             }
             _ => 0,
         },
-        Record::Return(back) => match back.outcome.response() {
+        Record::Return(ret) => match ret.outcome.response() {
             Some(Response::Range(answer)) => match &answer.kvs[..] {
                 [first, ..] => first.mod_revision,
                 [] => answer.header.revision,
@@ -262,10 +260,10 @@ fn fetch<'a>(records: impl Iterator<Item = &'a Record>) {
 }
 
 fn is_aside(request: &Request) -> bool {
-    is_of_lease(request) || is_local(request) || has_pins(request)
+    is_lease_request(request) || is_local(request) || has_pins(request)
 }
 
-/// The time of what never returned.
+/// The return time of an operation that never returned.
 pub(super) const NEVER: u64 = u64::MAX;
 
 pub(super) fn is_modelled(request: &Request) -> bool {
@@ -282,14 +280,14 @@ pub(super) fn is_modelled(request: &Request) -> bool {
     )
 }
 
-pub(super) fn is_of_lease(request: &Request) -> bool {
+pub(super) fn is_lease_request(request: &Request) -> bool {
     matches!(
         request,
         Request::LeaseGrant { .. } | Request::LeaseRevoke { .. } | Request::LeaseKeepAlive { .. }
     )
 }
 
-/// Whether the request is answered from the member's own state.
+/// Whether the request is serializable, and so is served from the member's local state.
 pub(super) fn is_local(request: &Request) -> bool {
     match request {
         Request::Range(range) => range.serializable,
@@ -302,14 +300,14 @@ pub(super) fn has_pins(request: &Request) -> bool {
     pins(request).next().is_some()
 }
 
-/// Revisions that the ranges of a request are pinned to.
+/// The explicit revisions at which a request's ranges read.
 pub(super) fn pins(request: &Request) -> impl Iterator<Item = i64> {
     let pins = ranges(request).map(|range| range.revision);
     pins.filter(|pin| *pin > 0)
 }
 
 pub(super) fn ranges(request: &Request) -> impl Iterator<Item = &RangeRequest> {
-    let (own, txn) = match request {
+    let (harness_call, txn) = match request {
         Request::Range(range) => (Some(range), None),
         Request::Txn(txn) => (None, Some(txn)),
         _ => (None, None),
@@ -319,5 +317,5 @@ pub(super) fn ranges(request: &Request) -> impl Iterator<Item = &RangeRequest> {
         TxnOp::Range(range) => Some(range),
         _ => None,
     });
-    own.into_iter().chain(inner)
+    harness_call.into_iter().chain(inner)
 }

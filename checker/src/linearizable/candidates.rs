@@ -1,4 +1,4 @@
-//! Lists the unknown writes that may fill a gap, by real time and by what answers show.
+//! Lists the indeterminate writes that could have produced a gap revision, given real time and the responses.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -7,15 +7,15 @@ use super::facts::{Facts, event_is_put};
 use super::operation::{Op, Operations, Role};
 use crate::history::{Bytes, EventKind, PutRequest, Request, TxnOp};
 
-/// One candidate for a gap; the lower rank is tried first.
+/// A candidate for filling a revision gap. Lower ranks are tried first.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub step: Step,
     pub rank: Rank,
 }
 
-/// Whether a watch event speaks for it (0 if so), the end of the span that still needs a put, and
-/// the call.
+/// A candidate's sort key: 0 if a watch event supports it and 1 otherwise; the end of the version span that still
+/// lacks a put; the invocation time.
 pub(super) type Rank = (u8, i64, u64);
 
 impl Candidate {
@@ -36,41 +36,42 @@ impl Candidate {
             .events
             .get(&revision)
             .map_or(&[][..], Vec::as_slice);
-        let speaks = events
+        let has_event = events
             .iter()
             .any(|e| e.kind == EventKind::Delete && keys.contains(&e.kv.key));
         Self {
             step,
-            rank: (u8::from(!speaks), i64::MAX, u64::MAX),
+            rank: (u8::from(!has_event), i64::MAX, u64::MAX),
         }
     }
 }
 
-/// What may fill a gap.
+/// The operations and lease expiries that could fill one revision gap.
 #[derive(Debug, Default)]
-pub(super) struct Domain {
-    /// Unknown writes, by rank.
+pub(super) struct GapCandidates {
+    /// Indeterminate writes, sorted by rank.
     pub candidates: Vec<Candidate>,
-    /// Leases whose end may fill it too, and the keys that may be attached to them, as a mask:
-    /// which do depends on the state.
+    /// A bit mask of the leases whose expiry or revocation could fill the gap, and of the keys that may be attached to
+    /// them. The actual candidates depend on the store's state.
     pub leases: u128,
-    /// What any of these writes, as a mask.
+    /// A bit mask of the keys and leases that any candidate writes.
     pub any_writes: u128,
 }
 
-/// Unknown writes, and those of them that an answer ties to one revision.
-pub(super) struct Domains {
-    /// In the order of calls.
+/// All indeterminate writes, and the revisions to which responses tie some of them.
+pub(super) struct MaybeWrites {
+    /// Sorted by invocation time.
     maybe: Vec<Op>,
-    /// The only unknown writer of a value that is shown at a gap, and that gap.
+    /// Maps the only possible writer of a value that was read with a gap's mod revision to that gap.
     tied: HashMap<Op, i64>,
 }
 
-impl Domains {
+impl MaybeWrites {
     pub(super) fn of(operations: &Operations, facts: &Facts) -> Self {
         let all = &operations.all;
         let changes_keys = |op: &Op| {
-            all[*op].role == Role::Maybe && !matches!(all[*op].request, Request::LeaseGrant { .. })
+            all[*op].role == Role::MaybeWrite
+                && !matches!(all[*op].request, Request::LeaseGrant { .. })
         };
         let mut maybe: Vec<Op> = (0..all.len()).filter(changes_keys).collect();
         maybe.sort_by_key(|op| (all[*op].call, *op));
@@ -88,21 +89,21 @@ impl Domains {
         Self { maybe, tied }
     }
 
-    /// How many unknown writes were called by a time.
+    /// The number of indeterminate writes invoked at or before `time`.
     pub(super) fn called_by(&self, operations: &Operations, time: u64) -> usize {
         self.maybe
             .partition_point(|op| operations.all[*op].call <= time)
     }
 
-    /// The unknown writes that may have made a revision, by time and by what answers show.
+    /// The indeterminate writes that could have produced `revision`, given their invocation times and the responses.
     pub(super) fn at(
         &self,
         operations: &Operations,
         facts: &Facts,
         revision: i64,
         deadline: u64,
-    ) -> Domain {
-        let mut domain = Domain::default();
+    ) -> GapCandidates {
+        let mut domain = GapCandidates::default();
         let shown = facts
             .gap_values
             .get(&revision)
@@ -119,14 +120,14 @@ impl Domains {
                 continue;
             }
             let mut writes = vec![false; shown.len()];
-            let mut speaks = false;
+            let mut has_event = false;
             let mut span_end = i64::MAX;
             op.each_put(|put| {
                 for (value, written) in shown.iter().zip(&mut writes) {
                     *written |= value.kv.key == put.key
                         && (put.ignore_value || value.kv.value == put.value);
                 }
-                speaks |= events
+                has_event |= events
                     .iter()
                     .any(|event| event_is_put(event, &put.key, &put.value));
                 if let Some(span) = facts
@@ -140,12 +141,12 @@ impl Domains {
                 continue;
             }
             if let Request::Delete(delete) = op.request {
-                speaks |= events.iter().any(|event| {
+                has_event |= events.iter().any(|event| {
                     event.kind == EventKind::Delete
                         && covers(&delete.key, &delete.range_end, &event.kv.key)
                 });
             }
-            let rank = (u8::from(!speaks), span_end, op.call);
+            let rank = (u8::from(!has_event), span_end, op.call);
             domain.candidates.push(Candidate {
                 step: Step::Op(*index),
                 rank,
@@ -155,7 +156,7 @@ impl Domains {
         domain
     }
 
-    /// A number for an operation; the set of used ones has the exclusive or of theirs.
+    /// A hash of an operation. The fingerprint of a set of operations is the XOR of their hashes.
     pub(super) fn fingerprint(op: Op) -> u128 {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let low = hasher.hash_one((op, 1_u8));
@@ -164,11 +165,11 @@ impl Domains {
     }
 }
 
-/// Whether what answers show of single keys rules a write out at a revision.
+/// Whether the observed key-values rule out that `request` produced `revision`.
 fn cannot_write(request: &Request, facts: &Facts, revision: i64, is_shown: bool) -> bool {
     match request {
         Request::Put(put) => cannot_put(put, facts, revision),
-        // A revision that shows a put is not a delete's.
+        // A delete cannot have produced a revision that is some key-value's mod revision.
         Request::Delete(_) | Request::LeaseRevoke { .. } if is_shown => true,
         Request::Delete(delete) if delete.range_end.is_empty() => {
             facts.unchanged(&delete.key, revision).is_some()
@@ -194,12 +195,12 @@ fn cannot_put(put: &PutRequest, facts: &Facts, revision: i64) -> bool {
             .is_some_and(|span| span.missing <= 0)
 }
 
-fn covers(key: &Bytes, end: &Bytes, one: &Bytes) -> bool {
+fn covers(start: &Bytes, end: &Bytes, key: &Bytes) -> bool {
     use std::ops::RangeBounds as _;
-    crate::model::bounds(key, end).is_some_and(|bounds| bounds.contains(&one))
+    crate::model::bounds(start, end).is_some_and(|bounds| bounds.contains(&key))
 }
 
-/// What fills a place in the order.
+/// One step of the linearization: an operation or a lease expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Step {
     Op(Op),

@@ -4,23 +4,23 @@ use super::operation::{Op, Operation, Operations, Role};
 use crate::history::{RangeRequest, RangeResponse, Request, Response};
 use crate::model::{Answer, Difference, DifferenceKind, Side, Store};
 
-/// One answer, or one range of a transaction, that shows the state at a revision.
+/// A response, or one range in a transaction's response, to compare with the state at a revision.
 #[derive(Clone, Copy)]
 pub(super) struct Check<'a> {
     pub revision: i64,
     pub op: Op,
-    what: What<'a>,
+    scope: CheckScope<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum What<'a> {
+enum CheckScope<'a> {
     /// The whole request, which must change nothing.
     Whole,
-    /// A range pinned to the revision.
+    /// A range that explicitly reads at this revision.
     Pinned(&'a RangeRequest, &'a RangeResponse),
 }
 
-/// All checks, by revision, and within one by operation.
+/// All checks, sorted by revision and then by operation.
 pub(super) struct Checks<'a> {
     sorted: Vec<Check<'a>>,
 }
@@ -34,8 +34,8 @@ impl<'a> Checks<'a> {
         })
     }
 
-    /// Those of answers that have no place in the order, or show another revision besides.
-    pub(super) fn without_place(operations: &Operations<'a>) -> Self {
+    /// Only the checks of serializable reads and of ranges that read at an explicit revision.
+    pub(super) fn out_of_order(operations: &Operations<'a>) -> Self {
         let aside = operations.aside.iter().copied();
         Self::of_roles(operations, aside, |role| match role {
             Role::LocalRead(revision) => Some(revision),
@@ -59,7 +59,7 @@ impl<'a> Checks<'a> {
                 sorted.push(Check {
                     revision,
                     op: index,
-                    what: What::Whole,
+                    scope: CheckScope::Whole,
                 });
             }
             op.each_pinned(|range, answer| {
@@ -67,7 +67,7 @@ impl<'a> Checks<'a> {
                 sorted.push(Check {
                     revision,
                     op: index,
-                    what: What::Pinned(range, answer),
+                    scope: CheckScope::Pinned(range, answer),
                 });
             });
         }
@@ -85,14 +85,13 @@ impl<'a> Checks<'a> {
 }
 
 impl Check<'_> {
-    /// Compares the answer with a store that stands at the check's revision, and leaves the store
-    /// as it was.
+    /// Compares the response with a store that is at the check's revision. Leaves the store unchanged.
     pub(super) fn judge(&self, op: &Operation<'_>, store: &mut Store) -> Result<(), Difference> {
         debug_assert_eq!(store.revision(), self.revision);
-        let response = op.response().expect("only answers are checked");
-        match self.what {
-            What::Pinned(range, answer) => store.range_now(range).agrees_with(answer),
-            What::Whole => match (op.request, response) {
+        let response = op.response().expect("only responses are checked");
+        match self.scope {
+            CheckScope::Pinned(range, answer) => store.range_now(range).agrees_with(answer),
+            CheckScope::Whole => match (op.request, response) {
                 (Request::Range(range), Response::Range(answer)) => {
                     store.range_now(range).agrees_with(answer)
                 }
@@ -118,7 +117,7 @@ fn judge_read_only(
     })?;
     answer.agrees_with(response)?;
     if changed {
-        // Every change shows in the answer: a put in the branch, a count of deleted keys.
+        // Every change is visible in the response, as a put in the branch or a count of deleted keys.
         debug_assert!(!matches!(answer, Answer::Range(_)));
         let expected = Side::Words("keys changed");
         let answered = Side::Words("no change");

@@ -1,6 +1,6 @@
 //! Orders a history of puts and gets by their revisions, in little memory.
 //!
-//! An order that is found is replayed. Where none is found nothing is decided: then the records have to be checked.
+//! Any order found is verified by replay. Failing to find one proves nothing; the full records must then be checked.
 
 use std::sync::atomic::Ordering;
 
@@ -9,71 +9,71 @@ use hashbrown::HashMap;
 use super::{NEVER, Options};
 use crate::zones;
 
-/// Stands for no operation, and for the value of a key that is not there.
+/// Marks a missing operation, or the value of an absent key.
 const NONE: u32 = u32::MAX;
 
-/// Unknown puts that are looked at for one revision.
-const TRIES: usize = 1024;
+/// The maximum number of indeterminate puts considered for one revision.
+const MAX_CANDIDATES: usize = 1024;
 
-/// Revisions between two looks at the stop flag.
-const BREATH: u32 = 1 << 12;
+/// The number of revisions between two checks of the stop flag.
+const STOP_CHECK_INTERVAL: u32 = 1 << 12;
 
-/// Puts and gets, with numbers for keys and values: about 50 bytes each, and each key and value once.
+/// A compact history of puts and gets: about 50 bytes per operation, with keys and values interned.
 #[derive(Default)]
 pub struct Dense {
-    ops: Vec<Op>,
+    ops: Vec<DenseOp>,
     keys: HashMap<Box<[u8]>, u32>,
     values: HashMap<Box<[u8]>, u32>,
-    /// Why the history cannot be expressed.
-    outside: Option<&'static str>,
+    /// The reason that the history cannot be represented, if any.
+    unsupported: Option<&'static str>,
 }
 
 #[derive(Clone, Copy)]
-struct Op {
+struct DenseOp {
     call: u64,
     /// [`NEVER`] for a put whose result is unknown.
     ret: u64,
-    /// Unknown puts have none: 0.
+    /// 0 for a put whose result is unknown.
     revision: u32,
     key: u32,
-    /// What was put, or seen.
+    /// The value that was written or read.
     value: u32,
-    /// The revision that put what a get saw, 0 where it saw nothing; none for a put.
+    /// For a get, the mod revision that it returned, or 0 if the key was absent. `None` for a put.
     modified: Option<u32>,
 }
 
-/// What the order of a history comes to.
+/// Statistics of a history that was ordered successfully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ordered {
-    /// The highest revision that was made.
+    /// The highest revision reached.
     pub revisions: u64,
-    /// How many revisions were made by puts without an acknowledged result.
+    /// The number of revisions produced by unacknowledged puts.
     pub gaps: u64,
 }
 
-/// Operations by revision.
-struct Places {
-    /// The put that made each revision, or [`NONE`].
+/// Operations indexed by revision.
+struct RevisionIndex {
+    /// The put that produced each revision, or [`NONE`].
     writer: Vec<u32>,
-    /// The gets at revision `r` are `gets[starts[r]..starts[r + 1]]`, by call.
+    /// The gets at revision `r` are `gets[starts[r]..starts[r + 1]]`, sorted by invocation time.
     starts: Vec<u32>,
     gets: Vec<u32>,
 }
 
-impl Places {
+impl RevisionIndex {
     fn gets(&self, revision: usize) -> &[u32] {
         &self.gets[self.starts[revision] as usize..self.starts[revision + 1] as usize]
     }
 }
 
 impl Dense {
-    /// Adds a put of a value, acknowledged at a time and revision if `ret` is there.
+    /// Adds a put. `ret` holds its return time and revision if it was acknowledged.
     pub fn put_of(&mut self, call: u64, ret: Option<(u64, i64)>, key: &[u8], value: &[u8]) {
         let (ret, revision) = ret.map_or((NEVER, 0), |(ret, revision)| (ret, revision.max(1)));
         self.push((call, ret), revision, key, Some(value), None);
     }
 
-    /// Adds an answered get: the value and mod revision that it saw, if any, at a revision.
+    /// Adds a get that returned at `revision`. `seen` holds the value and mod revision if the key existed.
     pub fn get_of(
         &mut self,
         times: (u64, u64),
@@ -99,17 +99,17 @@ impl Dense {
         };
         match numbers() {
             Some((revision, modified)) if ret >= call && self.ops.len() < NONE as usize => {
-                let op = Op {
+                let op = DenseOp {
                     call,
                     ret,
                     revision,
-                    key: number(&mut self.keys, key),
-                    value: value.map_or(NONE, |value| number(&mut self.values, value)),
+                    key: intern(&mut self.keys, key),
+                    value: value.map_or(NONE, |value| intern(&mut self.values, value)),
                     modified,
                 };
                 self.ops.push(op);
             }
-            _ => self.outside = Some("revisions, times or numbers that cannot be"),
+            _ => self.unsupported = Some("a revision, time or operation count is out of range"),
         }
     }
 
@@ -117,9 +117,9 @@ impl Dense {
         self.ops.len() as u64
     }
 
-    /// The history as operations on registers, which know nothing of revisions.
+    /// The history as register operations, without revisions.
     pub fn registers(&self) -> Vec<zones::Operation<u32, u32>> {
-        let register = |op: &Op| zones::Operation {
+        let register = |op: &DenseOp| zones::Operation {
             key: op.key,
             kind: match op.modified {
                 None => zones::Kind::Write(op.value),
@@ -131,22 +131,22 @@ impl Dense {
         self.ops.iter().map(register).collect()
     }
 
-    /// Looks for an order of all operations, and proves it by replay. Of the options only the stop flag counts.
-    /// The error: why none was found, in words. That does not mean that there is none.
+    /// Looks for a linearization and verifies it by replay. Uses only the stop flag of `options`.
+    /// The error says why none was found, which does not prove that none exists.
     pub fn order(&self, options: &Options<'_>) -> Result<Ordered, &'static str> {
-        if let Some(outside) = self.outside {
-            return Err(outside);
+        if let Some(unsupported) = self.unsupported {
+            return Err(unsupported);
         }
-        let mut places = self.places()?;
-        let gaps = self.fill_gaps(&mut places)?;
-        self.replay(&places, options)?;
+        let mut by_revision = self.by_revision()?;
+        let gaps = self.fill_gaps(&mut by_revision)?;
+        self.replay(&by_revision, options)?;
         Ok(Ordered {
-            revisions: places.writer.len() as u64 - 1,
+            revisions: by_revision.writer.len() as u64 - 1,
             gaps,
         })
     }
 
-    fn places(&self) -> Result<Places, &'static str> {
+    fn by_revision(&self) -> Result<RevisionIndex, &'static str> {
         let revisions = self.ops.iter().map(|op| op.revision as usize);
         let last = revisions.max().unwrap_or(1).max(1);
         if last > self.ops.len() + 1 {
@@ -179,17 +179,17 @@ impl Dense {
             gets[here[0] as usize..here[1] as usize]
                 .sort_by_key(|get| self.ops[*get as usize].call);
         }
-        Ok(Places {
+        Ok(RevisionIndex {
             writer,
             starts,
             gets,
         })
     }
 
-    /// Finds an unknown put for each revision that no acknowledged one made, and counts them.
-    fn fill_gaps(&self, places: &mut Places) -> Result<u64, &'static str> {
+    /// Assigns an indeterminate put to each revision without an acknowledged put. Returns the number of such revisions.
+    fn fill_gaps(&self, by_revision: &mut RevisionIndex) -> Result<u64, &'static str> {
         let op = |index: u32| &self.ops[index as usize];
-        let gaps = places.writer.iter().skip(2).filter(|op| **op == NONE);
+        let gaps = by_revision.writer.iter().skip(2).filter(|op| **op == NONE);
         let gaps = gaps.count() as u64;
         if gaps == 0 {
             return Ok(0);
@@ -197,7 +197,7 @@ impl Dense {
         let mut unknown: Vec<u32> = (0..).zip(&self.ops).map(|(index, _)| index).collect();
         unknown.retain(|index| op(*index).revision == 0 && op(*index).modified.is_none());
         unknown.sort_by_key(|index| op(*index).call);
-        // Those whose value is seen have their place.
+        // A put whose value was read belongs at that read's mod revision.
         let mut putting = HashMap::with_capacity(unknown.len());
         for index in &unknown {
             let put = op(*index);
@@ -205,53 +205,57 @@ impl Dense {
         }
         for get in &self.ops {
             if let Some(at @ 2..) = get.modified
-                && let Some(writer @ &mut NONE) = places.writer.get_mut(at as usize)
+                && let Some(writer @ &mut NONE) = by_revision.writer.get_mut(at as usize)
                 && let Some(put) = putting.remove(&(get.key, get.value))
             {
                 *writer = put;
             }
         }
-        let mut seen = places.writer.clone();
+        let mut seen = by_revision.writer.clone();
         seen.sort_unstable();
         unknown.retain(|index| seen.binary_search(index).is_err());
-        // From the last revision on back: by when something later had returned, and, by key, the oldest put that a
-        // later get shows as the newest.
+        // Walk the revisions backwards. Track the earliest return of any later operation and, for each key, the lowest
+        // mod revision that a later get returned.
         let mut returned = NEVER;
         let mut newest = vec![u32::MAX; self.keys.len()];
-        for revision in (2..places.writer.len()).rev() {
-            for get in places.gets(revision) {
+        for revision in (2..by_revision.writer.len()).rev() {
+            for get in by_revision.gets(revision) {
                 let get = op(*get);
                 returned = returned.min(get.ret);
                 let newest = &mut newest[get.key as usize];
                 *newest = get.modified.unwrap_or(0).min(*newest);
             }
-            if places.writer[revision] == NONE {
-                // What is called too late for this revision is so for all before it.
+            if by_revision.writer[revision] == NONE {
+                // A put invoked too late for this revision is also too late for all earlier ones.
                 let in_time = unknown.partition_point(|index| op(*index).call <= returned);
                 unknown.truncate(in_time);
                 let fits = |at: &usize| newest[op(unknown[*at]).key as usize] as usize >= revision;
-                let latest = (0..in_time).rev().take(TRIES).find(fits);
-                let latest = latest.ok_or("nothing is found that can have made a revision")?;
-                places.writer[revision] = unknown.remove(latest);
+                let latest = (0..in_time).rev().take(MAX_CANDIDATES).find(fits);
+                let latest = latest.ok_or("no put was found for a revision gap")?;
+                by_revision.writer[revision] = unknown.remove(latest);
             }
-            returned = returned.min(op(places.writer[revision]).ret);
+            returned = returned.min(op(by_revision.writer[revision]).ret);
         }
         Ok(gaps)
     }
 
-    /// Compares what each get saw, and the real time.
-    fn replay(&self, places: &Places, options: &Options<'_>) -> Result<(), &'static str> {
+    /// Replays the order, checking each get's result and the real-time order.
+    fn replay(
+        &self,
+        by_revision: &RevisionIndex,
+        options: &Options<'_>,
+    ) -> Result<(), &'static str> {
         let mut keys = vec![(NONE, 0); self.keys.len()];
         let mut latest = 0;
-        let mut in_time = |op: &Op| {
+        let mut in_time = |op: &DenseOp| {
             latest = latest.max(op.call);
             let in_time = op.ret >= latest;
             in_time
                 .then_some(())
-                .ok_or("an operation had returned before something earlier was called")
+                .ok_or("an operation returned before an operation ordered before it was invoked")
         };
-        for (revision, writer) in (0..).zip(&places.writer) {
-            if revision % BREATH == 0
+        for (revision, writer) in (0..).zip(&by_revision.writer) {
+            if revision % STOP_CHECK_INTERVAL == 0
                 && options
                     .stop
                     .is_some_and(|stop| stop.load(Ordering::Relaxed))
@@ -262,11 +266,11 @@ impl Dense {
                 in_time(put)?;
                 keys[put.key as usize] = (put.value, revision);
             }
-            for get in places.gets(revision as usize) {
+            for get in by_revision.gets(revision as usize) {
                 let get = &self.ops[*get as usize];
                 in_time(get)?;
                 if Some(keys[get.key as usize]) != get.modified.map(|at| (get.value, at)) {
-                    return Err("a key is shown otherwise than it is");
+                    return Err("a get returned a key-value that differs from the store's");
                 }
             }
         }
@@ -274,13 +278,13 @@ impl Dense {
     }
 }
 
-/// The number of a byte string, in the order of first sight.
-fn number(known: &mut HashMap<Box<[u8]>, u32>, bytes: &[u8]) -> u32 {
-    if let Some(number) = known.get(bytes) {
-        return *number;
+/// Interns a byte string. IDs are assigned in order of first appearance.
+fn intern(known: &mut HashMap<Box<[u8]>, u32>, bytes: &[u8]) -> u32 {
+    if let Some(intern) = known.get(bytes) {
+        return *intern;
     }
-    // There are no more of them than operations.
-    let number = known.len() as u32;
-    known.insert(bytes.into(), number);
-    number
+    // The cast cannot overflow: there are at most as many strings as operations.
+    let intern = known.len() as u32;
+    known.insert(bytes.into(), intern);
+    intern
 }

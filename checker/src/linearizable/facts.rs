@@ -1,63 +1,62 @@
-//! Collects facts from answers: each is about one key over a span of revisions.
+//! Derives facts from responses, each about one key over a range of revisions.
 
 use hashbrown::{HashMap, HashSet};
 
-use super::operation::{Op, Operation, Operations, Role, each_answered};
+use super::operation::{Op, Operation, Operations, Role, each_executed};
 use crate::history::{
     Bytes, EventKind, KeyValue, RangeRequest, Request, Response, TxnOp, TxnOpResponse,
 };
 
-/// A key-value as an answer shows it.
+/// A key-value that a response contained.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shown<'a> {
+pub(super) struct ObservedKv<'a> {
     pub kv: &'a KeyValue,
-    /// Whether the value came with it.
+    /// Whether the response included the value.
     pub with_value: bool,
-    /// It was the key's newest at this revision.
+    /// A revision at which this was the key's latest version.
     pub current_at: i64,
-    /// The revision at which the answer is compared with the state.
+    /// The revision at which the response is compared with the state.
     pub compared_at: i64,
     pub op: Op,
 }
 
-/// What is known of one key.
+/// The facts known about one key.
 #[derive(Default)]
 pub(super) struct KeyFacts<'a> {
-    /// One for each mod revision, ascending, with the highest `current_at` seen for it.
-    pub shown: Vec<Shown<'a>>,
+    /// One observation per mod revision, ascending: the one with the highest `current_at`.
+    pub shown: Vec<ObservedKv<'a>>,
     /// Revisions of acknowledged puts, ascending.
     pub puts: Vec<(i64, Op)>,
-    /// Spans between two shown versions of one life of the key, ascending.
+    /// The spans between consecutive observed versions of one generation of the key, ascending.
     pub spans: Vec<Span>,
-    /// Revisions at which answers settle the key's state: where the answer is compared, and the
-    /// latest revision settled by then; ascending.
+    /// Pairs of a revision at which a response is compared, and the latest revision at which the responses up to then
+    /// fully determine the key's state; ascending.
     settled: Vec<(i64, i64)>,
 }
 
-/// Two versions of one life of a key, and how many puts between them are unaccounted for.
+/// The revisions between two versions of one generation of a key, and the number of unexplained puts among them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     /// Exclusive.
     pub after: i64,
     /// Exclusive.
     pub before: i64,
-    /// Puts strictly between them that no acknowledged write accounts for, those at revisions
-    /// with a forced writer not included.
+    /// The number of puts strictly between the two versions that no acknowledged write accounts for.
     pub missing: i64,
 }
 
 pub(super) struct Facts<'a> {
     pub keys: HashMap<&'a Bytes, KeyFacts<'a>>,
-    /// Every answer's key-values, in the order of operations: for the static checks.
-    pub shown: Vec<Shown<'a>>,
-    /// Unknown writes that put a value to a key, in some branch.
+    /// The key-values of all responses, in operation order, for the checks that need no search.
+    pub shown: Vec<ObservedKv<'a>>,
+    /// The indeterminate writes that put each (key, value), in any branch.
     pub maybe_puts: HashMap<(&'a Bytes, &'a Bytes), Vec<Op>>,
-    /// Keys that an unknown write may put to while it keeps the value.
+    /// Keys that an indeterminate write may put with `ignore_value`.
     pub maybe_ignore_value: HashSet<&'a Bytes>,
-    /// Refused writes likewise: to be named when their value is seen after all.
+    /// The rejected writes that put each (key, value), to be reported if the value is read anyway.
     pub refused_puts: HashMap<(&'a Bytes, &'a Bytes), Vec<Op>>,
-    /// For each gap that shows a key-value with its value: what it shows.
-    pub gap_values: HashMap<i64, Vec<Shown<'a>>>,
+    /// For each revision gap, the observed key-values (with values) that have it as their mod revision.
+    pub gap_values: HashMap<i64, Vec<ObservedKv<'a>>>,
 }
 
 impl<'a> Facts<'a> {
@@ -74,7 +73,7 @@ impl<'a> Facts<'a> {
             show(op, index, &mut |shown| this.shown.push(shown));
             let refused = matches!(
                 op.seen,
-                super::operation::Seen::NoEffect { refused: true, .. }
+                super::operation::CallResult::NoEffect { refused: true, .. }
             );
             op.each_put(|put| match op.role {
                 Role::Write(revision) => {
@@ -84,13 +83,13 @@ impl<'a> Facts<'a> {
                         .puts
                         .push((revision, index));
                 }
-                Role::Maybe if !put.ignore_value => {
+                Role::MaybeWrite if !put.ignore_value => {
                     this.maybe_puts
                         .entry((&put.key, &put.value))
                         .or_default()
                         .push(index);
                 }
-                Role::Maybe => {
+                Role::MaybeWrite => {
                     this.maybe_ignore_value.insert(&put.key);
                 }
                 _ if refused => {
@@ -124,7 +123,7 @@ impl<'a> Facts<'a> {
         this
     }
 
-    /// Answers that show that one key is not there.
+    /// Records the responses that show a single key to be absent.
     fn absences(&mut self, operations: &Operations<'a>) {
         for op in &operations.all {
             if let Some((key, at)) = absent(op)
@@ -135,25 +134,23 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// The answer that shows that a key was not changed at a revision: it shows an older version
-    /// that was still the newest then.
-    pub(super) fn unchanged(&self, key: &Bytes, revision: i64) -> Option<Shown<'a>> {
+    /// An observation proving that `key` did not change at `revision`: an older version was still the latest then.
+    pub(super) fn unchanged(&self, key: &Bytes, revision: i64) -> Option<ObservedKv<'a>> {
         let shown = &self.keys.get(key)?.shown;
         let older = shown.partition_point(|shown| shown.kv.mod_revision < revision);
         let last = shown[..older].last()?;
         (last.current_at >= revision).then_some(*last)
     }
 
-    /// The latest revision at which the key's state is settled by answers compared before
-    /// `revision`; 0 if there is none.
+    /// The latest revision at which the key's state is determined by responses compared before `revision`; 0 if none.
     pub(super) fn settled(&self, key: &Bytes, revision: i64) -> i64 {
         let settled = self.keys.get(key).map_or(&[][..], |facts| &facts.settled);
         let before = settled.partition_point(|(compared, _)| *compared < revision);
         before.checked_sub(1).map_or(0, |last| settled[last].1)
     }
 
-    /// The span between two shown versions in which a revision lies: there the number of puts to
-    /// the key is known, and it was not deleted.
+    /// The span between two observed versions that contains `revision`. Within it, the number of puts to the key is
+    /// known, and the key was not deleted.
     pub(super) fn span(&self, key: &Bytes, revision: i64) -> Option<&Span> {
         let spans = &self.keys.get(key)?.spans;
         let index = spans.partition_point(|span| span.before <= revision);
@@ -163,7 +160,7 @@ impl<'a> Facts<'a> {
 
 impl KeyFacts<'_> {
     fn settle(&mut self) {
-        // Without the value the state is not settled.
+        // A keys-only observation does not determine the state.
         let whole = self.shown.iter().filter(|shown| shown.with_value);
         self.settled
             .extend(whole.map(|shown| (shown.compared_at, shown.current_at)));
@@ -189,7 +186,7 @@ impl KeyFacts<'_> {
                 _ => (create_revision, 1),
             };
             newest = Some((create_revision, mod_revision, version));
-            // Without these nothing is known of how many puts there were.
+            // Without a version and a create revision, the number of puts is unknown.
             if after >= mod_revision || create_revision == 0 || version == 0 {
                 continue;
             }
@@ -206,14 +203,14 @@ impl KeyFacts<'_> {
                 missing,
             });
         }
-        // Answers that contradict each other can make spans overlap: then they bound nothing.
+        // Contradictory responses can make spans overlap, in which case they give no bound.
         if !self.spans.is_sorted_by(|a, b| a.before <= b.after) {
             self.spans.clear();
         }
     }
 }
 
-/// The one key that an answer shows to be absent, and at which revision.
+/// The key and revision, if the response shows that a single key is absent.
 pub(super) fn absent<'a>(op: &Operation<'a>) -> Option<(&'a Bytes, i64)> {
     match (op.request, op.response(), op.role) {
         (Request::Range(range), Some(Response::Range(answer)), _)
@@ -231,8 +228,8 @@ pub(super) fn absent<'a>(op: &Operation<'a>) -> Option<(&'a Bytes, i64)> {
     }
 }
 
-/// Calls for every key-value in an operation's answer.
-pub(super) fn show<'a>(op: &Operation<'a>, index: Op, f: &mut impl FnMut(Shown<'a>)) {
+/// Calls `f` for every key-value in an operation's response.
+pub(super) fn show<'a>(op: &Operation<'a>, index: Op, f: &mut impl FnMut(ObservedKv<'a>)) {
     let Some(response) = op.response() else {
         return;
     };
@@ -241,7 +238,7 @@ pub(super) fn show<'a>(op: &Operation<'a>, index: Op, f: &mut impl FnMut(Shown<'
         Role::Read(r) | Role::LocalRead(r) => (r, false),
         _ => return,
     };
-    // What a write shows stood before it, but for what it wrote itself.
+    // A write's response reflects the previous revision, except for key-values that it wrote itself.
     let before = |kv: &KeyValue| {
         if wrote && kv.mod_revision != revision {
             revision - 1
@@ -250,7 +247,7 @@ pub(super) fn show<'a>(op: &Operation<'a>, index: Op, f: &mut impl FnMut(Shown<'
         }
     };
     let mut previous = |kv: &'a KeyValue| {
-        f(Shown {
+        f(ObservedKv {
             kv,
             with_value: true,
             current_at: before(kv),
@@ -267,7 +264,7 @@ pub(super) fn show<'a>(op: &Operation<'a>, index: Op, f: &mut impl FnMut(Shown<'
             }
         }
         (Request::Txn(txn), Response::Txn(answer)) => {
-            each_answered(
+            each_executed(
                 txn,
                 answer,
                 &mut |request, response| match (request, response) {
@@ -279,7 +276,7 @@ pub(super) fn show<'a>(op: &Operation<'a>, index: Op, f: &mut impl FnMut(Shown<'
                     _ => {}
                 },
             );
-            each_answered(txn, answer, &mut |request, response| {
+            each_executed(txn, answer, &mut |request, response| {
                 if let (TxnOp::Range(range), TxnOpResponse::Range(answer)) = (request, response) {
                     for kv in &answer.kvs {
                         f(shown_by_range(range, kv, (before(kv), revision), index));
@@ -296,9 +293,9 @@ fn shown_by_range<'a>(
     kv: &'a KeyValue,
     (current_at, compared_at): (i64, i64),
     op: Op,
-) -> Shown<'a> {
+) -> ObservedKv<'a> {
     let pinned = (range.revision > 0).then_some(range.revision);
-    Shown {
+    ObservedKv {
         kv,
         with_value: !range.keys_only,
         current_at: pinned.unwrap_or(current_at),
@@ -307,7 +304,7 @@ fn shown_by_range<'a>(
     }
 }
 
-/// Whether a watch event shows that a revision put this to this key.
+/// Whether a watch event is a put of `value` to `key`.
 pub(super) fn event_is_put(event: &crate::history::Event, key: &Bytes, value: &Bytes) -> bool {
     event.kind == EventKind::Put && event.kv.key == *key && event.kv.value == *value
 }

@@ -1,5 +1,5 @@
-//! Masks of the keys and leases that a request reads and writes: two requests whose masks share no
-//! bit have nothing in common. Many keys, or many leases, share bits.
+//! Bit masks of the keys and leases that a request reads and writes. Two requests with disjoint masks are independent.
+//! If there are many keys or leases, several share a bit.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,30 +8,30 @@ use super::operation::{Op, Operations};
 use crate::history::{Bytes, Compare, DeleteRequest, PutRequest, RangeRequest, Request, TxnOp};
 use crate::model::bounds;
 
-/// Bits of a mask that stand for keys.
+/// The number of mask bits that represent keys.
 pub(super) const KEY_BITS: usize = 96;
-/// Bits of a mask that stand for leases.
+/// The number of mask bits that represent leases.
 const LEASE_BITS: usize = 32;
 
-/// The bit of each key that any request puts to (other keys never exist) and of each lease.
+/// Assigns a bit to each lease and to each key that some request puts (other keys never exist).
 pub(super) struct Footprints<'a> {
     keys: BTreeMap<&'a Bytes, u128>,
-    /// The lease's bit, and those of the keys that are put with it.
+    /// Each lease's own bit, and the bits of the keys that are put with it.
     leases: HashMap<i64, u128>,
-    /// The only key of a bit, where it has only one.
-    alone: [Option<&'a Bytes>; KEY_BITS],
+    /// The key of each bit that represents exactly one key.
+    sole_key: [Option<&'a Bytes>; KEY_BITS],
 }
 
 impl<'a> Footprints<'a> {
     pub(super) fn of(operations: &Operations<'a>) -> Self {
         let mut keys: BTreeMap<&Bytes, u128> = BTreeMap::new();
-        let mut alone = [None; KEY_BITS];
+        let mut sole_key = [None; KEY_BITS];
         for op in &operations.all {
             op.each_put(|put| {
                 let number = keys.len();
                 keys.entry(&put.key).or_insert_with(|| {
                     let bit = number % KEY_BITS;
-                    alone[bit] = (number < KEY_BITS).then_some(&put.key);
+                    sole_key[bit] = (number < KEY_BITS).then_some(&put.key);
                     1 << bit
                 });
             });
@@ -52,20 +52,20 @@ impl<'a> Footprints<'a> {
         Self {
             keys,
             leases,
-            alone,
+            sole_key,
         }
     }
 
-    /// The key that a bit stands for, where it stands for nothing else.
+    /// The key that a bit represents, unless the bit is shared.
     pub(super) fn key_of(&self, bit: usize) -> Option<&'a Bytes> {
-        self.alone.get(bit).copied().flatten()
+        self.sole_key.get(bit).copied().flatten()
     }
 
     pub(super) fn key(&self, key: &Bytes) -> u128 {
         self.keys.get(key).copied().unwrap_or(0)
     }
 
-    /// A lease and the keys that may be attached to it.
+    /// The mask of a lease and of the keys that may be attached to it.
     pub(super) fn lease(&self, lease: i64) -> u128 {
         self.leases.get(&lease).copied().unwrap_or(0)
     }
@@ -82,7 +82,7 @@ impl<'a> Footprints<'a> {
             .fold(0, |mask, (_, bit)| mask | bit)
     }
 
-    /// Keys that a request writes in some branch, and leases that it ends.
+    /// The mask of the keys that a request writes in any branch, and of the lease that it revokes.
     pub(super) fn writes(&self, operations: &Operations, op: Op) -> u128 {
         match operations.all[op].request {
             Request::Put(put) => self.key(&put.key),
@@ -103,8 +103,8 @@ impl<'a> Footprints<'a> {
         }
     }
 
-    /// What decides which branch a transaction takes; nothing for other requests: what they do to
-    /// a key depends on that key alone.
+    /// The mask of the keys in a transaction's comparisons. Empty for other requests, whose effect on a key depends
+    /// only on that key.
     pub(super) fn decides(&self, operations: &Operations, op: Op) -> u128 {
         let Request::Txn(txn) = operations.all[op].request else {
             return 0;
@@ -118,7 +118,7 @@ impl<'a> Footprints<'a> {
         mask
     }
 
-    /// Keys and leases that a request's success and answer depend on, those written included.
+    /// The mask of the keys and leases that a request's success and response depend on, including those that it writes.
     pub(super) fn touches(&self, operations: &Operations, op: Op) -> u128 {
         let operation = &operations.all[op];
         let put = |put: &PutRequest| self.key(&put.key) | self.lease(put.lease);

@@ -1,7 +1,7 @@
-//! Finds an order by revisions alone, and guesses what made those that no acknowledged write made.
+//! The fast path: orders operations by revision, and guesses which write or lease expiry produced each revision gap.
 //!
-//! The order is replayed as it is found. So a wrong guess costs only time: where the replay objects, the search over
-//! all alternatives decides.
+//! The order is replayed as it is built, so a wrong guess costs only time. If the replay fails, the exhaustive search
+//! decides.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,41 +9,41 @@ use std::sync::atomic::Ordering;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::calls::{AHEAD, Calls};
+use super::calls::{Calls, PREFETCH_BATCH};
 use super::facts::{absent, show};
 use super::leases::lease_of;
 use super::operation::{Operation, OperationId, Role};
-use super::places::{Place, Placed, Places};
-use super::verify::{self, Mark, Replay};
+use super::places::{OrderSlot, OrderedOp, RevisionOrder};
+use super::verify::{self, Replay, Savepoint};
 use super::{Options, OrderStep};
 use crate::history::{
     Bytes, CompareResult, CompareTarget, Event, EventKind, KeyValue, Request, Response,
 };
 use crate::model::Store;
 
-/// Of the unknown writes that are no plain puts, so many of the latest called are tried.
-const LATEST: usize = 64;
+/// The number of most recently invoked indeterminate writes, other than plain puts, that are tried for a gap.
+const RECENT_WRITES_MAX: usize = 64;
 
-/// Fillers of one gap that are tried, the best ones.
+/// The maximum number of candidates tried for one gap.
 const FILLERS_MAX: usize = 4;
 
-/// Steps that are done again after wrong guesses, at most, besides a quarter of all.
-const AGAIN_MAX: usize = 4096;
+/// The budget for steps repeated after wrong guesses, in addition to a quarter of all steps.
+const REPEATED_STEPS_MAX: usize = 4096;
 
-/// How many steps are looked ahead at most.
+/// The maximum number of steps examined after a gap.
 const STEPS_AHEAD: usize = 1024;
 
-/// What is seen of single revisions.
+/// The changes that responses and watch events reveal about individual revisions.
 #[derive(Default)]
-pub(super) struct Hints<'a> {
-    /// A key that was put then, and the value if that is known.
+pub(super) struct RevisionHints<'a> {
+    /// For each revision, a key that it put, and the value if known.
     put: Vec<Option<(&'a Bytes, Option<&'a Bytes>)>>,
     deleted: HashMap<i64, &'a Bytes>,
-    /// Revisions beyond this are not noted.
+    /// Puts at higher revisions are not recorded.
     revisions_max: usize,
 }
 
-impl<'a> Hints<'a> {
+impl<'a> RevisionHints<'a> {
     pub(super) fn up_to(revisions_max: usize) -> Self {
         Self {
             revisions_max,
@@ -96,7 +96,7 @@ impl<'a> Hints<'a> {
     }
 }
 
-/// Calls for the mod revisions that the guards of a transaction prove.
+/// Calls `f` with each key and mod revision that a successful transaction's comparisons confirm.
 fn guarded<'a>(op: &Operation<'a>, mut f: impl FnMut(&'a Bytes, i64)) {
     if let (Request::Txn(txn), Some(Response::Txn(answer))) = (op.request, op.response())
         && answer.succeeded
@@ -112,40 +112,40 @@ fn guarded<'a>(op: &Operation<'a>, mut f: impl FnMut(&'a Bytes, i64)) {
     }
 }
 
-/// An order that was replayed.
-pub(super) struct Found {
+/// An order that was verified by replay.
+pub(super) struct ReplayedOrder {
     pub order: Vec<OrderStep>,
     pub revisions: usize,
-    /// How many of them no acknowledged write made.
+    /// The number of revisions without an acknowledged write.
     pub gaps: usize,
 }
 
-/// A gap for which several fillers were found.
+/// A backtracking point: a gap with several candidates.
 struct Guess {
-    /// Where it is in the steps, and what had been done by then.
+    /// The gap's index in the steps. `done` is the length of the order at that point.
     at: usize,
     done: usize,
-    mark: Mark,
-    /// Those that have not been tried, the best one last.
+    mark: Savepoint,
+    /// The untried candidates, best last.
     fillers: Vec<OrderStep>,
 }
 
-/// Looks for an order. None does not mean that there is none.
+/// Looks for a linearization. `None` does not prove that there is none.
 pub(super) fn order<'a>(
     calls: &Calls<'a>,
-    ops: &[Placed],
-    hints: &Hints<'a>,
+    ops: &[OrderedOp],
+    hints: &RevisionHints<'a>,
     options: &Options<'_>,
-) -> Option<Found> {
-    let places = Places::of(ops, calls, options.foreign_compactions)?;
+) -> Option<ReplayedOrder> {
+    let places = RevisionOrder::of(ops, calls, options.foreign_compactions)?;
     let steps = &places.steps;
     let mut replay = Replay::of(calls, options).ok()?;
-    let mut gaps = Gaps::of(calls, ops, hints, &places);
+    let mut gaps = GapFiller::of(calls, ops, hints, &places);
     let mut order = Vec::with_capacity(steps.len());
     let mut guesses: Vec<Guess> = Vec::new();
-    let (mut at, mut again, mut other) = (0, 0, None);
+    let (mut at, mut repeated, mut other) = (0, 0, None);
     while at < steps.len() {
-        if at % AHEAD == 0 {
+        if at % PREFETCH_BATCH == 0 {
             if options
                 .stop
                 .is_some_and(|stop| stop.load(Ordering::Relaxed))
@@ -155,17 +155,17 @@ pub(super) fn order<'a>(
             calls.fetch(
                 steps[at..]
                     .iter()
-                    .take(AHEAD)
+                    .take(PREFETCH_BATCH)
                     .filter_map(|step| match step {
-                        Place::Op(op) => Some(ops[*op as usize].id),
-                        Place::Gap => None,
+                        OrderSlot::Op(op) => Some(ops[*op as usize].id),
+                        OrderSlot::Gap => None,
                     }),
             );
         }
         let step = match steps[at] {
-            Place::Op(op) => {
+            OrderSlot::Op(op) => {
                 let op = &ops[op as usize];
-                // It may have made its revision already.
+                // The revocation may already have been used to fill its revision.
                 if matches!(op.role, Role::Revoke(_)) && replay.done.contains(op.id) {
                     at += 1;
                     continue;
@@ -177,7 +177,7 @@ pub(super) fn order<'a>(
                 }
                 Some(OrderStep::Operation(op.id))
             }
-            Place::Gap => other.take().or_else(|| {
+            OrderSlot::Gap => other.take().or_else(|| {
                 let mut fillers = gaps.fillers(&mut replay, at + 1);
                 let best = fillers.pop();
                 if !fillers.is_empty() {
@@ -196,85 +196,86 @@ pub(super) fn order<'a>(
             at += 1;
             continue;
         }
-        // Back to the last guess that has something left to try.
+        // Backtrack to the latest guess with an untried candidate.
         while guesses.last()?.fillers.is_empty() {
             guesses.pop();
         }
         let guess = guesses.last_mut()?;
-        again += at - guess.at;
-        if again > AGAIN_MAX + steps.len() / 4 || !replay.go_back(&guess.mark, &order[guess.done..])
+        repeated += at - guess.at;
+        if repeated > REPEATED_STEPS_MAX + steps.len() / 4
+            || !replay.go_back(&guess.mark, &order[guess.done..])
         {
             return None;
         }
-        gaps.take_back(&order[guess.done..]);
+        gaps.return_to_pool(&order[guess.done..]);
         order.truncate(guess.done);
         (at, other) = (guess.at, guess.fillers.pop());
     }
     replay.finish().ok()?;
-    // Going back undoes all that a step does, so the order has been replayed as it is.
-    debug_assert!(again == 0 || verify::confirm(calls, &order, options).is_ok());
-    Some(Found {
+    // Backtracking undoes a step completely, so the final order has in effect been replayed.
+    debug_assert!(repeated == 0 || verify::confirm(calls, &order, options).is_ok());
+    Some(ReplayedOrder {
         order,
         revisions: places.deadline.len() - 2,
         gaps: places.gaps.len(),
     })
 }
 
-/// How a change at a revision goes together with what is known later, best first.
+/// How well a change at a revision agrees with later observations, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// Something like it is missing by this revision.
+    /// Later observations require such a change by this revision.
     Needed(i64),
-    /// Nothing speaks for it or against it.
+    /// No observation supports or contradicts the change.
     Free,
-    /// It takes another unknown write to make it possible.
+    /// The change is possible only together with another indeterminate write.
     Unlikely,
-    /// It contradicts what is shown.
+    /// The change contradicts an observation.
     Excluded,
 }
 
-/// What comes next of a key.
+/// The writes to a key after a gap, up to the next observation of the key.
 #[derive(Default)]
-struct Next<'a> {
-    /// Acknowledged puts, up to the delete that ends its life.
+struct KeyFuture<'a> {
+    /// The number of acknowledged puts before the key is deleted or observed.
     puts: i64,
     ended: Option<i64>,
-    seen: Option<Seen<'a>>,
+    seen: Option<NextObservation<'a>>,
 }
 
-/// The next answer that shows a key.
+/// The first observation of a key after a gap.
 #[derive(Clone, Copy)]
-enum Seen<'a> {
-    /// Not there, at a revision.
+enum NextObservation<'a> {
+    /// The key is absent at this revision.
     Absent(i64),
-    /// As it was before the gap.
+    /// The key is unchanged since before the gap.
     Unchanged,
-    There(&'a KeyValue),
+    Present(&'a KeyValue),
 }
 
-struct Gaps<'a, 's> {
+struct GapFiller<'a, 's> {
     calls: &'s Calls<'a>,
-    ops: &'s [Placed],
-    hints: &'s Hints<'a>,
-    places: &'s Places,
-    unknown: HashMap<OperationId, &'s Placed>,
-    /// Unknown writes that have not been called yet, the next one last.
-    waiting: Vec<&'s Placed>,
-    /// Plain puts that have been called, by key; and other writes.
-    puts: BTreeMap<&'a Bytes, Vec<&'s Placed>>,
-    others: Vec<&'s Placed>,
-    /// Unknown writes that put a value to a key.
-    putting: HashMap<(&'a Bytes, &'a Bytes), Vec<&'s Placed>>,
-    /// Those whose value is seen at one gap alone.
+    ops: &'s [OrderedOp],
+    hints: &'s RevisionHints<'a>,
+    places: &'s RevisionOrder,
+    unknown: HashMap<OperationId, &'s OrderedOp>,
+    /// Indeterminate writes that have not been invoked yet, the next one last.
+    waiting: Vec<&'s OrderedOp>,
+    /// Invoked plain puts, by key. All other invoked writes are in `others`.
+    puts: BTreeMap<&'a Bytes, Vec<&'s OrderedOp>>,
+    others: Vec<&'s OrderedOp>,
+    /// The indeterminate writes that put each (key, value).
+    putting: HashMap<(&'a Bytes, &'a Bytes), Vec<&'s OrderedOp>>,
+    /// Writes that are the only possible source of the value observed at some gap.
     reserved: HashSet<OperationId>,
 }
 
-impl<'a, 's> Gaps<'a, 's> {
+impl<'a, 's> GapFiller<'a, 's> {
     fn of(
         calls: &'s Calls<'a>,
-        ops: &'s [Placed],
-        hints: &'s Hints<'a>,
-        places: &'s Places,
+        ops: &'s [OrderedOp],
+        hints: &'s RevisionHints<'a>,
+        places: &'s RevisionOrder,
     ) -> Self {
         let mut this = Self {
             calls,
@@ -291,7 +292,10 @@ impl<'a, 's> Gaps<'a, 's> {
         if places.gaps.is_empty() {
             return this;
         }
-        this.waiting = ops.iter().filter(|op| op.role == Role::Maybe).collect();
+        this.waiting = ops
+            .iter()
+            .filter(|op| op.role == Role::MaybeWrite)
+            .collect();
         this.waiting.sort_by_key(|op| Reverse(op.call));
         for op in &this.waiting {
             this.unknown.insert(op.id, op);
@@ -310,7 +314,7 @@ impl<'a, 's> Gaps<'a, 's> {
         this
     }
 
-    /// What may have made the revision after the replay's, the best one last. `next` is the step after it.
+    /// The candidates for the replay's next revision, best last. `next` is the index of the step after the gap.
     fn fillers(&mut self, replay: &mut Replay<'a, '_>, next: usize) -> Vec<OrderStep> {
         let revision = replay.store.revision() + 1;
         let deadline = self.places.deadline[revision as usize];
@@ -337,17 +341,17 @@ impl<'a, 's> Gaps<'a, 's> {
         self.guess(replay, revision, must, next)
     }
 
-    /// An acknowledged revocation of a lease that has keys.
+    /// A revocation acknowledged at `revision` whose lease has keys, and which therefore produced that revision.
     fn revocation(&self, store: &Store, revision: i64, next: usize) -> Option<OperationId> {
         let steps = self.places.steps[next..].iter();
         let here = steps.map_while(|step| match step {
-            Place::Op(op) => {
+            OrderSlot::Op(op) => {
                 Some(&self.ops[*op as usize]).filter(|op| !matches!(op.role, Role::Write(_)))
             }
-            Place::Gap => None,
+            OrderSlot::Gap => None,
         });
         let mut revokes = here.filter(|op| op.role == Role::Revoke(revision));
-        let has_keys = |op: &&Placed| {
+        let has_keys = |op: &&OrderedOp| {
             let lease = lease_of(&operation(self.calls, op.id));
             lease
                 .and_then(|lease| store.lease_keys(lease))
@@ -364,8 +368,8 @@ impl<'a, 's> Gaps<'a, 's> {
         }
     }
 
-    /// Adds a write to those that may have made a revision; each list is in the order of calls.
-    fn pool(&mut self, op: &'s Placed) {
+    /// Adds a write to the candidate pools, which are sorted by invocation time.
+    fn pool(&mut self, op: &'s OrderedOp) {
         let pool = match operation(self.calls, op.id).request {
             Request::Put(put) if put.lease == 0 && !put.ignore_value && !put.ignore_lease => {
                 self.puts.entry(&put.key).or_default()
@@ -378,8 +382,8 @@ impl<'a, 's> Gaps<'a, 's> {
         }
     }
 
-    /// Makes unknown writes of these steps usable again.
-    fn take_back(&mut self, steps: &[OrderStep]) {
+    /// Returns the indeterminate writes of these undone steps to the candidate pools.
+    fn return_to_pool(&mut self, steps: &[OrderStep]) {
         for step in steps {
             if let OrderStep::Operation(id) = step
                 && let Some(op) = self.unknown.get(id)
@@ -390,7 +394,7 @@ impl<'a, 's> Gaps<'a, 's> {
         }
     }
 
-    /// The best unknown writes and expiries, the best one last; of equal ones that which was called last.
+    /// The best indeterminate writes and lease expiries for a gap, best last. Ties go to the latest invocation.
     fn guess(
         &mut self,
         replay: &mut Replay<'a, '_>,
@@ -444,7 +448,7 @@ impl<'a, 's> Gaps<'a, 's> {
         }
         self.others.retain(|op| !replay.done.contains(op.id));
         let others = self.others.iter().rev().filter(|op| op.call <= deadline);
-        for op in others.take(LATEST) {
+        for op in others.take(RECENT_WRITES_MAX) {
             let changes = changes(&mut replay.store, operation(self.calls, op.id).request);
             offer(&replay.store, changes, op.call, OrderStep::Operation(op.id));
         }
@@ -462,14 +466,14 @@ impl<'a, 's> Gaps<'a, 's> {
         fillers
     }
 
-    /// What comes next of each key, until so many of them are seen.
-    fn look_ahead(&self, next: usize, gap: i64, keys: usize) -> Ahead<'a> {
-        let mut ahead = Ahead::default();
+    /// Scans the steps after a gap until `keys` keys have been observed.
+    fn look_ahead(&self, next: usize, gap: i64, keys: usize) -> LookAhead<'a> {
+        let mut ahead = LookAhead::default();
         let mut revision = gap;
         for step in self.places.steps[next..].iter().take(STEPS_AHEAD) {
             let op = match step {
-                Place::Op(op) => operation(self.calls, self.ops[*op as usize].id),
-                Place::Gap => {
+                OrderSlot::Op(op) => operation(self.calls, self.ops[*op as usize].id),
+                OrderSlot::Gap => {
                     revision += 1;
                     if let Some((key, _)) = self.hints.at(revision) {
                         ahead.put(key);
@@ -490,8 +494,8 @@ impl<'a, 's> Gaps<'a, 's> {
             };
             revision += i64::from(wrote);
             guarded(&op, |key, modified| match modified {
-                0 => ahead.see(key, Seen::Absent(revision)),
-                _ if modified < gap => ahead.see(key, Seen::Unchanged),
+                0 => ahead.see(key, NextObservation::Absent(revision)),
+                _ if modified < gap => ahead.see(key, NextObservation::Unchanged),
                 _ => {}
             });
             show(&op, 0, &mut |shown| {
@@ -499,9 +503,9 @@ impl<'a, 's> Gaps<'a, 's> {
                 if shown.compared_at == revision && !own {
                     let changed = shown.kv.mod_revision >= gap;
                     let seen = if changed {
-                        Seen::There(shown.kv)
+                        NextObservation::Present(shown.kv)
                     } else {
-                        Seen::Unchanged
+                        NextObservation::Unchanged
                     };
                     ahead.see(&shown.kv.key, seen);
                 }
@@ -515,7 +519,7 @@ impl<'a, 's> Gaps<'a, 's> {
             } else if let Some((key, at)) = absent(&op)
                 && at == revision
             {
-                ahead.see(key, Seen::Absent(revision));
+                ahead.see(key, NextObservation::Absent(revision));
             }
             if ahead.seen >= keys {
                 break;
@@ -529,7 +533,7 @@ fn operation<'a>(calls: &Calls<'a>, id: OperationId) -> Operation<'a> {
     Operation::of(&calls.get(id).expect("placed by its call")).0
 }
 
-/// The keys that a request would change, each with whether it is there afterwards.
+/// The keys that a request would change, each with whether it would exist afterwards.
 fn changes(store: &mut Store, request: &Request) -> Vec<(Bytes, bool)> {
     let before = store.checkpoint();
     let mut changes = Vec::new();
@@ -541,18 +545,18 @@ fn changes(store: &mut Store, request: &Request) -> Vec<(Bytes, bool)> {
     changes
 }
 
-/// What comes after a gap.
+/// A summary of the operations after a gap.
 #[derive(Default)]
-struct Ahead<'a> {
-    keys: HashMap<&'a Bytes, Next<'a>>,
-    /// How many of the keys are seen.
+struct LookAhead<'a> {
+    keys: HashMap<&'a Bytes, KeyFuture<'a>>,
+    /// The number of keys observed.
     seen: usize,
-    /// Leases that are used, so that they have not ended.
+    /// Leases that are used later, and so cannot have expired at the gap.
     leases: HashSet<i64>,
 }
 
-impl<'a> Ahead<'a> {
-    fn see(&mut self, key: &'a Bytes, seen: Seen<'a>) {
+impl<'a> LookAhead<'a> {
+    fn see(&mut self, key: &'a Bytes, seen: NextObservation<'a>) {
         let next = self.keys.entry(key).or_default();
         if next.seen.is_none() {
             next.seen = Some(seen);
@@ -572,7 +576,7 @@ impl<'a> Ahead<'a> {
         }
     }
 
-    /// The worst fit of several changes, and the most urgent of those that are needed.
+    /// The combined fit of several changes: the worst one, or the most urgent needed one if none is a bad fit.
     fn fit(
         &self,
         store: &Store,
@@ -598,25 +602,27 @@ impl<'a> Ahead<'a> {
     }
 }
 
-impl Next<'_> {
-    /// How a put or a delete fits while the key stands as it does.
+impl KeyFuture<'_> {
+    /// How well a put (or else a delete) at `revision` fits, given the key's current state `now`.
     fn fit(&self, now: Option<&KeyValue>, put: bool, revision: i64) -> Fit {
         match (self.seen, self.ended) {
-            (Some(Seen::Unchanged), _) => Fit::Excluded,
+            (Some(NextObservation::Unchanged), _) => Fit::Excluded,
             (_, Some(_)) if !put && self.puts == 0 => Fit::Unlikely,
             (_, Some(end)) if put && self.puts == 0 && now.is_none() => Fit::Needed(end),
             (None, _) | (_, Some(_)) => Fit::Free,
-            (Some(Seen::Absent(at)), None) => match put {
+            (Some(NextObservation::Absent(at)), None) => match put {
                 false if self.puts == 0 => Fit::Needed(at),
                 true if now.is_some() => Fit::Free,
                 _ => Fit::Unlikely,
             },
-            (Some(Seen::There(kv)), None) if kv.version == 0 || kv.create_revision == 0 => {
+            (Some(NextObservation::Present(kv)), None)
+                if kv.version == 0 || kv.create_revision == 0 =>
+            {
                 Fit::Free
             }
-            (Some(Seen::There(kv)), None) => {
-                let same_life = now.filter(|now| now.create_revision == kv.create_revision);
-                let missing = same_life.map(|now| kv.version - now.version - self.puts);
+            (Some(NextObservation::Present(kv)), None) => {
+                let same_generation = now.filter(|now| now.create_revision == kv.create_revision);
+                let missing = same_generation.map(|now| kv.version - now.version - self.puts);
                 match (put, missing) {
                     (true, Some(1..)) => Fit::Needed(kv.mod_revision),
                     (_, Some(_)) => Fit::Excluded,

@@ -1,46 +1,44 @@
-//! Lays all operations out in one order: the chain of revisions first, then what has no exact
-//! revision (compactions, and errors that report compacted or future revisions) at its earliest
-//! possible place.
+//! Builds a total order of all operations: first the chain of revisions, then the operations without an exact revision
+//! (compactions, and errors about compacted or future revisions), each at its earliest possible position.
 //!
-//! Every operation gets its earliest possible time: the latest invocation among itself and all
-//! that must come before it. An order exists if and only if no operation's earliest time is after
-//! its return, and nothing must come before itself.
+//! An operation's earliest time is the latest invocation among itself and all operations that must precede it. An order
+//! exists if and only if no operation's earliest time is after its return, and no operation must precede itself.
 
 use super::calls::is_local;
 use super::candidates::Step;
 use super::leases::{Leases, lease_of};
-use super::operation::{Op, Operations, Role, Seen};
+use super::operation::{CallResult, Op, Operations, Role};
 use super::revisions::{Revisions, slot};
 use super::search::Placement;
 use crate::history::Request;
 
-/// A place in the order.
+/// A position in the order.
 #[derive(Clone, Copy, Debug)]
 struct Node {
-    /// Earliest time, and the operation whose invocation it is.
+    /// The earliest time, and the operation whose invocation determines it.
     earliest: (u64, Option<Op>),
     step: Step,
 }
 
-/// Why there is no order.
+/// The reason that no order exists.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Conflict {
     /// `later` returned before `earlier` was invoked, but must come after it.
     RealTime { earlier: Op, later: Op },
-    /// `read` showed a revision below that of `compaction`, and must come after it: it saw a
-    /// revision that the compaction's member had not reached when it answered.
+    /// `read` succeeded at a revision below that of `compaction`, but must come after it: its header revision is higher
+    /// than that of the compaction's response.
     ReadBelowCompaction { read: Op, compaction: Op },
     /// A compaction was acknowledged at a revision above the store's.
     CompactionOfFuture { compaction: Op, header: i64 },
     /// Two compactions at one revision were acknowledged.
     CompactedTwice { first: Op, second: Op },
-    /// Nothing can have compacted that far by then.
+    /// An error says that `revision` is compacted, but no compaction can have reached it by then.
     NeverCompacted { error: Op, revision: i64 },
 }
 
-/// What the layout cannot decide.
+/// The reason that the layout failed.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Stuck {
+pub(super) enum LayoutError {
     Conflict(Conflict),
     /// A compaction with unknown result may have been applied beyond the last known revision.
     BeyondLast,
@@ -49,13 +47,13 @@ pub(super) enum Stuck {
 struct Compaction {
     op: Op,
     revision: i64,
-    /// It comes before the write after this revision, which may be any.
+    /// The compaction precedes the write that follows this revision; `i64::MAX` if there is no such bound.
     header: i64,
     earliest: (u64, Option<Op>),
     after: usize,
 }
 
-struct Pin {
+struct PinnedRead {
     revision: i64,
     op: Op,
     at: i64,
@@ -67,24 +65,24 @@ pub(super) struct Layout<'a, 's> {
     operations: &'s Operations<'a>,
     revisions: &'s Revisions,
     leases: &'s Leases,
-    /// Whether compactions by others than the recorded clients are possible.
+    /// Whether the store may be compacted by something other than the recorded clients.
     foreign_compactions: bool,
     chain: Vec<Node>,
-    /// Chain nodes up to and with the write of each revision.
+    /// For each revision, the number of chain nodes up to and including its write.
     through_write: Vec<usize>,
     earliest_write: Vec<(u64, Option<Op>)>,
-    pins: Vec<Pin>,
+    pins: Vec<PinnedRead>,
     compactions: Vec<Compaction>,
 }
 
-/// Lays out a complete placement, or (with `None`) only what is certain whatever fills the gaps.
+/// Lays out a complete placement, or with `None` only the operations whose order does not depend on the revision gaps.
 pub(super) fn lay_out(
     operations: &Operations,
     revisions: &Revisions,
     leases: &Leases,
     placement: Option<&Placement>,
     foreign_compactions: bool,
-) -> Result<Vec<Step>, Stuck> {
+) -> Result<Vec<Step>, LayoutError> {
     let size = revisions.writer.len();
     let mut layout = Layout {
         operations,
@@ -97,14 +95,14 @@ pub(super) fn lay_out(
         pins: Vec::new(),
         compactions: Vec::new(),
     };
-    layout.compactions().map_err(Stuck::Conflict)?;
-    layout.chain(placement).map_err(Stuck::Conflict)?;
+    layout.compactions().map_err(LayoutError::Conflict)?;
+    layout.chain(placement).map_err(LayoutError::Conflict)?;
     let floating = layout.floating()?;
     Ok(layout.merge(floating))
 }
 
 impl Layout<'_, '_> {
-    /// Acknowledged compactions, in the only order they can have: each goes further.
+    /// Sorts the acknowledged compactions by target revision, which is their only valid order.
     fn compactions(&mut self) -> Result<(), Conflict> {
         for (op, operation) in self.operations.all.iter().enumerate() {
             let (revision, header) = match (operation.role, operation.request) {
@@ -145,7 +143,7 @@ impl Layout<'_, '_> {
             header = header.min(compaction.header);
             compaction.header = header;
             if header < compaction.revision {
-                // A later, further compaction was acknowledged before this revision existed.
+                // A later compaction, to a higher revision, was acknowledged before this revision existed.
                 return Err(Conflict::CompactionOfFuture {
                     compaction: compaction.op,
                     header,
@@ -232,7 +230,7 @@ impl Layout<'_, '_> {
         Ok(())
     }
 
-    /// The earliest time of a step after everything up to `latest`.
+    /// The earliest time of a step that must come after `latest`.
     fn not_before(&self, latest: (u64, Option<Op>), step: Step) -> (u64, Option<Op>) {
         let all = &self.operations.all;
         latest.max(match step {
@@ -262,7 +260,7 @@ impl Layout<'_, '_> {
             lowest = Some(lowest.map_or(range.revision, |lowest: i64| lowest.min(range.revision)));
         });
         if let Some(revision) = lowest {
-            self.pins.push(Pin {
+            self.pins.push(PinnedRead {
                 revision,
                 op,
                 at,
@@ -282,8 +280,8 @@ impl Layout<'_, '_> {
         }
     }
 
-    /// Everything that must come before a compaction to a revision, all of it already placed:
-    /// earliest time and the number of chain nodes.
+    /// The bounds that already placed operations impose on a compaction to `revision`: its earliest time, and the
+    /// number of chain nodes that must precede it.
     fn before_compaction(&self, revision: i64) -> ((u64, Option<Op>), usize) {
         let at = slot(revision, self.revisions.last);
         let mut earliest = self.earliest_write[at];
@@ -319,10 +317,11 @@ impl Layout<'_, '_> {
         Ok(earliest)
     }
 
-    /// Places what is not in the chain: (after how many chain nodes, earliest time, order among
-    /// equals, operation).
-    fn floating(&self) -> Result<Vec<(usize, u64, i64, Op)>, Stuck> {
-        self.pins_respect_compactions().map_err(Stuck::Conflict)?;
+    /// Places the operations outside the chain, as (number of preceding chain nodes, earliest time, tie-breaker,
+    /// operation).
+    fn floating(&self) -> Result<Vec<(usize, u64, i64, Op)>, LayoutError> {
+        self.pins_respect_compactions()
+            .map_err(LayoutError::Conflict)?;
         let all = &self.operations.all;
         let mut floating = Vec::new();
         for c in &self.compactions {
@@ -358,7 +357,7 @@ impl Layout<'_, '_> {
                     if let Some(revision) = op.proves_revision() {
                         let at = slot(revision, self.revisions.last);
                         self.in_time(index, self.earliest_write[at])
-                            .map_err(Stuck::Conflict)?;
+                            .map_err(LayoutError::Conflict)?;
                     }
                 }
                 _ => {}
@@ -384,13 +383,13 @@ impl Layout<'_, '_> {
         Ok(())
     }
 
-    /// How many chain nodes are earlier than a time.
+    /// The number of chain nodes whose earliest time is before `time`.
     fn after(&self, time: u64) -> usize {
         self.chain.partition_point(|node| node.earliest.0 < time)
     }
 
-    /// What compacted at least to `revision` before an error named it.
-    fn cause(&self, error: Op, revision: i64) -> Result<Option<Cause>, Stuck> {
+    /// Finds a compaction to `revision` or higher that can have caused a "compacted" error.
+    fn cause(&self, error: Op, revision: i64) -> Result<Option<CompactionCause>, LayoutError> {
         if self.foreign_compactions {
             return Ok(None);
         }
@@ -399,7 +398,7 @@ impl Layout<'_, '_> {
         let known = self.compactions.iter().find(|c| c.revision >= revision);
         if let Some(c) = known.filter(|c| c.earliest.0 <= by) {
             let place = (c.earliest.0, self.after(c.earliest.0).max(c.after));
-            return Ok(Some(Cause {
+            return Ok(Some(CompactionCause {
                 place,
                 maybe: None,
                 revision: c.revision,
@@ -421,7 +420,7 @@ impl Layout<'_, '_> {
             let time = before.0.max(op.call);
             if time <= by {
                 let place = (time, after.max(self.after(time)));
-                return Ok(Some(Cause {
+                return Ok(Some(CompactionCause {
                     place,
                     maybe: Some(index),
                     revision: to,
@@ -429,9 +428,9 @@ impl Layout<'_, '_> {
             }
         }
         Err(if beyond {
-            Stuck::BeyondLast
+            LayoutError::BeyondLast
         } else {
-            Stuck::Conflict(Conflict::NeverCompacted { error, revision })
+            LayoutError::Conflict(Conflict::NeverCompacted { error, revision })
         })
     }
 
@@ -444,9 +443,9 @@ impl Layout<'_, '_> {
             while let Some((_, _, _, op)) = floating.next_if(|(after, ..)| *after <= placed) {
                 let operation = &self.operations.all[op];
                 if let Request::Compact { revision, .. } = operation.request
-                    && !matches!(operation.seen, Seen::NoEffect { .. })
+                    && !matches!(operation.seen, CallResult::NoEffect { .. })
                 {
-                    // An unknown compaction that came too late had no effect.
+                    // An indeterminate compaction has no effect if a compaction at least as high precedes it.
                     if operation.role == Role::MaybeCompaction(*revision) && *revision <= furthest {
                         continue;
                     }
@@ -460,10 +459,10 @@ impl Layout<'_, '_> {
     }
 }
 
-struct Cause {
-    /// Earliest time, and after how many chain nodes.
+struct CompactionCause {
+    /// The compaction's earliest time, and the number of chain nodes that precede it.
     place: (u64, usize),
-    /// The unknown compaction, if it is one.
+    /// The compaction, if its result is unknown.
     maybe: Option<Op>,
     revision: i64,
 }

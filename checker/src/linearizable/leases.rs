@@ -9,11 +9,12 @@ pub(super) const NANOS: u64 = 1_000_000_000;
 
 /// Grants and renewals, by lease.
 pub(super) struct Leases {
-    /// Acknowledged renewals: return, and the latest call of all up to that return; by return.
+    /// Acknowledged renewals, sorted by return, as (return time, latest invocation among the renewals returned by
+    /// then).
     renewals: HashMap<i64, Vec<(u64, u64)>>,
-    /// Grants whose result is unknown, by lease, in the order of calls.
+    /// Grants whose result is unknown, by lease, sorted by invocation time.
     pub maybe_grants: HashMap<i64, Vec<Op>>,
-    /// Revocations whose result is unknown, likewise.
+    /// Revocations whose result is unknown, by lease, sorted by invocation time.
     pub maybe_revokes: HashMap<i64, Vec<Op>>,
     /// The earliest time at which each grant's lease can have expired, ascending.
     expiries: Vec<(u64, i64)>,
@@ -29,7 +30,8 @@ impl Leases {
         };
         for &index in &operations.of_leases {
             let op = &operations.all[index];
-            if let (Role::Read(_) | Role::Maybe, Request::LeaseGrant { .. }) = (op.role, op.request)
+            if let (Role::Read(_) | Role::MaybeWrite, Request::LeaseGrant { .. }) =
+                (op.role, op.request)
                 && let Some(lease) = lease_of(op)
             {
                 this.expiries
@@ -42,10 +44,10 @@ impl Leases {
                         .or_default()
                         .push((op.ret, op.call));
                 }
-                (Role::Maybe, Request::LeaseGrant { id, .. }) => {
+                (Role::MaybeWrite, Request::LeaseGrant { id, .. }) => {
                     this.maybe_grants.entry(*id).or_default().push(index);
                 }
-                (Role::Maybe, Request::LeaseRevoke { id }) => {
+                (Role::MaybeWrite, Request::LeaseRevoke { id }) => {
                     this.maybe_revokes.entry(*id).or_default().push(index);
                 }
                 _ => {}
@@ -70,15 +72,14 @@ impl Leases {
         this
     }
 
-    /// Leases that can have expired by a time.
-    pub(super) fn ending_by(&self, time: u64) -> impl Iterator<Item = i64> {
+    /// The leases that can have expired by `time`.
+    pub(super) fn expirable_by(&self, time: u64) -> impl Iterator<Item = i64> {
         let some = self.expiries.partition_point(|(expiry, _)| *expiry <= time);
         self.expiries[..some].iter().map(|(_, lease)| *lease)
     }
 
-    /// The earliest time, not before `after`, at which a lease can have expired: the granted time
-    /// to live after its grant, and after each renewal acknowledged by that time, counted from
-    /// their invocations.
+    /// The earliest time, not before `after`, at which a lease can have expired: one TTL after the invocation of its
+    /// grant and of every renewal acknowledged by that time.
     pub(super) fn earliest_expiry(&self, lease: i64, grant: &Operation, after: u64) -> u64 {
         let ttl = time_to_live(grant);
         let renewals = self.renewals.get(&lease).map_or(&[][..], Vec::as_slice);
@@ -89,8 +90,8 @@ impl Leases {
     }
 }
 
-/// The earliest time from `start` on that is a time to live away from every renewal acknowledged by
-/// then; `renewed_by` says when the latest of those was invoked.
+/// The earliest time from `start` on that is at least `ttl` after every renewal acknowledged by then. `renewed_by`
+/// returns the latest invocation time of those renewals.
 pub(super) fn expiry(start: u64, ttl: u64, renewed_by: impl Fn(u64) -> u64) -> u64 {
     let mut time = start;
     loop {
@@ -102,18 +103,18 @@ pub(super) fn expiry(start: u64, ttl: u64, renewed_by: impl Fn(u64) -> u64) -> u
     }
 }
 
-/// The time to live granted, or at least granted, in nanoseconds.
+/// The granted TTL in nanoseconds, or a lower bound on it if the grant's result is unknown.
 pub(super) fn time_to_live(grant: &Operation) -> u64 {
     let seconds = match (grant.response(), grant.request) {
         (Some(Response::LeaseGrant { ttl, .. }), _) => *ttl,
-        // Too short a time is raised by the store, never shortened.
+        // The store may raise a short TTL, but never lowers one.
         (_, Request::LeaseGrant { ttl, .. }) => *ttl,
         _ => 0,
     };
     u64::try_from(seconds).unwrap_or(0).saturating_mul(NANOS)
 }
 
-/// The id that a grant or revocation is about.
+/// The lease ID of a grant or revocation.
 pub(super) fn lease_of(op: &Operation) -> Option<i64> {
     match (op.request, op.response()) {
         (_, Some(Response::LeaseGrant { id, .. })) => Some(*id),

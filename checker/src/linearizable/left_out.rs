@@ -1,7 +1,7 @@
 //! Excludes responses that fit no order, so that they hide no other violation.
 //!
-//! Answers only restrict the orders that are possible. So a history without some of them has every
-//! order that it had with them: a contradiction found in the rest is one of the whole.
+//! Responses only restrict the possible orders, so removing some keeps every valid order valid. A contradiction in the
+//! remaining history is therefore also a contradiction in the full history.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -11,33 +11,32 @@ use crate::history::{
     Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 
-/// Writes that contradict each other, at most, of which the answers alone are left out. With more
-/// of them the order of revisions itself is lost, and nothing is judged from the first one on.
+/// The maximum number of contradictory writes whose responses are excluded individually. Beyond it, the revision order
+/// is considered lost, and nothing from the first such revision on is checked.
 const WRITES_MAX: usize = 8;
 
-/// Answers that prove a revision that nobody can have made, at most, that are left out. Where there
-/// are more, that revision is there.
+/// The maximum number of excluded responses that prove a phantom revision. Beyond it, the revision is assumed to exist.
 const PHANTOMS_MAX: usize = 2;
 
-/// How much of an answer is left out.
+/// The part of a response that is excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
-    /// What a write shows: previous key-values, and the ranges of its transaction. It keeps its
-    /// place and its effect.
-    Shown,
-    /// All of it: the result is as unknown as if no answer had come.
+pub(super) enum ExcludedPart {
+    /// The data that a write returns: previous key-values, and the ranges of its transaction. The write keeps its
+    /// position and its effect.
+    ReturnedData,
+    /// The whole response, as if none had arrived.
     Whole,
 }
 
-/// What was left out of a history, to judge the rest of it.
+/// The responses and operations that were excluded from a history so that the rest could be checked.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeftOut {
-    answers: BTreeMap<OperationId, Part>,
-    /// Of the answers, those of writes that contradict other writes.
+    answers: BTreeMap<OperationId, ExcludedPart>,
+    /// The number of excluded responses that belong to contradictory writes.
     writes: usize,
     phantoms: usize,
     from: Option<i64>,
-    /// Operations that had their place at [`LeftOut::from`] or after it.
+    /// Operations at or after revision [`LeftOut::from`].
     beyond: HashSet<OperationId>,
 }
 
@@ -46,40 +45,40 @@ impl LeftOut {
         self.answers.is_empty() && self.from.is_none()
     }
 
-    /// How many answers were, wholly or in part.
+    /// The number of responses that were wholly or partly excluded.
     pub fn answers(&self) -> usize {
         self.answers.len()
     }
 
-    /// Whether an operation's answer was, wholly or in part.
+    /// Whether an operation's response was wholly or partly excluded.
     pub fn contains(&self, id: OperationId) -> bool {
         self.answers.contains_key(&id)
     }
 
-    /// The revision from which on nothing was judged.
+    /// The first revision that was not checked, if the history was cut off.
     pub fn from(&self) -> Option<i64> {
         self.from
     }
 
-    /// Grows whenever something more is left out.
+    /// A measure that increases with every exclusion.
     pub(super) fn size(&self) -> usize {
-        let whole = |part: &&Part| **part == Part::Whole;
+        let whole = |part: &&ExcludedPart| **part == ExcludedPart::Whole;
         self.answers.len() + self.answers.values().filter(whole).count() + self.beyond.len()
     }
 
-    /// Leaves an answer out.
-    pub(super) fn answer(&mut self, id: OperationId, part: Part) {
+    /// Excludes a response, or a part of it.
+    pub(super) fn answer(&mut self, id: OperationId, part: ExcludedPart) {
         let known = self.answers.entry(id).or_insert(part);
         *known = part.max(*known);
     }
 
-    /// Leaves out the answers of writes that contradict each other, or what they make and all that
-    /// comes after it.
+    /// Excludes the responses of contradictory writes, or, if there are too many, everything from their first revision
+    /// on.
     pub(super) fn writes(&mut self, operations: &Operations, writes: &[Op]) {
         self.writes += writes.len();
         if self.writes <= WRITES_MAX {
             for op in writes {
-                self.answer(operations.all[*op].id, Part::Whole);
+                self.answer(operations.all[*op].id, ExcludedPart::Whole);
             }
             return;
         }
@@ -89,22 +88,22 @@ impl LeftOut {
         }
     }
 
-    /// Leaves out the first answer that proves a revision that nobody can have made, or all from
-    /// that revision on.
+    /// Excludes the first response that proves a phantom revision, or, if there are too many, everything from that
+    /// revision on.
     pub(super) fn phantom(&mut self, operations: &Operations, proof: Op, revision: i64) {
         self.phantoms += 1;
         if self.phantoms <= PHANTOMS_MAX {
-            self.answer(operations.all[proof].id, Part::Whole);
+            self.answer(operations.all[proof].id, ExcludedPart::Whole);
         } else {
             self.end_at(operations, revision);
         }
     }
 
-    /// Leaves out everything from a revision on.
+    /// Excludes everything from `revision` on.
     pub(super) fn end_at(&mut self, operations: &Operations, revision: i64) {
         let is_beyond = |op: &&Operation| match op.role {
             Role::SawFuture(future) => future >= revision,
-            // The compaction may be among what is left out.
+            // The compaction that caused the error may be excluded.
             Role::SawCompacted(_) => true,
             _ => op
                 .proves_revision()
@@ -115,14 +114,14 @@ impl LeftOut {
         self.from = Some(revision);
     }
 
-    /// The run without what was left out.
+    /// A copy of the history and the observations without the excluded parts.
     pub(crate) fn rest(
         &self,
         history: &[Record],
         observations: &[ObservationRecord],
     ) -> (Vec<Record>, Vec<ObservationRecord>) {
-        let partly = |id| self.answers.get(&id) == Some(&Part::Shown);
-        let wholly = |id| self.answers.get(&id) == Some(&Part::Whole);
+        let partly = |id| self.answers.get(&id) == Some(&ExcludedPart::ReturnedData);
+        let wholly = |id| self.answers.get(&id) == Some(&ExcludedPart::Whole);
         let keep = |record: &Record| {
             let mut record = record.clone();
             match &mut record {
@@ -132,7 +131,7 @@ impl LeftOut {
                         return None;
                     }
                     if partly(id) {
-                        ask_for_nothing(&mut invoke.request);
+                        strip_request(&mut invoke.request);
                     }
                 }
                 Record::Return(end) => {
@@ -141,7 +140,7 @@ impl LeftOut {
                         return None;
                     }
                     if partly(id) {
-                        show_nothing(&mut end.outcome);
+                        strip_response(&mut end.outcome);
                     }
                 }
                 _ => {}
@@ -156,10 +155,10 @@ impl LeftOut {
                     return None;
                 }
                 if partly(id) {
-                    ask_for_nothing(&mut asked.request);
-                    show_nothing(&mut asked.outcome);
+                    strip_request(&mut asked.request);
+                    strip_response(&mut asked.outcome);
                 } else if wholly(id) {
-                    forget(asked);
+                    make_unknown(asked);
                 }
             }
             Some(record)
@@ -171,8 +170,8 @@ impl LeftOut {
     }
 }
 
-/// Makes the result as unknown as if the harness had given up.
-fn forget(asked: &mut Asked) {
+/// Replaces the outcome with a timeout, which makes the result unknown.
+fn make_unknown(asked: &mut Asked) {
     asked.outcome = Outcome::Error {
         code: 4,
         message: "left out".to_owned(),
@@ -180,17 +179,17 @@ fn forget(asked: &mut Asked) {
     };
 }
 
-/// Takes out of a write's request what it asks for besides its effect.
-fn ask_for_nothing(request: &mut Request) {
+/// Removes `prev_kv` flags and ranges from a write request, leaving only its effect.
+fn strip_request(request: &mut Request) {
     match request {
         Request::Put(put) => put.prev_kv = false,
         Request::Delete(delete) => delete.prev_kv = false,
-        Request::Txn(txn) => writes_alone(txn),
+        Request::Txn(txn) => strip_txn_request(txn),
         _ => {}
     }
 }
 
-fn writes_alone(txn: &mut TxnRequest) {
+fn strip_txn_request(txn: &mut TxnRequest) {
     for branch in [&mut txn.success, &mut txn.failure] {
         branch.retain(|op| !matches!(op, TxnOp::Range(_)));
         for op in branch {
@@ -198,14 +197,14 @@ fn writes_alone(txn: &mut TxnRequest) {
                 TxnOp::Range(_) => {}
                 TxnOp::Put(put) => put.prev_kv = false,
                 TxnOp::Delete(delete) => delete.prev_kv = false,
-                TxnOp::Txn(inner) => writes_alone(inner),
+                TxnOp::Txn(inner) => strip_txn_request(inner),
             }
         }
     }
 }
 
-/// The same for its answer.
-fn show_nothing(outcome: &mut Outcome) {
+/// Removes previous key-values and range results from a write's response.
+fn strip_response(outcome: &mut Outcome) {
     match outcome {
         Outcome::Ok {
             response: Response::Put(put),
@@ -215,12 +214,12 @@ fn show_nothing(outcome: &mut Outcome) {
         } => delete.prev_kvs.clear(),
         Outcome::Ok {
             response: Response::Txn(txn),
-        } => counts_alone(txn),
+        } => strip_txn_response(txn),
         _ => {}
     }
 }
 
-fn counts_alone(txn: &mut TxnResponse) {
+fn strip_txn_response(txn: &mut TxnResponse) {
     txn.responses
         .retain(|response| !matches!(response, TxnOpResponse::Range(_)));
     for response in &mut txn.responses {
@@ -235,7 +234,7 @@ fn counts_alone(txn: &mut TxnResponse) {
             }
             TxnOpResponse::Txn(inner) => {
                 inner.header = ResponseHeader::default();
-                counts_alone(inner);
+                strip_txn_response(inner);
             }
         }
     }

@@ -1,39 +1,39 @@
-//! Finds the member whose answers differ from the others', and by how many revisions.
+//! Finds a member whose revisions diverge from the other members', and by how much.
 
 use super::explain::millis;
 use super::operation::{Operation, Operations, Role};
 
-/// A member whose revisions are shifted against those of all others.
+/// A member whose revisions are offset from those of all other members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shift {
+pub(super) struct RevisionOffset {
     pub member: String,
-    /// Since when, in nanoseconds.
+    /// The time from which the offset is seen, in nanoseconds.
     pub since: u64,
-    /// By at least and at most how many revisions; negative means behind.
+    /// The bounds of the offset, in revisions; negative means behind.
     pub least: i64,
     pub most: i64,
-    /// How many of its answers show it.
-    pub answers: usize,
+    /// The number of the member's responses that have the offset.
+    pub responses: usize,
 }
 
-/// Fewer answers than this prove nothing worth reporting.
-const ANSWERS_MIN: usize = 3;
+/// The minimum number of responses needed to report an offset.
+const RESPONSES_MIN: usize = 3;
 
-impl Shift {
+impl RevisionOffset {
     pub(super) fn sentence(&self) -> String {
         format!(
-            "Every answer of {} from {} on ({} of them) is {} {} those of the other members.",
+            "Every response of {} from {} on ({} of them) is {} {} those of the other members.",
             self.member,
             millis(self.since),
-            self.answers,
+            self.responses,
             self.revisions(),
             if self.least > 0 { "ahead of" } else { "behind" },
         )
     }
 
     fn revisions(&self) -> String {
-        let (one, other) = (self.least.abs(), self.most.abs());
-        match (one.min(other), one.max(other)) {
+        let (a, b) = (self.least.abs(), self.most.abs());
+        match (a.min(b), a.max(b)) {
             (1, 1) => "1 revision".to_owned(),
             (least, most) if least == most => format!("{least} revisions"),
             (least, most) => format!("{least} to {most} revisions"),
@@ -41,16 +41,16 @@ impl Shift {
     }
 }
 
-/// Looks for a shift of one of `suspects`, the members that every contradiction involves.
-pub(super) fn shift(operations: &Operations, suspects: &[String]) -> Option<Shift> {
+/// Looks for a revision offset in one of `suspects`, the members involved in every contradiction.
+pub(super) fn shift(operations: &Operations, suspects: &[String]) -> Option<RevisionOffset> {
     let shifts = suspects
         .iter()
         .filter_map(|member| shift_of(operations, member));
-    // Of two members that differ, the one ahead holds what the other does not.
-    shifts.max_by_key(|shift| (shift.least > 0, shift.answers))
+    // If two members differ, report the one that is ahead: it holds data that the other lacks.
+    shifts.max_by_key(|shift| (shift.least > 0, shift.responses))
 }
 
-fn shift_of(operations: &Operations, member: &str) -> Option<Shift> {
+fn shift_of(operations: &Operations, member: &str) -> Option<RevisionOffset> {
     let ordered = |op: &&Operation| matches!(op.role, Role::Write(_) | Role::Read(_));
     let of = |op: &Operation| op.order_revision().expect("a write or a read");
     let (mut own, others): (Vec<&Operation>, Vec<&Operation>) = operations
@@ -60,12 +60,12 @@ fn shift_of(operations: &Operations, member: &str) -> Option<Shift> {
         .partition(|op| op.member == member);
     own.sort_by_key(|op| op.call);
     let mut returned: Vec<(u64, i64)> = others.iter().map(|op| (op.ret, of(op))).collect();
-    // Nearly sorted already: a stable sort takes what is in order as it is.
+    // The input is nearly sorted, which a stable sort exploits.
     returned.sort();
     for i in 1..returned.len() {
         returned[i].1 = returned[i].1.max(returned[i - 1].1);
     }
-    // Before a write the store stands at least one revision lower.
+    // Before a write, the store is at least one revision lower.
     let below = |op: &Operation| of(op) - i64::from(matches!(op.role, Role::Write(_)));
     let mut called: Vec<(u64, i64)> = others.iter().map(|op| (op.call, below(op))).collect();
     called.sort();
@@ -75,7 +75,7 @@ fn shift_of(operations: &Operations, member: &str) -> Option<Shift> {
 
     let (mut least, mut most) = (i64::MIN, i64::MAX);
     let mut since = None;
-    let mut answers = 0;
+    let mut responses = 0;
     for op in own.iter().rev() {
         let before = returned
             .partition_point(|(ret, _)| *ret < op.call)
@@ -88,15 +88,15 @@ fn shift_of(operations: &Operations, member: &str) -> Option<Shift> {
         }
         (least, most) = (least.max(at_least), most.min(at_most));
         since = Some(op.call);
-        answers += 1;
+        responses += 1;
     }
     let bounded = least > 0 && most < i64::MAX || most < 0 && least > i64::MIN;
-    let since = since.filter(|_| bounded && answers >= ANSWERS_MIN)?;
-    Some(Shift {
+    let since = since.filter(|_| bounded && responses >= RESPONSES_MIN)?;
+    Some(RevisionOffset {
         member: member.to_owned(),
         since,
         least,
         most,
-        answers,
+        responses,
     })
 }

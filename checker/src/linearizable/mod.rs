@@ -1,25 +1,24 @@
 //! The linearizability check of the etcd key-value API.
 //!
-//! A linearizable answer carries the store's revision, and every effective write adds exactly 1.
-//! So nearly every operation already has its place in the order: a write makes its revision, a
-//! read stands between two. What is left to do is
+//! A linearizable response carries the store's revision, and every effective write adds exactly 1. So the revisions
+//! already order nearly all operations: a write produces its revision, and a read falls between two writes. The check
+//! then has three tasks:
 //!
-//! 1. to find two writes at one revision, and real-time inversions: an operation that saw less
-//!    than another that had returned before it was invoked;
-//! 2. to fill the *gaps*, revisions that no acknowledged write made: by writes with unknown
-//!    result and by expiries of leases, each used at most once, by search where several fit;
-//! 3. to replay all writes on the sequential [store](crate::model) and to compare every answer:
-//!    values, revisions, versions, leases, counts, branches, previous key-values.
+//! 1. Find two writes with the same revision, and real-time inversions: an operation that saw a lower revision than
+//!    another operation that had returned before it was invoked.
+//! 2. Fill the *gaps*, the revisions that no acknowledged write produced, with *indeterminate* writes (those whose
+//!    result is unknown) and lease expiries. Each is used at most once, and a search chooses if several fit.
+//! 3. Replay all writes on the sequential [store](crate::model) and compare every response: values, revisions,
+//!    versions, leases, counts, branches and previous key-values.
 //!
-//! Most histories are settled by one replay in the order of revisions, which guesses what filled the gaps. Where it
-//! objects, the search decides. Puts and gets alone can be ordered in [little memory](Dense).
+//! A single replay in revision order, which guesses how the gaps were filled, decides most histories. If it fails, the
+//! search decides. A history of only puts and gets can be ordered in [little memory](Dense).
 //!
-//! Revisions are trusted for the order only; wrong ones show up as contradictions. Serializable
-//! reads are compared with the state at their revision; nothing is asked of their recency.
-//! Compactions, and errors that speak of compacted or future revisions, have no exact place and
-//! are laid out around the rest. The check says that a history holds when a replay of the whole order has
-//! confirmed every answer ([`verify`] repeats it), and that one is violated only when every alternative has been
-//! excluded.
+//! Revisions are trusted only for ordering; wrong ones appear as contradictions. Serializable reads are compared with
+//! the state at their revision, and may be arbitrarily stale. Compactions, and errors about compacted or future
+//! revisions, have no exact position and are placed around the other operations. A history holds only if a replay of
+//! the whole order has confirmed every response ([`verify`] repeats this), and is violated only if every alternative
+//! has been excluded.
 
 mod calls;
 mod candidates;
@@ -53,26 +52,25 @@ use crate::history::{ObservationRecord, Record};
 use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Verdict};
 use calls::NEVER;
 
-/// How the verdict is reached, as in reports.
+/// The name and version of this algorithm, as shown in reports.
 pub const ENGINE: &str = "revision-order 2";
 
-/// Bounds of the check. The verdict depends on nothing else but the history.
+/// Limits and settings of the check. The verdict depends only on these and on the history.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// Steps of the replay, those repeated after a wrong guess included: one for each write
-    /// applied, answer compared or candidate tried, and one for some keys each time that states
-    /// are distinguished.
+    /// The maximum number of replay steps, including those repeated after a wrong guess. Applying a write, comparing a
+    /// response and trying a candidate each cost one step; fingerprinting the state costs one step per few keys.
     pub steps_max: u64,
-    /// Bytes that the search may hold besides the history.
+    /// The maximum memory that the search may use in addition to the history, in bytes.
     pub bytes_max: usize,
-    /// Whether the store may compact by itself (`--auto-compaction-retention`): then errors that
-    /// speak of compaction are not judged.
+    /// Whether the store may compact by itself (`--auto-compaction-retention`). If so, "compacted" errors are not
+    /// checked.
     pub foreign_compactions: bool,
-    /// Whether key-values in answers may lack versions and revisions, which are 0 then.
+    /// Whether key-values in responses may lack versions and revisions, which are then 0.
     pub partial: bool,
-    /// Whether to try for an order by one replay before the search.
+    /// Whether to try a single replay before the search.
     pub fast_path: bool,
-    /// Set by the caller to end the search early; the outcome is then inconclusive.
+    /// Set by the caller to stop the search early; the outcome is then inconclusive.
     pub stop: Option<&'a AtomicBool>,
 }
 
@@ -92,40 +90,40 @@ impl Default for Options<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OrderStep {
     Operation(OperationId),
-    /// A lease expires, and its keys go.
+    /// A lease expires, and its keys are deleted.
     Expiry {
         lease: i64,
     },
 }
 
-/// What the check comes to.
+/// The result of the check.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     Holds {
-        /// An order that proves it: [`verify`] confirms it.
+        /// A linearization, which [`verify`] confirms.
         order: Vec<OrderStep>,
     },
     Violated {
-        /// The proofs, the most informative first; never empty.
+        /// The violations, most informative first; never empty.
         witness: Vec<Finding>,
-        /// What is known of the history without the answers that the proofs are about.
+        /// The result for the history without the offending responses.
         rest: Rest,
     },
-    /// The budget ran out, or the records do not suffice.
+    /// The budget was exhausted, or the records are insufficient.
     Inconclusive {
         /// The revision that the search had reached.
         reached: i64,
-        /// Why, in words.
+        /// The reason that the check could not decide.
         why: String,
     },
 }
 
-/// A history without the answers that fit no order.
+/// The result of checking a history without the responses that fit no order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rest {
-    /// What it is without.
+    /// The excluded responses and operations.
     pub left_out: LeftOut,
-    /// An order of it, or why none was found.
+    /// A linearization of the remaining history, or the reason that none was found.
     pub order: Result<Vec<OrderStep>, String>,
 }
 
@@ -137,21 +135,21 @@ impl Rest {
         }
     }
 
-    fn words(&self) -> String {
+    fn summary(&self) -> String {
         let (answers, from) = (self.left_out.answers(), self.left_out.from());
         let without = match answers {
             0 => String::new(),
-            1 => " without 1 answer".to_owned(),
-            answers => format!(" without {answers} answers"),
+            1 => " without 1 response".to_owned(),
+            answers => format!(" without {answers} responses"),
         };
         match (&self.order, from) {
             (Ok(_), None) => format!("all else fits one order{without}"),
             (Ok(_), Some(from)) => {
                 format!(
-                    "what came before revision {from} fits one order{without}, the rest is not judged"
+                    "the history before revision {from} fits one order{without}; the rest was not checked"
                 )
             }
-            (Err(why), _) => format!("the rest is undecided: {why}"),
+            (Err(why), _) => format!("the rest is inconclusive: {why}"),
         }
     }
 }
@@ -164,10 +162,9 @@ struct Progress {
     steps: u64,
 }
 
-/// Checks a history, or the prefix of one: an invocation without return may still take effect.
+/// Checks a history, or a prefix of one. An invocation without a return may still take effect.
 ///
-/// Of `observations` only the harness's own writes and linearizable reads count: they take
-/// revisions like any client's.
+/// From `observations`, only the harness's own writes and linearizable reads are used, and are treated like a client's.
 pub fn check(history: &[Record], observations: &[ObservationRecord], options: &Options) -> Outcome {
     judge(history, observations, options, &mut Progress::default())
 }
@@ -188,8 +185,8 @@ fn judge(
     outcome
 }
 
-/// Checks a history and gives the result as a report on [`Guarantee::Linearizable`]; where it is
-/// violated, with what is known of the rest.
+/// Checks a history and returns a report on [`Guarantee::Linearizable`]. If the guarantee is violated, also returns the
+/// result for the rest of the history.
 pub fn report(
     history: &[Record],
     observations: &[ObservationRecord],
@@ -213,13 +210,13 @@ pub fn report(
             (Verdict::Holds, summary, Vec::new())
         }
         Outcome::Violated { witness, rest } => {
-            let summary = format!("{}; {}", witness[0].title, rest.words());
+            let summary = format!("{}; {}", witness[0].title, rest.summary());
             left = Some(rest);
             (Verdict::Violated, summary, witness)
         }
         Outcome::Inconclusive { reached, why } => {
             let finding = Finding {
-                title: format!("undecided from revision {reached} on: {why}"),
+                title: format!("inconclusive from revision {reached} on: {why}"),
                 explanation: vec![
                     "Neither an order of all operations nor a contradiction was found.".to_owned(),
                 ],

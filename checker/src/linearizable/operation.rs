@@ -1,9 +1,9 @@
-//! Operations: requests and their answers, from both streams, each with its place in time.
+//! Interprets the requests and responses of clients and of the harness as operations with a role in the revision order.
 
 use api::errors::{is_compacted, is_future_revision};
 use hashbrown::HashMap;
 
-use super::calls::{Call, Calls, NEVER, has_pins, is_local, is_of_lease, pins, ranges};
+use super::calls::{Call, Calls, NEVER, has_pins, is_lease_request, is_local, pins, ranges};
 use crate::history::{
     Bytes, ErrorOrigin, Event, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response,
     ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
@@ -12,36 +12,36 @@ use crate::model::is_serializable;
 pub use crate::run::OperationId;
 use crate::run::{Class, class_of};
 
-/// One request with what is known of its effect.
+/// A request, with the available knowledge of its effect.
 #[derive(Clone, Debug)]
 pub(super) struct Operation<'a> {
     pub id: OperationId,
-    /// None for the harness itself.
+    /// `None` for the harness's own requests.
     pub client: Option<u32>,
     pub member: &'a str,
-    /// Nanoseconds since the run's start.
+    /// The invocation time, in nanoseconds since the start of the run.
     pub call: u64,
-    /// Likewise; [`NEVER`] where the effect may still come.
+    /// The return time; [`NEVER`] if the operation may still take effect.
     pub ret: u64,
     pub request: &'a Request,
-    pub seen: Seen<'a>,
+    pub seen: CallResult<'a>,
     pub role: Role,
 }
 
-/// The response, as far as it matters.
+/// The result of a request, as far as the check needs it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Seen<'a> {
+pub(super) enum CallResult<'a> {
     Answer(&'a Response),
     /// An error that proves, or claims, that there was no effect.
     NoEffect {
-        /// The claim is that of the auth layer or another that not all members vouch for.
+        /// The request was rejected by the auth layer or another check on which the members may disagree.
         refused: bool,
         why: NoEffect,
     },
     Unknown,
 }
 
-/// What an error proves about the store.
+/// The information about the store that an error carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoEffect {
     Compacted,
@@ -49,48 +49,48 @@ pub(super) enum NoEffect {
     Other,
 }
 
-/// The part an operation plays in the order of revisions.
+/// The role of an operation in the revision order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Changed the store and made this revision.
+    /// Changed the store and produced this revision.
     Write(i64),
     /// Saw this revision and changed no key.
     Read(i64),
-    /// A revocation that was acknowledged at this revision: made it if keys were attached.
+    /// A lease revocation acknowledged at this revision. It produced the revision if the lease had keys.
     Revoke(i64),
-    /// Answered from the member's own state at this revision.
+    /// A serializable read, served from the member's local state at this revision.
     LocalRead(i64),
-    /// A compaction, acknowledged by a member that stood at this revision.
+    /// A compaction, acknowledged by a member that was at this revision.
     Compaction(i64),
-    /// A compaction to this revision, acknowledged at one that was not recorded.
+    /// A compaction to this revision, whose response's header revision was not recorded.
     BareCompaction(i64),
-    /// An error that says that this revision was compacted (`Compact`: already, for itself).
+    /// An error that proves that the store was compacted to at least this revision.
     SawCompacted(i64),
-    /// An error that says that this revision did not exist yet.
+    /// An error saying that this revision did not exist yet.
     SawFuture(i64),
-    /// A renewal of a lease that was acknowledged.
+    /// An acknowledged renewal of this lease.
     Renewal(i64),
-    /// May have taken effect at any time since its call, once, or never.
-    Maybe,
-    /// May have compacted at any time since its call, or never.
+    /// An indeterminate write: it may take effect once, at any time after its invocation, or never.
+    MaybeWrite,
+    /// An indeterminate compaction to this revision: it may take effect at any time after its invocation, or never.
     MaybeCompaction(i64),
     Nothing,
 }
 
-/// Everything read from the two streams.
+/// All operations of the client history and of the harness's observations.
 pub(super) struct Operations<'a> {
     pub all: Vec<Operation<'a>>,
-    /// Which of them are about leases.
+    /// The indices of lease operations.
     pub of_leases: Vec<Op>,
-    /// Which of them may show another state than that of their place in the order.
+    /// The indices of serializable reads and of requests that read at an explicit revision.
     pub aside: Vec<Op>,
-    /// Watch events by revision: hints only.
+    /// Watch events by revision, used only as hints.
     pub events: HashMap<i64, Vec<&'a Event>>,
-    /// Answers that are none of etcd's making, and why: they count as not given.
+    /// Responses that etcd could never send, with the reason. They are treated as missing.
     pub malformed: Vec<(usize, &'static str)>,
-    /// Why the recording itself is wrong, in words: the history cannot be judged.
+    /// A description of the defect if the recording itself is invalid, in which case it cannot be checked.
     pub damaged: Option<String>,
-    /// Key-values in answers may lack versions and revisions, which are 0 then.
+    /// Whether key-values in responses may lack versions and revisions, which are then 0.
     pub partial: bool,
 }
 
@@ -101,13 +101,15 @@ impl<'a> Operations<'a> {
             this.damaged = Some(damaged.clone());
         }
         for event in calls.events() {
-            let of_one = this.events.entry(event.kv.mod_revision);
-            of_one.or_default().push(event);
+            this.events
+                .entry(event.kv.mod_revision)
+                .or_default()
+                .push(event);
         }
         this
     }
 
-    /// Some operations, by themselves.
+    /// Interprets a set of calls, without watch events.
     pub(super) fn of(calls: impl Iterator<Item = Call<'a>>) -> Self {
         let mut this = Self {
             all: Vec::new(),
@@ -126,7 +128,7 @@ impl<'a> Operations<'a> {
                 this.damaged
                     .get_or_insert_with(|| format!("{:?} returned before it was invoked", call.id));
             }
-            if is_of_lease(call.request) {
+            if is_lease_request(call.request) {
                 this.of_leases.push(index);
             }
             if matches!(operation.role, Role::LocalRead(_)) || has_pins(call.request) {
@@ -138,9 +140,9 @@ impl<'a> Operations<'a> {
     }
 }
 
-pub(super) fn interpret<'a>(request: &Request, returned: &'a Outcome) -> Seen<'a> {
+pub(super) fn interpret<'a>(request: &Request, returned: &'a Outcome) -> CallResult<'a> {
     let (code, message, origin) = match returned {
-        Outcome::Ok { response } => return Seen::Answer(response),
+        Outcome::Ok { response } => return CallResult::Answer(response),
         Outcome::Error {
             code,
             message,
@@ -157,21 +159,21 @@ pub(super) fn interpret<'a>(request: &Request, returned: &'a Outcome) -> Seen<'a
         NoEffect::Other
     };
     match class_of(request, returned) {
-        Class::Definite => Seen::NoEffect {
+        Class::Definite => CallResult::NoEffect {
             refused: false,
             why,
         },
-        Class::Refused => Seen::NoEffect { refused: true, why },
-        Class::Ok | Class::Unknown => Seen::Unknown,
+        Class::Refused => CallResult::NoEffect { refused: true, why },
+        Class::Ok | Class::Unknown => CallResult::Unknown,
     }
 }
 
-pub(super) fn role(request: &Request, seen: Seen<'_>) -> Result<Role, &'static str> {
-    const OTHER_KIND: &str = "is one to another kind of request";
+pub(super) fn role(request: &Request, seen: CallResult<'_>) -> Result<Role, &'static str> {
+    const OTHER_KIND: &str = "is for a different kind of request";
     let response = match seen {
-        Seen::Answer(response) => response,
-        Seen::NoEffect { why, .. } => return Ok(role_of_error(request, why)),
-        Seen::Unknown => return Ok(role_of_unknown(request)),
+        CallResult::Answer(response) => response,
+        CallResult::NoEffect { why, .. } => return Ok(role_of_error(request, why)),
+        CallResult::Unknown => return Ok(role_of_unknown(request)),
     };
     if let (Request::Compact { revision, .. }, Response::Compact { header }) = (request, response)
         && header.revision == ResponseHeader::UNRECORDED
@@ -202,7 +204,7 @@ pub(super) fn role(request: &Request, seen: Seen<'_>) -> Result<Role, &'static s
                 (false, false) => Role::Read(revision),
             }
         }
-        // There is nothing to compact: it may be acknowledged again, or count as done.
+        // A compaction to revision 0 does nothing, and may be acknowledged repeatedly.
         (Request::Compact { revision: 0, .. }, Response::Compact { .. }) => Role::Read(revision),
         (Request::Compact { .. }, Response::Compact { .. }) => Role::Compaction(revision),
         (Request::LeaseGrant { .. }, Response::LeaseGrant { .. }) => Role::Read(revision),
@@ -237,17 +239,17 @@ fn role_of_error(request: &Request, why: NoEffect) -> Role {
 
 fn role_of_unknown(request: &Request) -> Role {
     match request {
-        Request::Put(_) | Request::Delete(_) | Request::LeaseRevoke { .. } => Role::Maybe,
-        // One without an id gets it from `unnamed`, if its lease was used.
-        Request::LeaseGrant { id, .. } if *id != 0 => Role::Maybe,
-        Request::Txn(txn) if txn.ops().any(TxnOp::writes) => Role::Maybe,
+        Request::Put(_) | Request::Delete(_) | Request::LeaseRevoke { .. } => Role::MaybeWrite,
+        // A grant without an ID gets one from `unnamed` if its lease was used.
+        Request::LeaseGrant { id, .. } if *id != 0 => Role::MaybeWrite,
+        Request::Txn(txn) if txn.ops().any(TxnOp::writes) => Role::MaybeWrite,
         Request::Compact { revision, .. } if *revision > 0 => Role::MaybeCompaction(*revision),
         _ => Role::Nothing,
     }
 }
 
-/// Calls for each operation of the branch taken, with its answer, nested ones included.
-pub(super) fn each_answered<'a>(
+/// Calls `f` with each operation of the executed branch and its response, including nested ones.
+pub(super) fn each_executed<'a>(
     txn: &'a TxnRequest,
     answer: &'a TxnResponse,
     f: &mut impl FnMut(&'a TxnOp, &'a TxnOpResponse),
@@ -260,7 +262,7 @@ pub(super) fn each_answered<'a>(
     for (op, response) in branch.iter().zip(&answer.responses) {
         f(op, response);
         if let (TxnOp::Txn(inner), TxnOpResponse::Txn(answer)) = (op, response) {
-            each_answered(inner, answer, f);
+            each_executed(inner, answer, f);
         }
     }
 }
@@ -290,8 +292,8 @@ fn took_effect(answer: &TxnResponse) -> bool {
     })
 }
 
-/// As [`Operation::strange_part`]. A range may name the revision before the transaction's own write.
-pub(super) fn strange_part(txn: &TxnResponse, revision: i64) -> Option<i64> {
+/// See [`Operation::stray_revision`]. A range may report the revision before the transaction's own write.
+pub(super) fn stray_revision(txn: &TxnResponse, revision: i64) -> Option<i64> {
     txn.responses.iter().find_map(|response| {
         let (header, inner) = match response {
             TxnOpResponse::Range(range) => (&range.header, None),
@@ -300,24 +302,24 @@ pub(super) fn strange_part(txn: &TxnResponse, revision: i64) -> Option<i64> {
             TxnOpResponse::Txn(txn) => (&txn.header, Some(txn)),
         };
         let fits = [0, revision - 1, revision].contains(&header.revision);
-        let strange = (!fits).then_some(header.revision);
-        strange.or_else(|| strange_part(inner?, revision))
+        let inconsistent = (!fits).then_some(header.revision);
+        inconsistent.or_else(|| stray_revision(inner?, revision))
     })
 }
 
 impl<'a> Operation<'a> {
-    /// What a call comes to; and if its answer is none of etcd's making, why: it counts as not given.
+    /// Interprets a call. If its response is malformed, also returns the reason, and ignores the response.
     pub(super) fn of(call: &Call<'a>) -> (Self, Option<&'static str>) {
         let request = call.request;
         let seen = call
             .returned
-            .map_or(Seen::Unknown, |returned| interpret(request, returned));
+            .map_or(CallResult::Unknown, |returned| interpret(request, returned));
         let (role, malformed) = match role(request, seen) {
             Ok(role) => (role, None),
             Err(why) => (Role::Nothing, Some(why)),
         };
         let ret = match role {
-            Role::Maybe | Role::MaybeCompaction(_) => NEVER,
+            Role::MaybeWrite | Role::MaybeCompaction(_) => NEVER,
             _ => call.until,
         };
         let operation = Self {
@@ -335,12 +337,12 @@ impl<'a> Operation<'a> {
 
     pub(super) fn response(&self) -> Option<&'a Response> {
         match self.seen {
-            Seen::Answer(response) => Some(response),
+            CallResult::Answer(response) => Some(response),
             _ => None,
         }
     }
 
-    /// The revision that places the operation exactly in the order of writes, if it has one.
+    /// The revision that gives the operation an exact position in the order of writes, if any.
     pub(super) fn order_revision(&self) -> Option<i64> {
         match self.role {
             Role::Write(r) | Role::Read(r) | Role::Revoke(r) => Some(r),
@@ -348,8 +350,8 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The highest revision that the answer proves to have existed when it arrived. A revision that
-    /// has been compacted had existed, and a renewal names the member's own.
+    /// The highest revision that must have existed when the response arrived. A compacted revision must have existed,
+    /// and a renewal's header has the member's revision.
     pub(super) fn proves_revision(&self) -> Option<i64> {
         match self.role {
             Role::Write(r)
@@ -367,20 +369,19 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The revision that an answer in a transaction's branch names, where the transaction was not
-    /// applied at it.
-    pub(super) fn strange_part(&self) -> Option<i64> {
+    /// The header revision of a response inside a transaction, if it is inconsistent with the transaction's revision.
+    pub(super) fn stray_revision(&self) -> Option<i64> {
         match self.response() {
-            Some(Response::Txn(txn)) => strange_part(txn, txn.header.revision),
+            Some(Response::Txn(txn)) => stray_revision(txn, txn.header.revision),
             _ => None,
         }
     }
 
-    /// Puts that the operation made, or (where its result is unknown) would make in some branch.
+    /// Calls `f` with each put that the operation executed or, if its result is unknown, could execute in any branch.
     pub(super) fn each_put(&self, mut f: impl FnMut(&'a PutRequest)) {
         match (self.request, self.response()) {
             (Request::Txn(txn), Some(Response::Txn(answer))) => {
-                each_answered(txn, answer, &mut |op, _| {
+                each_executed(txn, answer, &mut |op, _| {
                     if let TxnOp::Put(put) = op {
                         f(put);
                     }
@@ -390,12 +391,12 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Single keys that an acknowledged write deleted.
+    /// Calls `f` with each key that an acknowledged write removed with a single-key delete.
     pub(super) fn each_deleted(&self, mut f: impl FnMut(&'a Bytes)) {
         match (self.request, self.response()) {
             (Request::Delete(delete), _) if delete.range_end.is_empty() => f(&delete.key),
             (Request::Txn(txn), Some(Response::Txn(answer))) => {
-                each_answered(txn, answer, &mut |op, response| {
+                each_executed(txn, answer, &mut |op, response| {
                     if let (TxnOp::Delete(delete), TxnOpResponse::Delete(answer)) = (op, response)
                         && delete.range_end.is_empty()
                         && answer.deleted > 0
@@ -408,14 +409,14 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Ranges inside the branch taken that are pinned to a revision, with their answers.
+    /// Calls `f` with each executed range that reads at an explicit revision, and its response.
     pub(super) fn each_pinned(&self, mut f: impl FnMut(&'a RangeRequest, &'a RangeResponse)) {
         match (self.request, self.response()) {
             (Request::Range(range), Some(Response::Range(answer))) if range.revision > 0 => {
                 f(range, answer);
             }
             (Request::Txn(txn), Some(Response::Txn(answer))) => {
-                each_answered(txn, answer, &mut |op, response| {
+                each_executed(txn, answer, &mut |op, response| {
                     if let (TxnOp::Range(range), TxnOpResponse::Range(answer)) = (op, response)
                         && range.revision > 0
                     {

@@ -1,20 +1,20 @@
-//! Puts operations in the order of their revisions: the write that made each, then what saw it, by time.
+//! Sorts operations by revision: first the write that produced each revision, then the reads that saw it, by time.
 
 use super::calls::{Calls, NEVER, is_local};
 use super::operation::{Operation, OperationId, Role};
 use crate::history::Request;
 
-/// An operation, as far as its place goes.
-pub(super) struct Placed {
+/// The parts of an operation that determine its position in the order.
+pub(super) struct OrderedOp {
     pub id: OperationId,
     pub call: u64,
     pub ret: u64,
     pub role: Role,
-    /// The highest revision that it proves, or 0.
+    /// The highest revision that the response proves to exist, or 0.
     proven: usize,
 }
 
-impl Placed {
+impl OrderedOp {
     pub(super) fn of(op: &Operation<'_>) -> Self {
         let proven = op.proves_revision().unwrap_or(0);
         Self {
@@ -27,38 +27,39 @@ impl Placed {
     }
 }
 
-/// A step of the order: an operation, by its place among all, or a revision that no acknowledged write made.
+/// A step of the order: an operation's index, or a revision that no acknowledged write produced.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum OrderSlot {
     Op(u32),
     Gap,
 }
 
-pub(super) struct Places {
-    pub steps: Vec<Place>,
-    /// Revisions that no acknowledged write made.
+pub(super) struct RevisionOrder {
+    pub steps: Vec<OrderSlot>,
+    /// Revisions that no acknowledged write produced.
     pub gaps: Vec<usize>,
-    /// By revision, the earliest return of everything after its write: what is called later cannot have made it.
+    /// For each revision, the earliest return of any operation after its write. A write invoked later cannot have
+    /// produced it.
     pub deadline: Vec<u64>,
 }
 
-/// A place for an operation that does not say its revision: after the write of a revision, and there its moment.
-type Moment = (usize, u64);
+/// The position of an operation without a revision of its own: the preceding revision, and a time within it.
+type Position = (usize, u64);
 
 struct Floating {
-    at: Moment,
+    at: Position,
     op: u32,
 }
 
-/// By revision: the latest call up to its write, and the earliest return from its write on.
-struct Times {
+/// For each revision, the latest invocation up to its write, and the earliest return from its write on.
+struct TimeBounds {
     called: Vec<u64>,
     returned: Vec<u64>,
 }
 
-impl Times {
-    /// After the write of which revisions an operation can come, at least and at most.
-    fn window(&self, op: &Placed) -> (usize, usize) {
+impl TimeBounds {
+    /// The lowest and the highest revision at which real time allows an operation to take effect.
+    fn window(&self, op: &OrderedOp) -> (usize, usize) {
         let last = self.called.len() - 2;
         let least = self.returned[1..=last].partition_point(|ret| *ret < op.call);
         let most = self.called[..=last].partition_point(|call| *call <= op.ret);
@@ -66,30 +67,34 @@ impl Times {
     }
 }
 
-impl Places {
-    /// None where no order is possible, or none is found without a search.
-    pub(super) fn of(ops: &[Placed], calls: &Calls<'_>, foreign_compactions: bool) -> Option<Self> {
+impl RevisionOrder {
+    /// Returns `None` if no order exists, or if finding one needs the search.
+    pub(super) fn of(
+        ops: &[OrderedOp],
+        calls: &Calls<'_>,
+        foreign_compactions: bool,
+    ) -> Option<Self> {
         let last = ops.iter().map(|op| op.proven).max()?.max(1);
         if last > 2 * ops.len() {
             return None;
         }
-        let mut writer = vec![Place::Gap; last + 1];
+        let mut writer = vec![OrderSlot::Gap; last + 1];
         let mut deadline = vec![NEVER; last + 2];
-        let mut times = Times {
+        let mut times = TimeBounds {
             called: vec![0; last + 2],
             returned: vec![NEVER; last + 2],
         };
-        let Times { called, returned } = &mut times;
+        let TimeBounds { called, returned } = &mut times;
         let mut floating = Vec::new();
         for (index, op) in (0..).zip(ops) {
             let at = op.proven;
             let mut bound = at;
             match op.role {
                 Role::Write(_) => {
-                    if at < 2 || !matches!(writer[at], Place::Gap) {
+                    if at < 2 || !matches!(writer[at], OrderSlot::Gap) {
                         return None;
                     }
-                    writer[at] = Place::Op(index);
+                    writer[at] = OrderSlot::Op(index);
                     called[at] = called[at].max(op.call);
                     bound = at - 1;
                 }
@@ -104,7 +109,7 @@ impl Places {
                 Role::SawCompacted(_) if is_local(calls.get(op.id)?.request) => {}
                 Role::SawCompacted(_) | Role::SawFuture(_) => floating.push(index),
                 Role::LocalRead(_) | Role::Renewal(_) => {}
-                Role::Maybe | Role::MaybeCompaction(_) | Role::Nothing => {}
+                Role::MaybeWrite | Role::MaybeCompaction(_) | Role::Nothing => {}
             }
             if at > 0 {
                 returned[at] = returned[at].min(op.ret);
@@ -118,8 +123,8 @@ impl Places {
             deadline[at] = deadline[at].min(deadline[at + 1]);
             returned[at] = returned[at].min(returned[at + 1]);
         }
-        // What no order can fix need not be tried.
-        let inverted = |op: &Placed| match op.role {
+        // A real-time inversion cannot be fixed by any way of filling the gaps.
+        let inverted = |op: &OrderedOp| match op.role {
             Role::Read(_) => returned[op.proven + 1] < op.call,
             Role::Write(_) => deadline[op.proven] < op.call,
             _ => false,
@@ -127,8 +132,8 @@ impl Places {
         if ops.iter().any(inverted) {
             return None;
         }
-        let floating = float(ops, calls, &floating, &times)?;
-        let is_gap = |revision: &usize| matches!(writer[*revision], Place::Gap);
+        let floating = place_floating(ops, calls, &floating, &times)?;
+        let is_gap = |revision: &usize| matches!(writer[*revision], OrderSlot::Gap);
         Some(Self {
             steps: sequence(ops, &writer, &floating),
             gaps: (2..=last).filter(is_gap).collect(),
@@ -137,15 +142,14 @@ impl Places {
     }
 }
 
-/// Finds a revision for each operation that does not say one: compactions, and errors that report compacted or
-/// future revisions. Between what had returned before it was called and what was called after it had returned, each
-/// comes as early as it can: a compaction after what it would have kept from succeeding, errors after their
-/// compaction.
-fn float(
-    ops: &[Placed],
+/// Assigns a position to each operation without a revision: compactions, and errors about compacted or future
+/// revisions. Each goes as early as real time allows, with a compaction after the reads that it would have made fail,
+/// and an error after the compaction that caused it.
+fn place_floating(
+    ops: &[OrderedOp],
     calls: &Calls<'_>,
     floating: &[u32],
-    times: &Times,
+    times: &TimeBounds,
 ) -> Option<Vec<Floating>> {
     let mut placed = Vec::with_capacity(floating.len());
     let (mut compactions, mut errors) = (Vec::new(), Vec::new());
@@ -160,7 +164,7 @@ fn float(
                 compactions.push((*revision, *index, most));
             }
             (Role::SawCompacted(revision), _) => errors.push((revision, *index, most)),
-            // The store must not have come to the revision that is in the future.
+            // The store must not have reached the revision that the error calls future.
             (Role::SawFuture(revision), _) if revision > least as i64 => placed.push(Floating {
                 at: (least, op.call),
                 op: *index,
@@ -171,7 +175,7 @@ fn float(
     if compactions.is_empty() && errors.is_empty() {
         return Some(placed);
     }
-    // An error that no known compaction can have caused had one with unknown result.
+    // An error that no acknowledged compaction explains must come from an indeterminate compaction.
     for (revision, _, most) in &errors {
         let covers = |to: i64, index: u32| {
             let least = times.window(&ops[index as usize]).0 as i64;
@@ -187,12 +191,12 @@ fn float(
     }
     compactions.sort_unstable();
     let pinned = pinned(calls);
-    let mut before: Moment = (1, 0);
+    let mut before: Position = (1, 0);
     let mut causes = Vec::with_capacity(compactions.len());
     for (to, index, most) in compactions {
         let op = &ops[index as usize];
         let made = (usize::try_from(to).ok()?, 0);
-        // Ranges pinned to what it discards come first.
+        // Reads of revisions that the compaction discards must precede it.
         let pins = pinned.partition_point(|(pin, _)| *pin < to);
         let last_pinned = pins.checked_sub(1).map_or((0, 0), |at| pinned[at].1);
         before = before
@@ -218,8 +222,9 @@ fn float(
     Some(placed)
 }
 
-/// For each pin of a range that has a place in the order, ascending: the last such place up to it.
-fn pinned(calls: &Calls<'_>) -> Vec<(i64, Moment)> {
+/// For each explicit revision that a linearizable range reads at, ascending: the latest position of any read at that
+/// revision or a lower one.
+fn pinned(calls: &Calls<'_>) -> Vec<(i64, Position)> {
     let mut pinned = Vec::new();
     for call in calls.aside() {
         let (op, _) = Operation::of(&call);
@@ -239,14 +244,14 @@ fn pinned(calls: &Calls<'_>) -> Vec<(i64, Moment)> {
     pinned
 }
 
-/// Everything in order: at each revision its write, then the rest by time. Any moment between call and return keeps
-/// the order of what did not overlap.
-fn sequence(ops: &[Placed], writer: &[Place], floating: &[Floating]) -> Vec<Place> {
-    let read = |op: &Placed| matches!(op.role, Role::Read(_) | Role::Revoke(_));
+/// Builds the order: for each revision its write, then the other operations by time. Any time between an operation's
+/// invocation and return preserves the real-time order.
+fn sequence(ops: &[OrderedOp], writer: &[OrderSlot], floating: &[Floating]) -> Vec<OrderSlot> {
+    let read = |op: &OrderedOp| matches!(op.role, Role::Read(_) | Role::Revoke(_));
     let reads = || (0..).zip(ops).filter(|(_, op)| read(op));
     let reads = || reads().map(|(index, op)| ((op.proven, op.call), index));
     let floating = || floating.iter().map(|floating| (floating.at, floating.op));
-    // Where the steps of each revision begin.
+    // The index at which each revision's steps begin.
     let mut next = vec![0; writer.len() + 1];
     for ((revision, _), _) in reads().chain(floating()) {
         next[revision + 1] += 1;
@@ -254,19 +259,19 @@ fn sequence(ops: &[Placed], writer: &[Place], floating: &[Floating]) -> Vec<Plac
     for revision in 2..writer.len() {
         next[revision + 1] += next[revision] + 1;
     }
-    let mut steps = vec![(0, Place::Gap); next[writer.len()]];
+    let mut steps = vec![(0, OrderSlot::Gap); next[writer.len()]];
     for (revision, place) in writer.iter().enumerate().skip(2) {
         steps[next[revision]].1 = *place;
         next[revision] += 1;
     }
     for ((revision, moment), index) in reads().chain(floating()) {
         let slot = &mut next[revision];
-        steps[*slot] = (moment, Place::Op(index));
+        steps[*slot] = (moment, OrderSlot::Op(index));
         *slot += 1;
     }
     let mut start = 0;
     for (revision, end) in next[..writer.len()].iter().enumerate().skip(1) {
-        // The write keeps its place before all others.
+        // The write stays first within its revision.
         let after = start + usize::from(revision > 1);
         steps[after..*end].sort_by_key(|(moment, _)| *moment);
         start = *end;

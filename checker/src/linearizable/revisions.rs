@@ -1,25 +1,25 @@
-//! Indexes a history's revisions: the write that made each, by when it existed, and which are gaps.
+//! Indexes a history by revision: the write that produced each revision, its time bounds, and the gaps.
 
 use super::calls::NEVER;
 use super::operation::{Op, Operations, Role};
 
 /// Revisions 1 to [`Revisions::last`]; vectors are indexed by revision.
 pub(super) struct Revisions {
-    /// The highest revision considered: the highest that any answer proves to have existed, or, if
-    /// the history holds too few writes for that, one that cannot be reached.
+    /// The highest revision considered: the highest that any response proves to exist, or, if the history has too few
+    /// writes to reach that, the first unreachable revision.
     pub last: i64,
-    /// The acknowledged operation that made the revision; the first by id where several claim it.
+    /// The acknowledged write that produced each revision; the one with the lowest ID if several claim it.
     pub writer: Vec<Option<Op>>,
-    /// Earliest return of what comes after the write of the revision: an operation invoked later
-    /// cannot have made the revision.
+    /// The earliest return of any operation after each revision's write. An operation invoked later cannot have
+    /// produced the revision.
     pub deadline: Vec<u64>,
-    /// Likewise, with the write of the revision itself.
+    /// Like `deadline`, but including the return of the revision's own write.
     pub deadline_with: Vec<u64>,
-    /// Latest invocation of what comes before the write of the revision.
+    /// The latest invocation of any operation before each revision's write.
     pub started: Vec<u64>,
-    /// Acknowledged revocations by their revision, sorted.
+    /// Acknowledged revocations with their revisions, sorted.
     pub revokes: Vec<(i64, Op)>,
-    /// Writers beyond the first at the same revision: the revision, the first, the other.
+    /// Writes that share a revision, as (revision, first write, other write).
     pub duplicates: Vec<(i64, Op, Op)>,
 }
 
@@ -60,7 +60,7 @@ impl Revisions {
                 Role::Revoke(r) => revokes.push((r, index)),
                 _ => {}
             }
-            // A write, or a revocation that may be one, bounds only what comes before it.
+            // A write, or a revocation that may be a write, bounds only earlier revisions.
             let made_it =
                 at > 1 && matches!(op.role, Role::Write(r) | Role::Revoke(r) if r <= last);
             let bounded = if made_it { at - 1 } else { at };
@@ -95,7 +95,7 @@ impl Revisions {
         }
     }
 
-    /// Earliest return of what comes after everything at a revision.
+    /// The earliest return of any operation at a revision above `revision`.
     pub(super) fn before_next_write(&self, revision: i64) -> u64 {
         let next = usize::try_from(revision + 1).expect("a revision");
         self.deadline_with.get(next).copied().unwrap_or(NEVER)
@@ -114,13 +114,13 @@ impl Revisions {
     }
 }
 
-/// A revision as an index, those beyond the last folded onto it.
+/// Converts a revision to an index, clamped to `1..=last`.
 pub(super) fn slot(revision: i64, last: i64) -> usize {
     usize::try_from(revision.clamp(1, last)).expect("at least 1")
 }
 
-/// Whether an operation may have made a revision, by itself or (a grant) by its lease's expiry.
+/// Whether an operation may have produced a revision, directly or (for a grant) through its lease's expiry.
 fn may_change(role: Role, request: &crate::history::Request) -> bool {
-    matches!(role, Role::Write(_) | Role::Revoke(_) | Role::Maybe)
+    matches!(role, Role::Write(_) | Role::Revoke(_) | Role::MaybeWrite)
         || matches!(request, crate::history::Request::LeaseGrant { .. }) && role != Role::Nothing
 }

@@ -1,43 +1,45 @@
 //! Checks in rounds: reports and excludes operations that fit no order, then checks the rest again.
 
 use super::calls::Calls;
-use super::candidates::{Domains, Step};
+use super::candidates::{MaybeWrites, Step};
 use super::content::Checks;
 use super::explain::Explainer;
 use super::facts::Facts;
 use super::footprint::Footprints;
-use super::gaps::{self, Hints};
-use super::layout::{Conflict, Stuck, lay_out};
+use super::gaps::{self, RevisionHints};
+use super::layout::{Conflict, LayoutError, lay_out};
 use super::leases::Leases;
-use super::left_out::{LeftOut, Part};
+use super::left_out::{ExcludedPart, LeftOut};
 use super::operation::{Op, Operation, Operations, Role};
-use super::places::Placed;
+use super::places::OrderedOp;
 use super::revisions::{Revisions, slot};
-use super::search::{Found, Known, Mismatch, Placement, Search, Searched, Why, is_only_shown};
+use super::search::{
+    Mismatch, Placement, Reason, Search, SearchInput, SearchOutcome, SearchResult, is_data_only,
+};
 use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
 use crate::history::{ObservationRecord, Record};
 use crate::verdict::Finding;
 
-/// Each leaves something out, or is the last.
+/// The maximum number of rounds. Every round but the last excludes something.
 const ROUNDS_MAX: usize = 16;
 
-/// Steps of the second search, which confirms a contradiction that open choices led to.
+/// The step budget of the second search, which confirms a contradiction that was reached after making choices.
 const SECOND_SEARCH_STEPS: u64 = 1_000_000;
 
-/// What one round comes to.
+/// The result of one round.
 enum Round {
     Holds(Vec<OrderStep>),
-    /// Proofs, the most informative first.
+    /// Violations, most informative first.
     Violated(Vec<Finding>),
-    /// Answers that are none of etcd's making. That proves nothing against the store.
+    /// Responses that etcd could never send. They do not prove a violation by the store.
     Malformed(Vec<Finding>),
-    Undecided {
+    Inconclusive {
         reached: i64,
         why: String,
     },
 }
 
-/// A history, whole or without what was left out.
+/// A history and its observations, either complete or without the excluded parts.
 #[derive(Clone, Copy)]
 struct Streams<'a> {
     history: &'a [Record],
@@ -67,7 +69,7 @@ pub(super) fn judge(
         };
         let options = Options {
             steps_max: options.steps_max.saturating_sub(progress.steps),
-            // The compaction that an error speaks of may be among what was left out.
+            // The compaction that caused an error may have been excluded.
             foreign_compactions: options.foreign_compactions || left_out.from().is_some(),
             ..*options
         };
@@ -90,14 +92,17 @@ pub(super) fn judge(
                 order = Ok(found);
                 break;
             }
-            Round::Undecided { reached, why } => {
+            Round::Inconclusive { reached, why } => {
                 order = Err((reached, why));
                 break;
             }
         };
         found.into_iter().for_each(|finding| add(list, finding));
         if left_out.size() == before {
-            order = Err((1, "what contradicts the rest cannot be isolated".to_owned()));
+            order = Err((
+                1,
+                "the contradicting operations cannot be isolated".to_owned(),
+            ));
             break;
         }
         rest = Some(left_out.rest(history, observations));
@@ -112,13 +117,13 @@ pub(super) fn judge(
             },
         };
     }
-    // Answers that are none of etcd's making prove nothing, but nothing is whole without them.
+    // Malformed responses prove no violation, but the rest cannot be said to hold without them.
     if let Some(first) = malformed.first() {
         order = order.and(Err((1, first.title.clone())));
     }
     malformed.iter_mut().for_each(|finding| finding.kind = None);
     witness.extend(malformed);
-    witness.iter_mut().for_each(count);
+    witness.iter_mut().for_each(append_count);
     Outcome::Violated {
         witness,
         rest: Rest {
@@ -128,7 +133,7 @@ pub(super) fn judge(
     }
 }
 
-/// Adds a finding, or counts it where one of its kind about the same members is there.
+/// Adds a finding, or increments the count of an existing one with the same kind and members.
 fn add(list: &mut Vec<Finding>, finding: Finding) {
     let same = |known: &&mut Finding| {
         known.kind == finding.kind && {
@@ -143,7 +148,7 @@ fn add(list: &mut Vec<Finding>, finding: Finding) {
     }
 }
 
-fn count(finding: &mut Finding) {
+fn append_count(finding: &mut Finding) {
     if finding.more > 0 {
         finding.explanation.push(format!(
             "{} more of this kind between the same members ({}).",
@@ -153,7 +158,7 @@ fn count(finding: &mut Finding) {
     }
 }
 
-/// Judges a history, and leaves out what the findings accuse.
+/// Checks a history once, and excludes the responses that the findings blame.
 fn round(
     result: Streams<'_>,
     options: &Options,
@@ -161,13 +166,13 @@ fn round(
     out: &mut LeftOut,
 ) -> Round {
     let mut placed = Vec::with_capacity(result.history.len() / 2);
-    let mut hints = Hints::up_to(result.history.len());
+    let mut hints = RevisionHints::up_to(result.history.len());
     let mut is_sound = true;
     let calls = Calls::read(result.history, result.observations, |call| {
         let (op, malformed) = Operation::of(&call);
-        is_sound &= malformed.is_none() && op.strange_part().is_none() && call.at <= call.until;
+        is_sound &= malformed.is_none() && op.stray_revision().is_none() && call.at <= call.until;
         hints.answer(&op);
-        placed.push(Placed::of(&op));
+        placed.push(OrderedOp::of(&op));
     });
     calls.events().for_each(|event| hints.event(event));
     if options.fast_path
@@ -187,7 +192,7 @@ fn round(
     let mut operations = Operations::read(&calls);
     operations.partial = options.partial;
     if let Some(why) = operations.damaged {
-        return Round::Undecided { reached: 1, why };
+        return Round::Inconclusive { reached: 1, why };
     }
     if !operations.malformed.is_empty() {
         return Round::Malformed(malformed(&operations, out));
@@ -204,13 +209,13 @@ fn malformed(operations: &Operations, out: &mut LeftOut) -> Vec<Finding> {
         facts: &facts,
     };
     let lines = operations.malformed.iter().map(|(op, why)| {
-        out.answer(operations.all[*op].id, Part::Whole);
+        out.answer(operations.all[*op].id, ExcludedPart::Whole);
         explainer.malformed(*op, why)
     });
     lines.collect()
 }
 
-/// Looks for contradictions, then searches for what filled the gaps.
+/// Looks for direct contradictions, then searches for a way to fill the revision gaps.
 fn by_search(
     calls: &Calls<'_>,
     operations: &Operations,
@@ -226,7 +231,7 @@ fn by_search(
         r >= 2 && r <= revisions.last && revisions.writer[slot(r, revisions.last)].is_none()
     };
     let facts = Facts::of(operations, is_gap);
-    let domains = Domains::of(operations, &facts);
+    let domains = MaybeWrites::of(operations, &facts);
     let leases = Leases::of(operations);
     let explainer = Explainer {
         operations,
@@ -241,20 +246,20 @@ fn by_search(
     let foreign = options.foreign_compactions;
     match lay_out(operations, &revisions, &leases, None, foreign) {
         Ok(_) => {}
-        Err(Stuck::Conflict(conflict)) => {
-            accused_by(conflict, operations, out);
+        Err(LayoutError::Conflict(conflict)) => {
+            exclude_conflict(conflict, operations, out);
             return Round::Violated(vec![explainer.conflict(conflict)]);
         }
-        Err(Stuck::BeyondLast) => {
-            return Round::Undecided {
+        Err(LayoutError::BeyondLast) => {
+            return Round::Inconclusive {
                 reached: revisions.last,
-                why: "an error speaks of a compaction beyond every revision seen".to_owned(),
+                why: "an error reports a compaction beyond every observed revision".to_owned(),
             };
         }
     }
     let checks = Checks::of(operations);
     let footprints = Footprints::of(operations);
-    let known = Known {
+    let known = SearchInput {
         operations,
         revisions: &revisions,
         facts: &facts,
@@ -263,15 +268,14 @@ fn by_search(
         leases: &leases,
         checks: &checks,
     };
-    let Searched {
+    let SearchResult {
         mut found,
         mut noted,
         choices,
     } = Search::new(known).run(options, progress);
-    let contradicted = !noted.is_empty() || matches!(found, Found::Contradiction(_));
+    let contradicted = !noted.is_empty() || matches!(found, SearchOutcome::Contradiction(_));
     if contradicted && choices > 0 {
-        // The proof rests on what contradictions depend on: a second search that knows nothing of
-        // that must not find a way.
+        // The result relies on the dependency analysis for backjumping. Confirm it with plain backtracking.
         let brief = Options {
             steps_max: options.steps_max.min(SECOND_SEARCH_STEPS),
             ..*options
@@ -280,37 +284,37 @@ fn by_search(
             .step_by_step()
             .run(&brief, &mut Progress::default());
         debug_assert!(
-            !matches!(second.found, Found::Complete(_)),
+            !matches!(second.found, SearchOutcome::Complete(_)),
             "the searches disagree"
         );
-        if let Found::Complete(_) = second.found {
+        if let SearchOutcome::Complete(_) = second.found {
             found = second.found;
             noted.clear();
         }
     }
     let mut witness = Vec::new();
     let mut note = |mismatch: &Mismatch, choices: usize| {
-        accused(mismatch, operations, out);
+        exclude_mismatch(mismatch, operations, out);
         add(&mut witness, explainer.mismatch(mismatch, choices));
     };
     noted.iter().for_each(|mismatch| note(mismatch, 0));
-    if let Found::Contradiction(mismatch) = &found {
+    if let SearchOutcome::Contradiction(mismatch) = &found {
         note(mismatch, choices);
     }
     if !witness.is_empty() {
         return Round::Violated(witness);
     }
     match found {
-        Found::Undecided { reached, why } => Round::Undecided { reached, why },
-        Found::Complete(placement) => {
-            settle(calls, operations, &revisions, &leases, &placement, options)
+        SearchOutcome::Inconclusive { reached, why } => Round::Inconclusive { reached, why },
+        SearchOutcome::Complete(placement) => {
+            build_and_verify(calls, operations, &revisions, &leases, &placement, options)
         }
-        Found::Contradiction(_) => unreachable!("handled above"),
+        SearchOutcome::Contradiction(_) => unreachable!("handled above"),
     }
 }
 
-/// Leaves out what has no place in the order of revisions.
-fn accused_by(conflict: Conflict, operations: &Operations, out: &mut LeftOut) {
+/// Excludes the response that a layout conflict blames.
+fn exclude_conflict(conflict: Conflict, operations: &Operations, out: &mut LeftOut) {
     let is_write = |op: Op| matches!(operations.all[op].role, Role::Write(_));
     let op = match conflict {
         Conflict::RealTime { earlier, later } if is_write(earlier) && is_write(later) => {
@@ -319,36 +323,38 @@ fn accused_by(conflict: Conflict, operations: &Operations, out: &mut LeftOut) {
         Conflict::RealTime { earlier, later } if is_write(later) => earlier,
         Conflict::RealTime { later, .. } => later,
         Conflict::ReadBelowCompaction { read, .. } if is_write(read) => {
-            return out.answer(operations.all[read].id, Part::Shown);
+            return out.answer(operations.all[read].id, ExcludedPart::ReturnedData);
         }
         Conflict::ReadBelowCompaction { read, .. } => read,
         Conflict::CompactionOfFuture { compaction, .. } => compaction,
         Conflict::CompactedTwice { second, .. } => second,
         Conflict::NeverCompacted { error, .. } => error,
     };
-    out.answer(operations.all[op].id, Part::Whole);
+    out.answer(operations.all[op].id, ExcludedPart::Whole);
 }
 
-/// Leaves out what does not fit the replay.
-fn accused(mismatch: &Mismatch, operations: &Operations, out: &mut LeftOut) {
+/// Excludes the response that a replay mismatch blames.
+fn exclude_mismatch(mismatch: &Mismatch, operations: &Operations, out: &mut LeftOut) {
     let Mismatch { revision, op, why } = mismatch;
     let (op, only_shown) = match (op, why) {
-        (_, Why::Overwrites(shown)) => (shown.op, true),
-        (Some(op), Why::Answer(difference)) => (*op, is_only_shown(difference.kind)),
+        (_, Reason::Overwrites(shown)) => (shown.op, true),
+        (Some(op), Reason::Answer(difference)) => (*op, is_data_only(difference.kind)),
         (Some(op), _) => (*op, false),
         (None, _) => return out.end_at(operations, *revision),
     };
     match operations.all[op].role {
-        Role::Write(_) if only_shown => out.answer(operations.all[op].id, Part::Shown),
+        Role::Write(_) if only_shown => {
+            out.answer(operations.all[op].id, ExcludedPart::ReturnedData)
+        }
         Role::Write(_) => out.writes(operations, &[op]),
-        // Nothing came back that could be left out.
-        Role::Maybe => out.end_at(operations, *revision),
-        _ => out.answer(operations.all[op].id, Part::Whole),
+        // An indeterminate write has no response to exclude.
+        Role::MaybeWrite => out.end_at(operations, *revision),
+        _ => out.answer(operations.all[op].id, ExcludedPart::Whole),
     }
 }
 
-/// Lays a complete placement out and has it confirmed.
-fn settle(
+/// Builds the order for a complete placement and verifies it by replay.
+fn build_and_verify(
     calls: &Calls<'_>,
     operations: &Operations,
     revisions: &Revisions,
@@ -356,7 +362,7 @@ fn settle(
     placement: &Placement,
     options: &Options,
 ) -> Round {
-    let undecided = |why| Round::Undecided {
+    let inconclusive = |why| Round::Inconclusive {
         reached: revisions.last,
         why,
     };
@@ -369,9 +375,11 @@ fn settle(
     ) {
         Ok(steps) => steps,
         Err(stuck) => {
-            return undecided(match placement.lossy {
+            return inconclusive(match placement.lossy {
                 Some(why) => why.to_owned(),
-                None => format!("the assignment found leaves no order ({stuck:?})"),
+                None => format!(
+                    "no order exists for the writes assigned to the revision gaps ({stuck:?})"
+                ),
             });
         }
     };
@@ -384,6 +392,6 @@ fn settle(
         .collect();
     match verify::confirm(calls, &order, options) {
         Ok(()) => Round::Holds(order),
-        Err(why) => undecided(format!("the order found did not replay: {why}")),
+        Err(why) => inconclusive(format!("the order found failed verification: {why}")),
     }
 }

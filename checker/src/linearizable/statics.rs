@@ -1,11 +1,11 @@
-//! Contradictions that two or three operations prove by themselves, whatever filled the gaps.
+//! Finds contradictions that two or three operations prove by themselves, however the revision gaps are filled.
 
 use std::collections::BinaryHeap;
 
-use super::candidates::Domains;
+use super::candidates::MaybeWrites;
 use super::explain::{Explainer, push_once};
 use super::leases::time_to_live;
-use super::left_out::{LeftOut, Part};
+use super::left_out::{ExcludedPart, LeftOut};
 use super::members::shift;
 use super::operation::{Op, Role};
 use super::revisions::slot;
@@ -19,7 +19,7 @@ struct Group {
     first: Finding,
 }
 
-/// In the order of reports.
+/// The kinds of contradiction, in the order in which they are reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     FirstRevision,
@@ -51,26 +51,26 @@ impl Kind {
     }
 }
 
-struct Statics<'a, 's> {
+struct DirectChecks<'a, 's> {
     explainer: Explainer<'a, 's>,
     found: Vec<Group>,
     out: &'s mut LeftOut,
-    /// Operations whose answers are in doubt: nothing else is held against them.
-    accused: Vec<bool>,
+    /// Operations already blamed for a contradiction, which later checks skip.
+    blamed: Vec<bool>,
     writes: Vec<Op>,
 }
 
-/// All of them, grouped, and what they accuse is left out; empty if there are none.
+/// Returns all such contradictions, grouped, and excludes the responses that they blame.
 pub(super) fn contradictions(
     explainer: &Explainer,
-    domains: &Domains,
+    domains: &MaybeWrites,
     out: &mut LeftOut,
 ) -> Vec<Finding> {
-    let mut statics = Statics {
+    let mut statics = DirectChecks {
         explainer: *explainer,
         found: Vec::new(),
         out,
-        accused: vec![false; explainer.operations.all.len()],
+        blamed: vec![false; explainer.operations.all.len()],
         writes: Vec::new(),
     };
     statics.first_revision();
@@ -81,11 +81,11 @@ pub(super) fn contradictions(
     statics.values();
     statics.lost_writes();
     statics.pins();
-    statics.strange_parts();
+    statics.stray_revisions();
     if statics.found.is_empty() {
         statics.phantom(domains);
     }
-    let Statics {
+    let DirectChecks {
         found, out, writes, ..
     } = statics;
     if !writes.is_empty() {
@@ -94,10 +94,10 @@ pub(super) fn contradictions(
     describe(explainer, found)
 }
 
-/// In the order of reports, with the member that every contradiction involves.
+/// Sorts the findings for the report, and notes any member whose revisions diverge from the others'.
 fn describe(explainer: &Explainer, mut found: Vec<Group>) -> Vec<Finding> {
     found.sort_by_key(|group| (group.kind, group.first.at));
-    // Such a member may be shifted against the others.
+    // Only a member that is involved in every ordering contradiction can be the diverged one.
     let mut suspects = found
         .first()
         .map_or(Vec::new(), |group| group.members.clone());
@@ -125,10 +125,10 @@ fn describe(explainer: &Explainer, mut found: Vec<Group>) -> Vec<Finding> {
     findings
 }
 
-impl Statics<'_, '_> {
-    fn add(&mut self, kind: Kind, ops: &[Op], word: impl FnOnce(&Explainer) -> Finding) {
+impl DirectChecks<'_, '_> {
+    fn add(&mut self, kind: Kind, ops: &[Op], explain: impl FnOnce(&Explainer) -> Finding) {
         let named = verdict::Kind::new(kind.finding_kind());
-        self.add_named(kind, ops, named, word);
+        self.add_named(kind, ops, named, explain);
     }
 
     fn add_named(
@@ -136,7 +136,7 @@ impl Statics<'_, '_> {
         kind: Kind,
         ops: &[Op],
         named: verdict::Kind,
-        word: impl FnOnce(&Explainer) -> Finding,
+        explain: impl FnOnce(&Explainer) -> Finding,
     ) {
         let mut members: Vec<String> = Vec::new();
         for op in ops {
@@ -150,7 +150,7 @@ impl Statics<'_, '_> {
         match self.found.iter_mut().find(same) {
             Some(group) => group.first.more += 1,
             None if room => {
-                let mut first = word(&self.explainer);
+                let mut first = explain(&self.explainer);
                 first.kind = Some(named);
                 self.found.push(Group {
                     kind,
@@ -162,33 +162,35 @@ impl Statics<'_, '_> {
         }
     }
 
-    /// Leaves the whole answer out, or that of a write with its place.
-    fn accuse(&mut self, op: Op) {
-        if std::mem::replace(&mut self.accused[op], true) {
+    /// Blames an operation and excludes its whole response. A write also loses its position in the order.
+    fn blame(&mut self, op: Op) {
+        if std::mem::replace(&mut self.blamed[op], true) {
             return;
         }
         match self.explainer.op(op).role {
             Role::Write(_) => self.writes.push(op),
-            _ => self.out.answer(self.explainer.op(op).id, Part::Whole),
+            _ => self
+                .out
+                .answer(self.explainer.op(op).id, ExcludedPart::Whole),
         }
     }
 
-    /// Leaves out what an answer shows.
-    fn accuse_shown(&mut self, op: Op) {
+    /// Excludes the key-values in an operation's response. A write keeps its position in the order.
+    fn blame_key_values(&mut self, op: Op) {
         let (id, role) = (self.explainer.op(op).id, self.explainer.op(op).role);
         let part = match role {
-            Role::Write(_) => Part::Shown,
-            _ => Part::Whole,
+            Role::Write(_) => ExcludedPart::ReturnedData,
+            _ => ExcludedPart::Whole,
         };
         self.out.answer(id, part);
     }
 
-    /// The empty store is at revision 1: no write can have made that.
+    /// Finds writes that returned revision 1, which belongs to the empty store.
     fn first_revision(&mut self) {
-        for op in 0..self.accused.len() {
+        for op in 0..self.blamed.len() {
             if self.explainer.op(op).role == Role::Write(1) {
                 self.add(Kind::FirstRevision, &[op], |t| t.made_first_revision(op));
-                self.accuse(op);
+                self.blame(op);
             }
         }
     }
@@ -199,35 +201,34 @@ impl Statics<'_, '_> {
             self.add(Kind::Duplicate, &[*first, *second], |t| {
                 t.duplicate(*revision, *first, *second)
             });
-            self.accuse(*first);
-            self.accuse(*second);
+            self.blame(*first);
+            self.blame(*second);
         }
     }
 
-    /// The place of an operation in the order of revisions: a write stands before the reads of its
-    /// revision.
+    /// An operation's sort key in the revision order. A write precedes the reads of its revision.
     fn place(&self, op: Op) -> Option<(i64, bool)> {
         let operation = self.explainer.op(op);
         let revision = operation.order_revision()?;
         Some((revision, !matches!(operation.role, Role::Write(_))))
     }
 
-    /// Operations that have a place and are not accused, in the order of their invocation.
+    /// The ordered reads (or else writes) that are not blamed yet, sorted by invocation time.
     fn placed(&self, reads: bool) -> Vec<Op> {
-        let is_one =
-            |op: &Op| !self.accused[*op] && self.place(*op).is_some_and(|(_, read)| read == reads);
-        let mut placed: Vec<Op> = (0..self.accused.len()).filter(is_one).collect();
+        let is_wanted =
+            |op: &Op| !self.blamed[*op] && self.place(*op).is_some_and(|(_, read)| read == reads);
+        let mut placed: Vec<Op> = (0..self.blamed.len()).filter(is_wanted).collect();
         placed.sort_by_key(|op| (self.explainer.op(*op).call, *op));
         placed
     }
 
     fn inversions_of_writes(&mut self) {
         let writes = self.placed(false);
-        self.pair_off(&writes);
+        self.find_inversions(&writes);
     }
 
-    /// What reads say of revisions, against the writes that had returned before them and those
-    /// that were called after them. Writes are believed: a store answers them by its log.
+    /// Checks each read's revision against the writes that returned before it and those invoked after it. The read is
+    /// blamed for a contradiction, because writes go through the raft log.
     fn reads_against_writes(&mut self) {
         let by_call = self.placed(false);
         let mut by_return = by_call.clone();
@@ -252,26 +253,25 @@ impl Statics<'_, '_> {
             let to_come = nearest.get(after).copied();
             if let Some(seen) = seen.filter(|seen| self.place(read) < self.place(*seen)) {
                 self.add(Kind::Inversion, &[read, seen], |t| t.inversion(read, seen));
-                self.accuse(read);
+                self.blame(read);
             } else if let Some(write) = to_come.filter(|w| self.place(*w) < self.place(read)) {
                 self.add(Kind::Inversion, &[write, read], |t| {
                     t.inversion(write, read)
                 });
-                self.accuse(read);
+                self.blame(read);
             }
         }
     }
 
     fn reads_against_reads(&mut self) {
         let reads = self.placed(true);
-        self.pair_off(&reads);
+        self.find_inversions(&reads);
     }
 
-    /// Each operation against the furthest that had returned before it: the two contradict each
-    /// other, so that both are accused and neither is held against a third. The operations come in
-    /// the order of their invocation, so the first of a group is the first in time: the shortest
-    /// way into the trouble.
-    fn pair_off(&mut self, by_call: &[Op]) {
+    /// Checks each operation against the highest revision returned before its invocation. Both operations of an
+    /// inversion are blamed, and neither is compared with a third. `by_call` is sorted by invocation time, so the first
+    /// finding of each group is the earliest.
+    fn find_inversions(&mut self, by_call: &[Op]) {
         let mut by_return = by_call.to_vec();
         by_return.sort_by_key(|op| (self.explainer.op(*op).ret, *op));
         let mut returned = by_return.into_iter().peekable();
@@ -285,7 +285,7 @@ impl Statics<'_, '_> {
                     seen.push((place, before));
                 }
             }
-            while seen.peek().is_some_and(|(_, op)| self.accused[*op]) {
+            while seen.peek().is_some_and(|(_, op)| self.blamed[*op]) {
                 seen.pop();
             }
             if let Some((place, furthest)) = seen.peek().copied()
@@ -294,13 +294,13 @@ impl Statics<'_, '_> {
                 self.add(Kind::Inversion, &[*op, furthest], |t| {
                     t.inversion(*op, furthest)
                 });
-                self.accuse(*op);
-                self.accuse(furthest);
+                self.blame(*op);
+                self.blame(furthest);
             }
         }
     }
 
-    /// What answers show of single key-values, against the writes at their revisions.
+    /// Checks each returned key-value against the write at its mod revision.
     fn values(&mut self) {
         let Explainer {
             operations,
@@ -309,11 +309,11 @@ impl Statics<'_, '_> {
         } = self.explainer;
         for shown in &facts.shown {
             let (kv, revision) = (shown.kv, shown.kv.mod_revision);
-            if revision < 2 || revision > revisions.last || self.accused[shown.op] {
+            if revision < 2 || revision > revisions.last || self.blamed[shown.op] {
                 continue;
             }
             match revisions.writer[slot(revision, revisions.last)] {
-                Some(writer) if self.accused[writer] => {}
+                Some(writer) if self.blamed[writer] => {}
                 Some(writer) => {
                     let (mut agrees, mut leased) = (false, false);
                     operations.all[writer].each_put(|put| {
@@ -342,7 +342,7 @@ impl Statics<'_, '_> {
                     } else {
                         continue;
                     }
-                    self.accuse_shown(shown.op);
+                    self.blame_key_values(shown.op);
                 }
                 None if shown.with_value => {
                     let known = facts.maybe_puts.contains_key(&(&kv.key, &kv.value))
@@ -351,14 +351,14 @@ impl Statics<'_, '_> {
                         continue;
                     }
                     let elsewhere = self.explainer.wrote_elsewhere(*shown).map(|(_, op)| op);
-                    if elsewhere.is_some_and(|writer| self.accused[writer]) {
+                    if elsewhere.is_some_and(|writer| self.blamed[writer]) {
                         continue;
                     }
-                    self.add(Kind::NobodyWrote, &[shown.op], |t| t.nobody_wrote(*shown));
-                    // A write that says another revision than all who see it is wrong itself.
+                    self.add(Kind::NobodyWrote, &[shown.op], |t| t.never_written(*shown));
+                    // If an acknowledged write put this value at another revision, blame that write.
                     match elsewhere {
-                        Some(writer) => self.accuse(writer),
-                        None => self.accuse_shown(shown.op),
+                        Some(writer) => self.blame(writer),
+                        None => self.blame_key_values(shown.op),
                     }
                 }
                 None => {}
@@ -366,15 +366,15 @@ impl Statics<'_, '_> {
         }
     }
 
-    /// Acknowledged puts that answers do not show.
+    /// Finds acknowledged puts that responses at the same or later revisions do not reflect.
     fn lost_writes(&mut self) {
         let facts = self.explainer.facts;
-        let mut unseen: Vec<(i64, Op, super::facts::Shown)> = Vec::new();
+        let mut unseen: Vec<(i64, Op, super::facts::ObservedKv)> = Vec::new();
         for (key, key_facts) in &facts.keys {
             for (revision, op) in &key_facts.puts {
                 if let Some(shown) = facts.unchanged(key, *revision)
-                    && !self.accused[*op]
-                    && !self.accused[shown.op]
+                    && !self.blamed[*op]
+                    && !self.blamed[shown.op]
                 {
                     unseen.push((*revision, *op, shown));
                 }
@@ -385,15 +385,15 @@ impl Statics<'_, '_> {
             self.add(Kind::Unseen, &[shown.op, op], |t| {
                 t.unseen_write(shown, op, revision)
             });
-            self.accuse_shown(shown.op);
+            self.blame_key_values(shown.op);
         }
     }
 
-    /// Reads pinned to a revision above the one they were answered at.
+    /// Finds reads that succeeded at an explicit revision above their header revision.
     fn pins(&mut self) {
         let operations = self.explainer.operations;
         for (op, operation) in operations.all.iter().enumerate() {
-            let Some(header) = operation.proves_revision().filter(|_| !self.accused[op]) else {
+            let Some(header) = operation.proves_revision().filter(|_| !self.blamed[op]) else {
                 continue;
             };
             let mut ahead = None;
@@ -404,25 +404,25 @@ impl Statics<'_, '_> {
             });
             if let Some(pin) = ahead {
                 self.add(Kind::Pinned, &[op], |t| t.pinned_to_future(op, pin));
-                self.accuse_shown(op);
+                self.blame_key_values(op);
             }
         }
     }
 
-    /// Transactions of which a part was answered at another revision than the whole.
-    fn strange_parts(&mut self) {
+    /// Finds transactions with an inner response whose revision differs from the transaction's.
+    fn stray_revisions(&mut self) {
         let operations = self.explainer.operations;
         for (op, operation) in operations.all.iter().enumerate() {
-            if let Some(revision) = operation.strange_part() {
-                self.add(Kind::StrangePart, &[op], |t| t.strange_part(op, revision));
-                self.accuse_shown(op);
+            if let Some(revision) = operation.stray_revision() {
+                self.add(Kind::StrangePart, &[op], |t| t.stray_revision(op, revision));
+                self.blame_key_values(op);
             }
         }
     }
 
-    /// Revisions that no acknowledged write made, against all that can have made them by time:
-    /// which candidates there are only grows with the revision, so counting decides.
-    fn phantom(&mut self, domains: &Domains) {
+    /// Finds a phantom revision by comparing the number of gaps with the number of candidates invoked in time. The set
+    /// of candidates only grows with the revision, so counting suffices.
+    fn phantom(&mut self, domains: &MaybeWrites) {
         let Explainer {
             operations,
             revisions,
@@ -433,7 +433,7 @@ impl Statics<'_, '_> {
             .iter()
             .filter(|op| {
                 matches!(op.request, Request::LeaseGrant { .. })
-                    && matches!(op.role, Role::Read(_) | Role::Maybe)
+                    && matches!(op.role, Role::Read(_) | Role::MaybeWrite)
             })
             .map(|op| op.call.saturating_add(time_to_live(op)))
             .collect();

@@ -1,7 +1,7 @@
-//! Gives ids to grants that left the id to the store and got no answer.
+//! Assigns IDs to lease grants that let the store choose the ID and got no response.
 //!
-//! Such a lease is of no use to its owner, but whoever lists leases learns its id. So a lease that is used, and that no
-//! grant names, may be of one of these grants.
+//! The client that asked for such a lease cannot use it, but another can learn its ID by listing leases. So a lease
+//! that is used, and whose ID appears in no grant, may come from one of these grants.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use hashbrown::{HashMap, HashSet};
 
 use super::calls::Calls;
 use super::leases::lease_of;
-use super::operation::{Operation, OperationId, Operations, Role, Seen};
+use super::operation::{CallResult, Operation, OperationId, Operations, Role};
 use crate::history::{ObservationRecord, Record, Request};
 
-/// The records with such leases in such grants, if there are both.
+/// A copy of the records in which such grants have the IDs of such leases; `None` unless both exist.
 pub(super) fn named(
     history: &[Record],
     observations: &[ObservationRecord],
@@ -23,23 +23,26 @@ pub(super) fn named(
     let mut granted = HashSet::new();
     for op in &aside.all {
         match (op.request, op.seen) {
-            (Request::LeaseGrant { id: 0, ttl }, Seen::Unknown) => {
+            (Request::LeaseGrant { id: 0, ttl }, CallResult::Unknown) => {
                 unnamed.push((op.call, op.id, *ttl));
             }
             (Request::LeaseGrant { .. }, _) => granted.extend(lease_of(op)),
             _ => {}
         }
     }
-    // Which grant made which lease is not known, so each may have had the shortest time.
+    // It is unknown which grant created which lease, so assume the shortest TTL for all.
     let ttl = unnamed.iter().map(|(.., ttl)| *ttl).min()?;
     let mut needed_by = BTreeMap::new();
     for op in &Operations::of(calls.all()).all {
-        for lease in used(op).into_iter().filter(|id| !granted.contains(id)) {
+        for lease in required_leases(op)
+            .into_iter()
+            .filter(|id| !granted.contains(id))
+        {
             let first = needed_by.entry(lease).or_insert(op.ret);
             *first = op.ret.min(*first);
         }
     }
-    // A grant can take effect at any later time: if any pairing fits by time, that of the first with the first does.
+    // A grant can take effect at any later time, so if any pairing fits real time, pairing in time order does.
     let mut leases = Vec::from_iter(needed_by.into_iter().map(|(lease, by)| (by, lease)));
     leases.sort_unstable();
     unnamed.sort_unstable();
@@ -68,13 +71,13 @@ pub(super) fn named(
     Some((history, observations))
 }
 
-/// The leases that were there if the operation took effect.
-fn used(op: &Operation) -> Vec<i64> {
+/// The leases that must have existed if the operation took effect.
+fn required_leases(op: &Operation) -> Vec<i64> {
     let mut leases = Vec::new();
     match (op.role, op.request) {
         (Role::Renewal(id), _) => leases.push(id),
-        (Role::Revoke(_) | Role::Maybe, Request::LeaseRevoke { id }) => leases.push(*id),
-        (Role::Write(_) | Role::Maybe, _) => op.each_put(|put| leases.push(put.lease)),
+        (Role::Revoke(_) | Role::MaybeWrite, Request::LeaseRevoke { id }) => leases.push(*id),
+        (Role::Write(_) | Role::MaybeWrite, _) => op.each_put(|put| leases.push(put.lease)),
         _ => {}
     }
     leases.retain(|id| *id != 0);

@@ -1,8 +1,8 @@
-//! Re-verification of an order: a plain replay that knows nothing of how the order was found.
+//! Verifies an order by a plain replay that is independent of how the order was found.
 
 use hashbrown::{HashMap, HashSet};
 
-use super::calls::{AHEAD, Calls, is_local};
+use super::calls::{Calls, PREFETCH_BATCH, is_local};
 use super::content::Checks;
 use super::leases::{Leases, lease_of};
 use super::operation::{Operation, OperationId, Operations, Role};
@@ -11,11 +11,11 @@ use super::{Options, OrderStep};
 use crate::history::{ObservationRecord, Record, Request, Response};
 use crate::model::{Checkpoint, Store};
 
-/// Changes of the store, at most, that are kept for a replay that may go back: some 100 MB.
+/// The maximum number of store changes kept for backtracking: about 100 MB.
 const CHANGES_MAX: usize = 1 << 20;
 
-/// Replays an order on the sequential store and compares every answer, every revision and the real
-/// time. Holds if and only if the order proves that the history is linearizable.
+/// Replays an order on the sequential store, and checks every response, every revision and the real-time order.
+/// Succeeds if and only if the order proves that the history is linearizable.
 pub fn verify(
     history: &[Record],
     observations: &[ObservationRecord],
@@ -40,7 +40,7 @@ pub(super) fn confirm(
     options: &Options,
 ) -> Result<(), String> {
     let mut replay = Replay::of(calls, options)?;
-    for steps in order.chunks(AHEAD) {
+    for steps in order.chunks(PREFETCH_BATCH) {
         calls.fetch(steps.iter().filter_map(|step| match step {
             OrderStep::Operation(id) => Some(*id),
             OrderStep::Expiry { .. } => None,
@@ -50,75 +50,75 @@ pub(super) fn confirm(
     replay.finish()
 }
 
-/// Operations that the order has had.
-pub(super) struct Done {
-    /// Of the history, by number: numbers usually have no gaps.
-    close: Vec<bool>,
-    far: HashSet<OperationId>,
+/// The set of operations replayed so far.
+pub(super) struct ReplayedSet {
+    /// History operations, indexed by ID, since IDs are usually consecutive.
+    dense: Vec<bool>,
+    sparse: HashSet<OperationId>,
 }
 
-impl Done {
+impl ReplayedSet {
     fn of(calls: &Calls<'_>) -> Self {
         Self {
-            close: vec![false; calls.invoked * 2],
-            far: HashSet::new(),
+            dense: vec![false; calls.invoked * 2],
+            sparse: HashSet::new(),
         }
     }
 
     fn insert(&mut self, id: OperationId) -> bool {
         match self.slot(id) {
-            Some(slot) => !std::mem::replace(&mut self.close[slot], true),
-            None => self.far.insert(id),
+            Some(slot) => !std::mem::replace(&mut self.dense[slot], true),
+            None => self.sparse.insert(id),
         }
     }
 
     fn remove(&mut self, id: OperationId) {
         match self.slot(id) {
-            Some(slot) => self.close[slot] = false,
-            None => drop(self.far.remove(&id)),
+            Some(slot) => self.dense[slot] = false,
+            None => drop(self.sparse.remove(&id)),
         }
     }
 
     pub(super) fn contains(&self, id: OperationId) -> bool {
         self.slot(id)
-            .map_or_else(|| self.far.contains(&id), |slot| self.close[slot])
+            .map_or_else(|| self.sparse.contains(&id), |slot| self.dense[slot])
     }
 
     fn slot(&self, id: OperationId) -> Option<usize> {
         let OperationId::History(id) = id else {
             return None;
         };
-        usize::try_from(id).ok().filter(|id| *id < self.close.len())
+        usize::try_from(id).ok().filter(|id| *id < self.dense.len())
     }
 }
 
 pub(super) struct Replay<'a, 's> {
     calls: &'s Calls<'a>,
-    pub done: Done,
-    /// Those about leases, and those that show other states than that of their place in the order.
+    pub done: ReplayedSet,
+    /// Lease requests, serializable reads, and requests that read at an explicit revision.
     aside: Operations<'a>,
     shown: Checks<'a>,
     pub leases: Leases,
     foreign_compactions: bool,
     pub store: Store,
     pub granted_by: HashMap<i64, Operation<'a>>,
-    /// The leases granted so far, each with its grant before.
+    /// An undo log of grants: each lease with its previous grant.
     grants: Vec<(i64, Option<Operation<'a>>)>,
-    /// The latest invocation so far.
+    /// The latest invocation time so far.
     pub latest: u64,
-    /// Likewise when each revision was made.
+    /// The value of `latest` when each revision was produced.
     reached: Vec<u64>,
-    /// Compactions so far: revision, and the latest invocation by then.
+    /// The compactions so far, each with its revision and the value of `latest` at that point.
     compactions: Vec<(i64, u64)>,
-    /// Compactions whose answers name the member's revision, and when these arrived.
+    /// Acknowledged compactions, each with its header revision and return time.
     acknowledged: Vec<(OperationId, i64, u64)>,
-    /// Changes of the store that are kept to go back, and how often they were forgotten.
+    /// The number of store changes kept for backtracking. `forgotten` counts how often they were discarded.
     changes_max: usize,
     forgotten: usize,
 }
 
-/// A moment of a replay, to return to.
-pub(super) struct Mark {
+/// A checkpoint of a replay, for backtracking.
+pub(super) struct Savepoint {
     forgotten: usize,
     store: Checkpoint,
     latest: u64,
@@ -133,8 +133,8 @@ impl<'a, 's> Replay<'a, 's> {
         let aside = Operations::of(calls.aside());
         let mut replay = Self {
             calls,
-            done: Done::of(calls),
-            shown: Checks::without_place(&aside),
+            done: ReplayedSet::of(calls),
+            shown: Checks::out_of_order(&aside),
             leases: Leases::of(&aside),
             aside,
             foreign_compactions: options.foreign_compactions,
@@ -148,13 +148,13 @@ impl<'a, 's> Replay<'a, 's> {
             changes_max: 0,
             forgotten: 0,
         };
-        replay.contents()?;
+        replay.check_reads()?;
         Ok(replay)
     }
 
-    pub(super) fn mark(&mut self) -> Mark {
+    pub(super) fn mark(&mut self) -> Savepoint {
         self.changes_max = CHANGES_MAX;
-        Mark {
+        Savepoint {
             forgotten: self.forgotten,
             store: self.store.checkpoint(),
             latest: self.latest,
@@ -165,8 +165,8 @@ impl<'a, 's> Replay<'a, 's> {
         }
     }
 
-    /// Goes back to a mark, after which these steps were taken. Not possible once the changes since are forgotten.
-    pub(super) fn go_back(&mut self, mark: &Mark, steps: &[OrderStep]) -> bool {
+    /// Undoes `steps` and returns to `mark`. Returns false if the changes since the mark have been discarded.
+    pub(super) fn go_back(&mut self, mark: &Savepoint, steps: &[OrderStep]) -> bool {
         if mark.forgotten != self.forgotten {
             return false;
         }
@@ -189,7 +189,7 @@ impl<'a, 's> Replay<'a, 's> {
         true
     }
 
-    /// The only grant, of unknown result, of a lease that an operation needs and that is not there.
+    /// The sole indeterminate grant of a lease that an operation needs and that does not exist yet.
     pub(super) fn missing_grant(&self, id: OperationId) -> Option<OperationId> {
         if self.leases.maybe_grants.is_empty() {
             return None;
@@ -210,7 +210,7 @@ impl<'a, 's> Replay<'a, 's> {
         grants.find(|grant| !self.done.contains(*grant))
     }
 
-    /// Takes the next step of the order.
+    /// Replays the next step of the order.
     pub(super) fn take(&mut self, step: OrderStep) -> Result<(), String> {
         let id = match step {
             OrderStep::Operation(id) => id,
@@ -224,7 +224,7 @@ impl<'a, 's> Replay<'a, 's> {
         self.step(&Operation::of(&call).0)
     }
 
-    /// Asks what to report of the operations that the order does not have.
+    /// Checks the compactions' header revisions, and the operations that are not in the order.
     pub(super) fn finish(&self) -> Result<(), String> {
         for (id, header, ret) in &self.acknowledged {
             self.reached(*id, *header, *ret)?;
@@ -238,7 +238,7 @@ impl<'a, 's> Replay<'a, 's> {
         let id = op.id;
         if op.ret < self.latest {
             return Err(format!(
-                "{id:?} had returned before something earlier was invoked"
+                "{id:?} returned before an operation ordered before it was invoked"
             ));
         }
         self.latest = self.latest.max(op.call);
@@ -263,7 +263,7 @@ impl<'a, 's> Replay<'a, 's> {
             | Role::Revoke(_)
             | Role::Compaction(_)
             | Role::BareCompaction(_)
-            | Role::Maybe
+            | Role::MaybeWrite
             | Role::MaybeCompaction(_) => {}
         }
         let before = self.store.revision();
@@ -285,7 +285,7 @@ impl<'a, 's> Replay<'a, 's> {
         if let Some(response) = op.response()
             && op.order_revision().is_some()
         {
-            // Older states are compared when the replay passes them.
+            // A read of a past revision is compared when the replay passes that revision.
             let pinned = matches!(op.request, Request::Range(range) if range.revision > 0);
             if !pinned {
                 answer
@@ -338,11 +338,11 @@ impl<'a, 's> Replay<'a, 's> {
             self.forgotten += 1;
         }
         self.reached.push(self.latest);
-        self.contents()
+        self.check_reads()
     }
 
-    /// Compares every answer that shows the state as it stands.
-    fn contents(&mut self) -> Result<(), String> {
+    /// Compares the serializable reads and explicit-revision ranges at the current revision with the store.
+    fn check_reads(&mut self) -> Result<(), String> {
         for check in self.shown.at(self.store.revision()) {
             let op = &self.aside.all[check.op];
             check
@@ -352,7 +352,7 @@ impl<'a, 's> Replay<'a, 's> {
         Ok(())
     }
 
-    /// A revision was there when an answer arrived.
+    /// Checks that `revision` can have existed by time `ret`.
     fn reached(&self, id: OperationId, revision: i64, ret: u64) -> Result<(), String> {
         let at = usize::try_from(revision).ok();
         match at.and_then(|at| self.reached.get(at)) {
@@ -363,7 +363,7 @@ impl<'a, 's> Replay<'a, 's> {
         }
     }
 
-    /// What to report of an operation that is not in the order, once that is replayed.
+    /// Checks an operation that is not in the order, after the order has been replayed.
     fn without_place(&self, op: &Operation<'_>) -> Result<(), String> {
         let id = op.id;
         match op.role {
@@ -398,7 +398,7 @@ impl<'a, 's> Replay<'a, 's> {
                 Some(revision) => self.reached(id, revision, op.ret),
                 None => Ok(()),
             },
-            Role::Maybe | Role::MaybeCompaction(_) | Role::Nothing => Ok(()),
+            Role::MaybeWrite | Role::MaybeCompaction(_) | Role::Nothing => Ok(()),
         }
     }
 }

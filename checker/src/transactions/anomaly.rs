@@ -1,44 +1,44 @@
-//! Anomalies as data.
+//! The anomalies that the check can report.
 
 use super::Model;
 use crate::verdict::FindingKind;
 
-/// Why one transaction comes before another in every serial order.
+/// The reason that one transaction precedes another in every serial order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Dependency {
-    /// ww: the second appended next, or after all that was read.
+    /// ww: the second transaction appended the next element, or an unread element after all that were read.
     WriteWrite {
         key: u32,
         first: u64,
-        /// What the second appended.
+        /// The element that the second transaction appended.
         then: u64,
     },
-    /// wr: the second read a list that ends in what the first appended.
+    /// wr: the second transaction read a list that ends in the first one's element.
     WriteRead {
         key: u32,
-        /// What was appended and read.
+        /// The element that was appended and read.
         element: u64,
     },
-    /// rw: the first read a list without what the second appended.
+    /// rw: the first transaction read a list that lacks the second one's element.
     ReadWrite {
         key: u32,
-        /// The last element read; None where the list was empty.
+        /// The last element read; `None` if the list was empty.
         read: Option<u64>,
-        /// What the second appended.
+        /// The element that the second transaction appended.
         then: u64,
     },
-    /// The process had the answer of the first before it sent the second.
+    /// One process received the first transaction's response before it sent the second.
     Process,
-    /// The first returned before the second was called.
+    /// The first transaction returned before the second was invoked.
     RealTime,
 }
 
 /// A dependency between two transactions, by their indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Step {
-    /// The one that comes first.
+    /// The earlier transaction.
     pub from: usize,
-    /// The one that comes later.
+    /// The later transaction.
     pub to: usize,
     pub because: Dependency,
 }
@@ -50,12 +50,12 @@ pub enum CycleKind {
     G0,
     G1c,
     GSingle,
-    /// Several rw, no two in a row.
+    /// Several rw edges, no two of them adjacent.
     GNonadjacent,
     G2Item,
 }
 
-/// What else a cycle needs.
+/// The ordering edges that a cycle needs in addition to data dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Ordering {
     None,
@@ -63,66 +63,64 @@ pub enum Ordering {
     RealTime,
 }
 
-/// A proof that transactions are not strictly serializable. Transactions are indices into the slice
-/// checked.
+/// A proof that transactions are not strictly serializable. Transactions are indices into the slice checked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Anomaly {
-    /// A transaction read something else than what its own earlier operations left there, or its
-    /// own append before it made it.
+    /// A transaction's read contradicts its own earlier operations, or includes an element that it appended later.
     Internal { transaction: usize, key: u32 },
-    /// An element was read twice in one list, though appended once.
+    /// An element appears twice in one list, although it was appended once.
     DuplicateElements {
         reader: usize,
         key: u32,
         element: u64,
     },
-    /// An element was read that no transaction appends.
+    /// A read returned an element that no transaction appended.
     UnwrittenRead {
         reader: usize,
         key: u32,
         element: u64,
     },
-    /// G1a: an element was read whose transaction aborted.
+    /// G1a: a read returned an element appended by an aborted transaction.
     AbortedRead {
         writer: usize,
         reader: usize,
         key: u32,
         element: u64,
     },
-    /// G1b: a read ends in an element whose transaction appended another after it.
+    /// G1b: a read ends in an element whose transaction later appended another to the same key.
     IntermediateRead {
         writer: usize,
         reader: usize,
         key: u32,
         element: u64,
     },
-    /// A list has an append without another that its transaction made to it before, or before it.
+    /// A list contains a transaction's later append without, or ahead of, its earlier append.
     OutOfOrder {
         writer: usize,
         reader: usize,
         key: u32,
-        /// What was appended, in that order.
+        /// The two elements, in the order in which they were appended.
         elements: [u64; 2],
     },
-    /// A committed append came on top of one whose transaction aborted.
+    /// A committed append follows an element appended by an aborted transaction.
     DirtyUpdate {
         aborted: usize,
         committed: usize,
         key: u32,
         elements: [u64; 2],
     },
-    /// Of two reads of one list neither is the beginning of the other.
+    /// Two reads of one list returned values of which neither is a prefix of the other.
     IncompatibleOrder {
         readers: [usize; 2],
         key: u32,
-        /// Where they differ, from 0.
+        /// The index of the first difference.
         place: usize,
         elements: [u64; 2],
     },
-    /// Two transactions read one version and appended to it.
+    /// Two transactions read the same version of a list and both appended to it.
     LostUpdate {
         key: u32,
-        /// The last element of the version; None where it was empty.
+        /// The last element of that version; `None` if it was empty.
         read: Option<u64>,
         transactions: [usize; 2],
     },
@@ -130,20 +128,20 @@ pub enum Anomaly {
     Cycle {
         kind: CycleKind,
         ordering: Ordering,
-        /// Its dependencies, each from where the one before led.
+        /// The cycle's dependencies; each starts at the transaction at which the previous one ends.
         steps: Vec<Step>,
     },
 }
 
 pub struct Names<'a> {
-    /// A transaction, by its index.
+    /// Names a transaction, given its index.
     pub transaction: &'a dyn Fn(usize) -> String,
     pub key: &'a dyn Fn(u32) -> String,
     pub element: &'a dyn Fn(u64) -> String,
 }
 
 impl Anomaly {
-    /// The name in the field, for example `G1a` or `G-single-realtime`.
+    /// The anomaly's name in the literature, for example `G1a` or `G-single-realtime`.
     pub fn name(&self) -> &'static str {
         self.finding_kind().name()
     }
@@ -179,7 +177,7 @@ impl Anomaly {
         }
     }
 
-    /// The transactions that show it, without repetition.
+    /// The transactions involved, without duplicates.
     pub fn transactions(&self) -> Vec<usize> {
         match self {
             Self::Internal { transaction, .. } => vec![*transaction],
@@ -206,7 +204,7 @@ impl Anomaly {
         }
     }
 
-    /// The lists that it is about.
+    /// The keys involved.
     pub fn keys(&self) -> Vec<u32> {
         match self {
             Self::Internal { key, .. }
@@ -256,7 +254,7 @@ impl Anomaly {
         }
     }
 
-    /// Every model that it rules out, weaker ones first; strict serializability is always the last.
+    /// All models that the anomaly rules out, weakest first; strict serializability is always the last.
     pub fn rules_out(&self) -> Vec<Model> {
         let weakest = self.weakest_ruled_out();
         let ruled_out = |model: &Model| weakest.iter().any(|weak| model.implies(*weak));

@@ -1,20 +1,20 @@
 //! Strongly connected components: R. Tarjan, *Depth-First Search and Linear Graph Algorithms*,
 //! SIAM J. Comput. 1(2), 1972, without recursion.
 
-use super::graph::{Edges, Graph};
+use super::graph::{EdgeKinds, Graph};
 use super::index::NONE;
 
-/// The components of some nodes under some kinds of edges.
+/// The strongly connected components of a subgraph.
 pub(super) struct Components {
-    /// By node: its component, or `NONE` where the node was not looked at. An edge between two
-    /// components leads from the higher number to the lower.
+    /// Each node's component, or `NONE` if the node was not visited. An edge between two components leads from the
+    /// higher number to the lower.
     pub(super) of: Vec<u32>,
     pub(super) count: u32,
 }
 
-struct Search<'g> {
+struct Tarjan<'g> {
     graph: &'g Graph,
-    kinds: Edges,
+    kinds: EdgeKinds,
     number: Vec<u32>,
     low: Vec<u32>,
     open: Vec<u32>,
@@ -22,14 +22,14 @@ struct Search<'g> {
     components: Components,
 }
 
-/// The components of `nodes` under the edges of `kinds` within one component of `within`, if given.
+/// Finds the components of `nodes`, using only edges of `kinds`. With `within`, ignores edges between its components.
 pub(super) fn components(
     graph: &Graph,
     nodes: impl Iterator<Item = u32>,
     within: Option<&Components>,
-    kinds: Edges,
+    kinds: EdgeKinds,
 ) -> Components {
-    let mut search = Search {
+    let mut search = Tarjan {
         graph,
         kinds,
         number: vec![NONE; graph.nodes()],
@@ -49,7 +49,7 @@ pub(super) fn components(
     search.components
 }
 
-impl Search<'_> {
+impl Tarjan<'_> {
     fn enter(&mut self, node: u32) {
         self.number[node as usize] = self.numbered;
         self.low[node as usize] = self.numbered;
@@ -66,7 +66,7 @@ impl Search<'_> {
                 *next += 1;
                 let to = edge.to as usize;
                 let apart = |all: &Components| all.of[node as usize] != all.of[to];
-                if !edge.kind.meets(self.kinds) || within.is_some_and(apart) {
+                if !edge.kind.intersects(self.kinds) || within.is_some_and(apart) {
                     continue;
                 }
                 if self.number[to] == NONE {
@@ -97,8 +97,8 @@ impl Search<'_> {
 }
 
 impl Components {
-    /// The members of the components of two nodes or more, in the order of their least members.
-    pub(super) fn tangled(&self) -> Vec<Vec<u32>> {
+    /// The members of each component with at least two nodes, ordered by their smallest member.
+    pub(super) fn cyclic(&self) -> Vec<Vec<u32>> {
         let mut sizes = vec![0_u32; self.count as usize];
         let placed = || (0..).zip(&self.of).filter(|(_, c)| **c != NONE);
         for (_, component) in placed() {
@@ -119,8 +119,7 @@ impl Components {
         members
     }
 
-    /// The transactions that took effect, each after all that lead to it, where no component is
-    /// tangled.
+    /// The committed transactions in topological order. Requires an acyclic graph.
     pub(super) fn order(&self, committed: &[bool]) -> Vec<usize> {
         let mut order: Vec<_> = (0..committed.len()).filter(|at| committed[*at]).collect();
         order.sort_unstable_by_key(|at| std::cmp::Reverse(self.of[*at]));

@@ -1,21 +1,21 @@
-//! Cycles of dependencies, the strongest first, each as short as can be found.
+//! Finds dependency cycles, strongest anomaly first, each as short as the budget allows.
 //!
-//! The kinds of edges grow from ww to ww and wr to all, then the same with the order of processes,
-//! then with real time. A component of a growing graph is searched for a kind of cycle unless a
-//! cycle as strong was found in it: so each finding is a new one, under its strongest name.
+//! The edge set grows from ww, to ww and wr, to all data dependencies; this is repeated with process order, and again
+//! with real time. A component is searched for a kind of cycle only if no cycle at least as strong was found in it, so
+//! each finding is new and is reported under its strongest name.
 
 use std::collections::VecDeque;
 
 use super::components::{Components, components};
-use super::graph::{Edges, Graph};
+use super::graph::{EdgeKinds, Graph};
 use super::index::{Index, NONE};
-use super::{Anomaly, CycleKind, Dependency, Found, Ordering, Step};
+use super::{Anomaly, AnomalyList, CycleKind, Dependency, Ordering, Step};
 
-const DEPENDENCIES: [(Edges, &[CycleKind]); 3] = [
-    (Edges::WW, &[CycleKind::G0]),
-    (Edges::WW.and(Edges::WR), &[CycleKind::G1c]),
+const DEPENDENCIES: [(EdgeKinds, &[CycleKind]); 3] = [
+    (EdgeKinds::WW, &[CycleKind::G0]),
+    (EdgeKinds::WW.and(EdgeKinds::WR), &[CycleKind::G1c]),
     (
-        Edges::WW.and(Edges::WR).and(Edges::RW),
+        EdgeKinds::WW.and(EdgeKinds::WR).and(EdgeKinds::RW),
         &[
             CycleKind::GSingle,
             CycleKind::GNonadjacent,
@@ -24,12 +24,17 @@ const DEPENDENCIES: [(Edges, &[CycleKind]); 3] = [
     ),
 ];
 
-const ORDERINGS: [(Ordering, Edges); 3] = [
-    (Ordering::None, Edges::ON),
-    (Ordering::Process, Edges::ON.and(Edges::PROCESS)),
+const ORDERINGS: [(Ordering, EdgeKinds); 3] = [
+    (Ordering::None, EdgeKinds::CONTINUATION),
+    (
+        Ordering::Process,
+        EdgeKinds::CONTINUATION.and(EdgeKinds::PROCESS),
+    ),
     (
         Ordering::RealTime,
-        Edges::ON.and(Edges::PROCESS).and(Edges::REAL_TIME),
+        EdgeKinds::CONTINUATION
+            .and(EdgeKinds::PROCESS)
+            .and(EdgeKinds::REAL_TIME),
     ),
 ];
 
@@ -39,13 +44,13 @@ pub(super) fn search(
     whole: &Components,
     index: &Index,
     steps_max: u64,
-    found: &mut Found,
+    found: &mut AnomalyList,
 ) {
-    let tangled: Vec<u32> = whole.tangled().into_iter().flatten().collect();
-    if tangled.is_empty() {
+    let cyclic: Vec<u32> = whole.cyclic().into_iter().flatten().collect();
+    if cyclic.is_empty() {
         return;
     }
-    let mut walk = Walk {
+    let mut search = CycleSearch {
         graph,
         index,
         steps: steps_max,
@@ -54,27 +59,27 @@ pub(super) fn search(
         touched: Vec::new(),
         queue: VecDeque::new(),
     };
-    // One node of each cycle found, with what was found.
+    // One node of each cycle found so far, with the cycle's classification.
     let mut known: Vec<(u32, CycleKind, Ordering)> = Vec::new();
     for (ordering, order) in ORDERINGS {
         for (dependencies, kinds) in DEPENDENCIES {
             let mask = dependencies.and(order);
-            let parts = components(graph, tangled.iter().copied(), Some(whole), mask);
+            let parts = components(graph, cyclic.iter().copied(), Some(whole), mask);
             let mut covered = vec![Vec::new(); parts.count as usize];
             for (node, kind, ordering) in &known {
                 covered[parts.of[*node as usize] as usize].push((*kind, *ordering));
             }
-            for members in parts.tangled() {
+            for members in parts.cyclic() {
                 let component = parts.of[members[0] as usize];
                 for kind in kinds {
                     let covered = &mut covered[component as usize];
                     if covered.iter().any(|(k, o)| k <= kind && *o <= ordering) {
                         continue;
                     }
-                    let Some(steps) = walk.shortest(&members, &parts, *kind, mask) else {
+                    let Some(steps) = search.shortest(&members, &parts, *kind, mask) else {
                         continue;
                     };
-                    let (kind, ordering) = name(&steps);
+                    let (kind, ordering) = classify(&steps);
                     known.push((steps[0].from as u32, kind, ordering));
                     covered.push((kind, ordering));
                     found.add(Anomaly::Cycle {
@@ -88,8 +93,8 @@ pub(super) fn search(
     }
 }
 
-/// What a cycle is called.
-fn name(steps: &[Step]) -> (CycleKind, Ordering) {
+/// Classifies a cycle.
+fn classify(steps: &[Step]) -> (CycleKind, Ordering) {
     let is_rw = |step: &Step| matches!(step.because, Dependency::ReadWrite { .. });
     let any = |f: fn(&Dependency) -> bool| steps.iter().any(|step| f(&step.because));
     let adjacent =
@@ -111,58 +116,59 @@ fn name(steps: &[Step]) -> (CycleKind, Ordering) {
     (kind, ordering)
 }
 
-/// Breadth-first searches. A state is a node, and for cycles without adjacent anti-dependencies
-/// whether the last edge was one.
-struct Walk<'a> {
+/// Breadth-first search for cycles. A state is a node and, for G-nonadjacent cycles, whether the last edge was rw.
+struct CycleSearch<'a> {
     graph: &'a Graph,
     index: &'a Index,
-    /// Edges that may still be looked at.
+    /// The remaining budget of edges to examine.
     steps: u64,
     distance: Vec<u32>,
-    /// State before, and edge.
+    /// For each state, the previous state and the edge from it.
     reached_by: Vec<(u32, u32)>,
     touched: Vec<u32>,
     queue: VecDeque<u32>,
 }
 
-/// What a cycle must be.
+/// The constraints on a cycle.
 #[derive(Clone, Copy)]
-struct Wanted {
-    /// Edges after the first.
-    mask: Edges,
+struct CycleConstraints {
+    /// The edge kinds allowed after the first edge.
+    mask: EdgeKinds,
     nonadjacent: bool,
     component: u32,
 }
 
-impl Walk<'_> {
+impl CycleSearch<'_> {
     /// The shortest cycle of this kind in a component.
     fn shortest(
         &mut self,
         members: &[u32],
         parts: &Components,
         kind: CycleKind,
-        mask: Edges,
+        mask: EdgeKinds,
     ) -> Option<Vec<Step>> {
         let first = match kind {
-            CycleKind::G0 => Edges::WW,
-            CycleKind::G1c => Edges::WR,
-            _ => Edges::RW,
+            CycleKind::G0 => EdgeKinds::WW,
+            CycleKind::G1c => EdgeKinds::WR,
+            _ => EdgeKinds::RW,
         };
-        let wanted = Wanted {
+        let constraints = CycleConstraints {
             mask: match kind {
-                CycleKind::GSingle => mask.without(Edges::RW),
+                CycleKind::GSingle => mask.without(EdgeKinds::RW),
                 _ => mask,
             },
             nonadjacent: kind == CycleKind::GNonadjacent,
             component: parts.of[members[0] as usize],
         };
-        // From any edge of these kinds there is a way back: one try is enough to find a cycle.
+        // For these kinds, every starting edge lies on a cycle, so the first attempt finds one.
         let sure = matches!(kind, CycleKind::G0 | CycleKind::G1c | CycleKind::G2Item);
         let mut best: Option<Vec<Step>> = None;
         for from in members {
             for at in self.graph.range(*from) {
                 let edge = self.graph.edge(at);
-                if !edge.kind.meets(first) || parts.of[edge.to as usize] != wanted.component {
+                if !edge.kind.intersects(first)
+                    || parts.of[edge.to as usize] != constraints.component
+                {
                     continue;
                 }
                 let must = sure && best.is_none();
@@ -170,7 +176,7 @@ impl Walk<'_> {
                     return best;
                 }
                 let shorter_than = best.as_ref().map_or(u32::MAX, |best| best.len() as u32);
-                let path = self.back(*from, at, wanted, parts, shorter_than, must);
+                let path = self.cycle_through(*from, at, constraints, parts, shorter_than, must);
                 if let Some(path) = path {
                     let steps = self.steps_of(*from, &path);
                     let two = steps.len() == 2;
@@ -184,13 +190,12 @@ impl Walk<'_> {
         best
     }
 
-    /// The edges of the shortest cycle that begins with this edge, if it is shorter than that many
-    /// transactions.
-    fn back(
+    /// The edges of the shortest cycle that starts with edge `first`, if it has fewer than `shorter_than` transactions.
+    fn cycle_through(
         &mut self,
-        home: u32,
+        origin: u32,
         first: usize,
-        wanted: Wanted,
+        constraints: CycleConstraints,
         parts: &Components,
         shorter_than: u32,
         must: bool,
@@ -200,7 +205,7 @@ impl Walk<'_> {
         }
         self.queue.clear();
         let to = self.graph.edge(first).to;
-        let start = 2 * to + u32::from(wanted.nonadjacent);
+        let start = 2 * to + u32::from(constraints.nonadjacent);
         self.distance[start as usize] = u32::from(self.graph.is_transaction(to));
         self.reached_by[start as usize] = (NONE, first as u32);
         self.touched.push(start);
@@ -208,7 +213,7 @@ impl Walk<'_> {
         while let Some(state) = self.queue.pop_front() {
             let (node, after_rw) = (state / 2, state % 2 == 1);
             let distance = self.distance[state as usize];
-            // Closing the cycle adds the transaction that it began with.
+            // Closing the cycle adds the starting transaction.
             if distance.saturating_add(1) >= shorter_than {
                 continue;
             }
@@ -218,17 +223,17 @@ impl Walk<'_> {
                 }
                 self.steps = self.steps.saturating_sub(1);
                 let edge = self.graph.edge(at);
-                let inside = parts.of[edge.to as usize] == wanted.component;
-                if !edge.kind.meets(wanted.mask) || !inside {
+                let inside = parts.of[edge.to as usize] == constraints.component;
+                if !edge.kind.intersects(constraints.mask) || !inside {
                     continue;
                 }
-                let is_rw = edge.kind.meets(Edges::RW);
-                if wanted.nonadjacent && after_rw && is_rw {
+                let is_rw = edge.kind.intersects(EdgeKinds::RW);
+                if constraints.nonadjacent && after_rw && is_rw {
                     continue;
                 }
-                let goes_on = edge.kind.meets(Edges::ON) && after_rw;
-                let flag = wanted.nonadjacent && (is_rw || goes_on);
-                if edge.to == home {
+                let goes_on = edge.kind.intersects(EdgeKinds::CONTINUATION) && after_rw;
+                let flag = constraints.nonadjacent && (is_rw || goes_on);
+                if edge.to == origin {
                     if flag {
                         continue;
                     }
@@ -254,7 +259,7 @@ impl Walk<'_> {
         None
     }
 
-    /// The edges on the way to a state and one more; None if a node is passed twice.
+    /// The edges leading to `state`, followed by `last`; `None` if the path visits a node twice.
     fn path(&self, mut state: u32, last: usize) -> Option<Vec<usize>> {
         let mut edges = vec![last];
         let mut nodes = Vec::new();
@@ -271,15 +276,15 @@ impl Walk<'_> {
         (nodes.len() == count).then_some(edges)
     }
 
-    /// The same, from transaction to transaction, beginning with the first of them.
-    fn steps_of(&self, home: u32, edges: &[usize]) -> Vec<Step> {
+    /// Converts a cycle's edges to steps between transactions, starting at the transaction with the lowest index.
+    fn steps_of(&self, origin: u32, edges: &[usize]) -> Vec<Step> {
         let mut steps = Vec::new();
-        let mut from = home;
+        let mut from = origin;
         let mut begun = None;
         for at in edges {
             let edge = self.graph.edge(*at);
             let (kind, first, then) = begun.unwrap_or((edge.kind, edge.first, edge.then));
-            let then = if edge.kind.meets(Edges::ON) {
+            let then = if edge.kind.intersects(EdgeKinds::CONTINUATION) {
                 edge.then
             } else {
                 then
@@ -301,18 +306,20 @@ impl Walk<'_> {
         steps
     }
 
-    fn because(&self, kind: Edges, first: u32, then: u32) -> Dependency {
+    fn because(&self, kind: EdgeKinds, first: u32, then: u32) -> Dependency {
         let element = |id: u32| self.index.appends.get(id as usize).map(|a| a.element);
         let known = if first == NONE { then } else { first };
         let append = self.index.appends.get(known as usize);
         let key = append.map_or(0, |a| self.index.keys[a.key as usize]);
         match (element(first), element(then)) {
-            (Some(first), Some(then)) if kind == Edges::WW => {
+            (Some(first), Some(then)) if kind == EdgeKinds::WW => {
                 Dependency::WriteWrite { key, first, then }
             }
-            (Some(element), _) if kind == Edges::WR => Dependency::WriteRead { key, element },
-            (read, Some(then)) if kind == Edges::RW => Dependency::ReadWrite { key, read, then },
-            _ if kind == Edges::PROCESS => Dependency::Process,
+            (Some(element), _) if kind == EdgeKinds::WR => Dependency::WriteRead { key, element },
+            (read, Some(then)) if kind == EdgeKinds::RW => {
+                Dependency::ReadWrite { key, read, then }
+            }
+            _ if kind == EdgeKinds::PROCESS => Dependency::Process,
             _ => Dependency::RealTime,
         }
     }

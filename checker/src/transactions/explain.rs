@@ -3,7 +3,7 @@
 use super::{Anomaly, Dependency, Names, Step};
 
 impl Anomaly {
-    /// One sentence that stands alone.
+    /// A self-contained one-sentence summary.
     pub fn title(&self, names: &Names<'_>) -> String {
         let t = names.transaction;
         let what = match self {
@@ -13,12 +13,12 @@ impl Anomaly {
                 (names.key)(*key)
             ),
             Self::DuplicateElements { key, element, .. } => format!(
-                "{} is twice in {}, though it was appended once",
+                "{} appears twice in {}, though it was appended once",
                 (names.element)(*element),
                 (names.key)(*key)
             ),
             Self::UnwrittenRead { key, element, .. } => format!(
-                "{} is in {}, though nobody appends it",
+                "{} is in {}, though no transaction appended it",
                 (names.element)(*element),
                 (names.key)(*key)
             ),
@@ -31,11 +31,11 @@ impl Anomaly {
                 format!("a read of {} saw half a transaction", (names.key)(*key))
             }
             Self::OutOfOrder { key, .. } => format!(
-                "{} holds the appends of a transaction in another order",
+                "{} holds a transaction's appends in the wrong order",
                 (names.key)(*key)
             ),
             Self::DirtyUpdate { key, .. } => format!(
-                "an append to {} came on top of one that aborted",
+                "an append to {} followed an aborted append",
                 (names.key)(*key)
             ),
             Self::IncompatibleOrder { key, .. } => {
@@ -53,12 +53,12 @@ impl Anomaly {
         format!("{}: {what}", self.name())
     }
 
-    /// The argument, one sentence a line; the last says what it rules out.
+    /// The explanation, one sentence per line. The last line names the consistency models that are ruled out.
     pub fn sentences(&self, names: &Names<'_>) -> Vec<String> {
         let (t, k, e) = (names.transaction, names.key, names.element);
         let mut lines = match self {
             Self::Internal { transaction, key } => vec![format!(
-                "{} read {} as something else than what its own operations before that left there, or with an append of its own that it made later.",
+                "{} read a value of {} that contradicts its own earlier operations, or that includes one of its own later appends.",
                 t(*transaction),
                 k(*key)
             )],
@@ -67,7 +67,7 @@ impl Anomaly {
                 key,
                 element,
             } => vec![format!(
-                "{} read {} with {} twice, and one transaction appends it, once.",
+                "{} read {} with {} twice, but it was appended only once.",
                 t(*reader),
                 k(*key),
                 e(*element)
@@ -77,7 +77,7 @@ impl Anomaly {
                 key,
                 element,
             } => vec![format!(
-                "{} read {} with {}, and no transaction appends that.",
+                "{} read {} with {}, but no transaction appended that.",
                 t(*reader),
                 k(*key),
                 e(*element)
@@ -155,33 +155,38 @@ impl Anomaly {
                 ),
             ],
             Self::IncompatibleOrder {
-                readers: [one, other],
+                readers: [first, second],
                 key,
                 place,
                 elements: [here, there],
             } => vec![
                 format!(
-                    "{} read {} with {} in place {}.",
-                    t(*one),
+                    "{} read {} with {} at position {}.",
+                    t(*first),
                     k(*key),
                     e(*here),
                     place + 1
                 ),
-                format!("{} read the same list with {} there.", t(*other), e(*there)),
-                "Lists only grow, so one of two reads is the beginning of the other.".to_owned(),
+                format!(
+                    "{} read the same list with {} there.",
+                    t(*second),
+                    e(*there)
+                ),
+                "Lists only grow, so one of any two reads must be a prefix of the other."
+                    .to_owned(),
             ],
             Self::LostUpdate {
                 key,
                 read,
-                transactions: [one, other],
+                transactions: [first, second],
             } => vec![
                 format!(
                     "{} read {} {}, and appended to it.",
-                    t(*one),
+                    t(*first),
                     k(*key),
                     up_to(*read, names)
                 ),
-                format!("{} read the same, and appended to it as well.", t(*other)),
+                format!("{} read the same, and appended to it as well.", t(*second)),
                 "Whichever came second did not see the first.".to_owned(),
             ],
             Self::Cycle { steps, .. } => match stale(steps, names) {
@@ -206,7 +211,7 @@ fn up_to(read: Option<u64>, names: &Names<'_>) -> String {
     }
 }
 
-/// A stale read, in one sentence.
+/// Explains a cycle in one sentence if it is a stale read.
 fn stale(steps: &[Step], names: &Names<'_>) -> Option<String> {
     let (rw, back) = match steps {
         [a, b] if b.because == Dependency::RealTime => (a, b),
@@ -251,7 +256,7 @@ fn dependency(step: &Step, names: &Names<'_>) -> String {
             e(then)
         ),
         Dependency::Process => {
-            format!("{from} was answered before the same process sent {to}.")
+            format!("{from} returned before the same process sent {to}.")
         }
         Dependency::RealTime => format!("{from} had returned when {to} began."),
     }

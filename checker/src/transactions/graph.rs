@@ -7,16 +7,16 @@ use super::reads::Reads;
 use super::versions::Versions;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Edges(u8);
+pub(super) struct EdgeKinds(u8);
 
-impl Edges {
+impl EdgeKinds {
     pub(super) const WW: Self = Self(1);
     pub(super) const WR: Self = Self(2);
     pub(super) const RW: Self = Self(4);
     pub(super) const PROCESS: Self = Self(8);
     pub(super) const REAL_TIME: Self = Self(16);
-    /// From the end of a key's chain to an append that nobody read: goes on what led there.
-    pub(super) const ON: Self = Self(32);
+    /// From the end node of a key's version chain to an unread append. It continues the ww or rw edge into that node.
+    pub(super) const CONTINUATION: Self = Self(32);
     pub(super) const ALL: Self = Self(63);
 
     pub(super) const fn and(self, other: Self) -> Self {
@@ -27,22 +27,22 @@ impl Edges {
         Self(self.0 & !other.0)
     }
 
-    pub(super) fn meets(self, other: Self) -> bool {
+    pub(super) fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
 
-/// An edge to `to`. For ww the appends of the two elements; for wr the append read; for rw the last
-/// append read and the one that was not; for edges on, the append that nobody read.
+/// An edge to node `to`. `first` and `then` identify appends: for ww, the two appends; for wr, the append read; for rw,
+/// the last append read and the one missed; for a continuation, the unread append.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edge {
     pub(super) to: u32,
-    pub(super) kind: Edges,
+    pub(super) kind: EdgeKinds,
     pub(super) first: u32,
     pub(super) then: u32,
 }
 
-/// Transactions, then the ends of chains of versions, then barriers of time.
+/// The dependency graph. Its nodes are the transactions, then the end nodes of version chains, then the time barriers.
 pub(super) struct Graph {
     pub(super) transactions: u32,
     nodes: u32,
@@ -62,7 +62,7 @@ impl Builder {
         self.nodes - 1
     }
 
-    fn edge(&mut self, from: u32, kind: Edges, to: u32, first: u32, then: u32) {
+    fn edge(&mut self, from: u32, kind: EdgeKinds, to: u32, first: u32, then: u32) {
         if from != to {
             self.edges.push((
                 from,
@@ -82,7 +82,7 @@ impl Builder {
         for pair in chain.windows(2) {
             self.edge(
                 writer(pair[0]),
-                Edges::WW,
+                EdgeKinds::WW,
                 writer(pair[1]),
                 pair[0],
                 pair[1],
@@ -94,28 +94,28 @@ impl Builder {
             self.node()
         };
         if let (Some(last), true) = (chain.last(), end != NONE) {
-            self.edge(writer(*last), Edges::WW, end, *last, NONE);
+            self.edge(writer(*last), EdgeKinds::WW, end, *last, NONE);
         }
         for id in &versions.rest {
-            self.edge(end, Edges::ON, writer(*id), NONE, *id);
+            self.edge(end, EdgeKinds::CONTINUATION, writer(*id), NONE, *id);
         }
         for read in &versions.reads {
             let rank = versions.rank[read.elements.len()] as usize;
             let last = rank.checked_sub(1).map_or(NONE, |before| chain[before]);
             if last != NONE {
-                self.edge(writer(last), Edges::WR, read.transaction, last, NONE);
+                self.edge(writer(last), EdgeKinds::WR, read.transaction, last, NONE);
             }
             match chain.get(rank) {
                 Some(next) => {
-                    self.edge(read.transaction, Edges::RW, writer(*next), last, *next);
+                    self.edge(read.transaction, EdgeKinds::RW, writer(*next), last, *next);
                 }
-                None if end != NONE => self.edge(read.transaction, Edges::RW, end, last, NONE),
+                None if end != NONE => self.edge(read.transaction, EdgeKinds::RW, end, last, NONE),
                 None => {}
             }
         }
     }
 
-    /// Chains of barriers: one for each process, and one for real time.
+    /// Adds the ordering edges as chains of barrier nodes: one chain per process, and one for real time.
     fn precedences(&mut self, transactions: &[Transaction], committed: &[bool]) {
         let mut events = Vec::with_capacity(2 * transactions.len());
         for (at, transaction) in (0..).zip(transactions) {
@@ -125,16 +125,16 @@ impl Builder {
                 events.extend(returned(transaction).map(|ret| (process, ret, true, at)));
             }
         }
-        self.chains(&mut events, Edges::PROCESS);
+        self.chains(&mut events, EdgeKinds::PROCESS);
         for (process, ..) in &mut events {
             *process = 0;
         }
-        self.chains(&mut events, Edges::REAL_TIME);
+        self.chains(&mut events, EdgeKinds::REAL_TIME);
     }
 
-    /// A chain for each group of events: group, time, whether it is a return, transaction.
-    fn chains(&mut self, events: &mut [(u32, u64, bool, u32)], kind: Edges) {
-        // Calls come before returns of the same time: these do not order.
+    /// Adds a barrier chain for each group of events. An event is (group, time, is a return, transaction).
+    fn chains(&mut self, events: &mut [(u32, u64, bool, u32)], kind: EdgeKinds) {
+        // At equal times, invocations sort before returns, so that ties impose no order.
         events.sort_unstable();
         for group in events.chunk_by(|a, b| a.0 == b.0) {
             let mut barrier = NONE;
@@ -191,7 +191,7 @@ impl Graph {
         let mut next = starts.clone();
         let none = Edge {
             to: NONE,
-            kind: Edges(0),
+            kind: EdgeKinds(0),
             first: NONE,
             then: NONE,
         };
@@ -225,7 +225,7 @@ impl Graph {
         self.starts[node as usize] as usize..self.starts[node as usize + 1] as usize
     }
 
-    /// The edge at a place in such a range.
+    /// The edge at an index from [`range`](Self::range).
     pub(super) fn edge(&self, at: usize) -> Edge {
         self.edges[at]
     }

@@ -1,4 +1,4 @@
-//! Keys and appended elements, found by binary search.
+//! An index of a history's keys and appended elements.
 
 use super::{Operation, Status, Transaction};
 
@@ -9,28 +9,28 @@ pub(super) struct Append {
     pub(super) key: u32,
     pub(super) element: u64,
     pub(super) transaction: u32,
-    /// Its place among all appends, by transaction, key and place in the transaction.
+    /// The append's index when all are sorted by transaction, key and position in the transaction.
     sent: u32,
-    /// Whether it is its transaction's last to this key.
+    /// Whether this is its transaction's last append to the key.
     pub(super) is_last: bool,
     pub(super) status: Status,
 }
 
-/// The appends of a history. Keys are numbered here without gaps.
+/// The appends of a history. Keys are renumbered consecutively.
 pub(super) struct Index {
-    /// Every key, sorted; its place is its number.
+    /// All keys, sorted. A key's index is its number.
     pub(super) keys: Vec<u32>,
-    /// By number of the key: whether an element was appended to it twice.
+    /// For each key number, whether some element was appended to the key twice.
     pub(super) ambiguous: Vec<bool>,
-    /// Sorted by number of the key and element.
+    /// Sorted by key number and element.
     pub(super) appends: Vec<Append>,
-    /// By number of the key: where its appends begin; one more at the end.
+    /// For each key number, the index of its first append, followed by the total.
     starts: Vec<u32>,
-    /// The appends by transaction, key and place in the transaction.
+    /// The append IDs, sorted by transaction, key and position in the transaction.
     own: Vec<u32>,
-    /// By transaction: where its appends begin there; one more at the end.
+    /// For each transaction, the index of its first append in `own`, followed by the total.
     own_starts: Vec<u32>,
-    /// Number of each key, where keys are small.
+    /// A direct lookup table from key to key number; empty if the keys are too large.
     table: Vec<u32>,
 }
 
@@ -66,7 +66,7 @@ impl Index {
             table,
         };
         let mut appends = Vec::new();
-        let mut groups = Groups::default();
+        let mut groups = KeyGroups::default();
         for (number, transaction) in (0..).zip(transactions) {
             groups.each(&index, transaction, |key, places| {
                 let from = appends.len();
@@ -106,7 +106,7 @@ impl Index {
         index
     }
 
-    /// The number of a key of the history.
+    /// The number of a key that occurs in the history.
     pub(super) fn number(&self, key: u32) -> u32 {
         match self.table.get(key as usize) {
             Some(number) => *number,
@@ -114,7 +114,7 @@ impl Index {
         }
     }
 
-    /// The append of this element to the key of this number.
+    /// The ID of the append of `element` to the key with this number.
     pub(super) fn find(&self, key: u32, element: u64) -> Option<u32> {
         let range = self.range(key);
         let from = range.start;
@@ -122,7 +122,7 @@ impl Index {
         place.ok().map(|at| (from + at) as u32)
     }
 
-    /// The appends of a transaction to the key of this number, in order.
+    /// A transaction's appends to the key with this number, in order.
     pub(super) fn own(&self, transaction: u32, key: u32) -> &[u32] {
         let [from, to] = [0, 1].map(|next| self.own_starts[transaction as usize + next] as usize);
         let own = &self.own[from..to];
@@ -132,7 +132,7 @@ impl Index {
         &own[first..first + count]
     }
 
-    /// The append of the same transaction to the same key before this one.
+    /// The previous append by the same transaction to the same key.
     pub(super) fn before(&self, id: u32) -> Option<u32> {
         let append = &self.appends[id as usize];
         let before = self.own[append.sent.checked_sub(1)? as usize];
@@ -141,7 +141,7 @@ impl Index {
         same.then_some(before)
     }
 
-    /// Where the appends to the key of this number are.
+    /// The range of append IDs for the key with this number.
     pub(super) fn range(&self, key: u32) -> std::ops::Range<usize> {
         self.starts[key as usize] as usize..self.starts[key as usize + 1] as usize
     }
@@ -153,15 +153,15 @@ pub(super) fn key_of(operation: &Operation) -> u32 {
     }
 }
 
-/// The operations of a transaction, key by key.
+/// Groups the operations of a transaction by key.
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct KeyGroups {
     places: Vec<(u32, usize)>,
     of_key: Vec<usize>,
 }
 
-impl Groups {
-    /// Calls for each key, by its number, with the places of the operations on it.
+impl KeyGroups {
+    /// Calls `f` with each key number and the indices of the operations on that key.
     pub(super) fn each(
         &mut self,
         index: &Index,

@@ -1,36 +1,34 @@
-//! Anomalies of transactions on append-only lists.
+//! Finds anomalies in transactions on append-only lists.
 //!
-//! K. Kingsbury and P. Alvaro, *Elle: Inferring Isolation Anomalies from Experimental Observations*,
-//! VLDB 2020; the anomalies are A. Adya's (*Weak Consistency*, PhD thesis, MIT 1999), the two of one
-//! version read twice are lost updates (Berenson et al., SIGMOD 1995), and cycles without adjacent
-//! anti-dependencies are what snapshot isolation forbids (A. Cerone and A. Gotsman, JACM 2018).
+//! The method is from K. Kingsbury and P. Alvaro, *Elle: Inferring Isolation Anomalies from Experimental
+//! Observations*, VLDB 2020. The anomalies are A. Adya's (*Weak Consistency*, PhD thesis, MIT 1999), plus lost updates
+//! (Berenson et al., SIGMOD 1995) and cycles without adjacent anti-dependencies, which snapshot isolation forbids
+//! (A. Cerone and A. Gotsman, JACM 2018).
 //!
-//! A value is a list to which unique elements are appended, so that one read shows in which order
-//! all the writes before it took effect. From the longest read of each key follow the dependencies
+//! Each value is a list to which unique elements are appended, so one read reveals the order of all earlier writes. The
+//! longest read of each key and the operations' times give these dependencies:
 //!
-//! * *ww*: an element was appended right after another,
-//! * *wr*: a read ends in an element,
-//! * *rw*, the anti-dependency: a read lacks the element that was appended next,
-//! * *process*: a process had the answer of one transaction before it sent the next,
-//! * *real time*: a transaction returned before another was called; equal times do not order.
+//! * *ww*: an element was appended right after another;
+//! * *wr*: a read ends in an element;
+//! * *rw*, the anti-dependency: a read lacks the element that was appended next;
+//! * *process*: a process received one transaction's response before it sent the next;
+//! * *real time*: a transaction returned before another was invoked; equal times impose no order.
 //!
-//! Each of them must hold in every serial order, so that a cycle proves that there is none. The
-//! last two are not written down pair by pair: returns lead to barriers in a chain, and each call
-//! comes from the last barrier before it, which is linear and exact.
+//! Every serial order must respect each dependency, so a cycle proves that none exists. The last two kinds are not
+//! stored pairwise: returns lead to a chain of barrier nodes, and each invocation follows the last barrier before it,
+//! which is exact and takes linear space.
 //!
-//! **What is proved.** [`Outcome::Violated`] lists anomalies, each of which proves by itself that
-//! the history is not strictly serializable, and names the weaker models that it rules out as well.
-//! [`Outcome::Holds`] is no mere absence of anomalies: it has a serial order of the transactions
-//! that respects real time, and in which every read was replayed and found right. It says this of
-//! the operations given and of nothing else. Transactions that aborted, or whose result is unknown
-//! and of whose elements none was ever read, are not in the order: they need not have had an effect.
-//! Committed appends that nobody read come after all that was read of their key, since lists only
-//! grow; their order among themselves is not known and not needed. Where an element was appended to
-//! a key twice, a read of it does not show which: such keys are left out and counted, and then what
-//! else is in order is [`Outcome::Inconclusive`].
+//! **What is proved.** Each anomaly in [`Outcome::Violated`] proves by itself that the history is not strictly
+//! serializable, and names the weaker models that it also rules out. [`Outcome::Holds`] is more than an absence of
+//! anomalies: it contains a serial order that respects real time and in which every read was verified by replay. It
+//! covers only the given operations. Aborted transactions, and transactions with an unknown result whose elements were
+//! never read, are not in the order, since they need not have taken effect. Committed appends that were never read come
+//! after all observed elements of their key, since lists only grow; their relative order is unknown and not needed. If
+//! an element was appended to a key twice, a read does not identify the append. Such keys are skipped and counted, and
+//! an otherwise valid history is then [`Outcome::Inconclusive`].
 //!
-//! Time and memory are linear in the operations and in the elements read, but for sorting and
-//! [`Options::steps_max`]; the search for a shorter cycle stops there, with the shortest found.
+//! Time and memory are linear in the number of operations and of elements read, apart from sorting and the search for
+//! shorter cycles, which stops after [`Options::steps_max`] steps with the shortest cycle found.
 
 mod anomaly;
 mod components;
@@ -51,17 +49,17 @@ pub use projection::{Projection, format, parse, project};
 pub use second_opinion::{ENGINE, SecondOpinion, second_opinion};
 
 use components::components;
-use graph::{Edges, Graph};
+use graph::{EdgeKinds, Graph};
 use index::Index;
 use reads::Reads;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
     Committed,
-    /// It had no effect, and its client knows.
+    /// The transaction is known to have had no effect.
     Aborted,
-    /// It took effect, or did not, or still will. What it reads must be what it reads if it takes
-    /// effect.
+    /// The transaction may take effect at any time, or never. Its reads must be the values that it would read if it
+    /// did.
     Unknown,
 }
 
@@ -71,12 +69,12 @@ pub enum Operation {
     /// Appends an element to a list.
     Append {
         key: u32,
-        /// What is appended, once a key in the whole history.
+        /// The element, which must be unique for its key in the whole history.
         element: u64,
     },
     Read {
         key: u32,
-        /// All its elements; none before the first append.
+        /// The whole list; empty before the first append.
         elements: Vec<u64>,
     },
 }
@@ -86,20 +84,20 @@ pub enum Operation {
 pub struct Transaction {
     pub process: u32,
     pub call: u64,
-    /// When it was answered; None where it was not, or the answer does not show what it did. One
-    /// before `call` counts as at `call`.
+    /// The return time; `None` if there was no response or the result is unknown. A time before `call` counts as
+    /// `call`.
     pub ret: Option<u64>,
     pub status: Status,
-    /// What it did, in order.
+    /// The transaction's operations, in order.
     pub operations: Vec<Operation>,
 }
 
-/// Bounds of [`check`].
+/// Limits for [`check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Edges looked at in the search for cycles shorter than the first found.
+    /// The maximum number of edges examined when searching for cycles shorter than the first one found.
     pub steps_max: u64,
-    /// Anomalies listed; more are counted.
+    /// The maximum number of anomalies listed; further ones are only counted.
     pub anomalies_max: usize,
 }
 
@@ -112,34 +110,34 @@ impl Default for Options {
     }
 }
 
-/// What a history comes to.
+/// The verdict on a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Holds {
-        /// The proof: the transactions that took effect, as indices, in an order that was replayed.
+        /// The indices of the transactions that took effect, in a serial order verified by replay.
         order: Vec<usize>,
     },
     Violated {
-        /// The proofs: those read off single operations first, then cycles, the strongest first.
+        /// The anomalies: first those visible in individual operations, then cycles, strongest first.
         anomalies: Vec<Anomaly>,
-        /// How many more there were.
+        /// The number of further anomalies that are not listed.
         omitted: u64,
     },
-    /// Nothing is wrong with what could be judged.
+    /// No anomaly was found, but the history could not be checked completely.
     Inconclusive { reason: String },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Transactions that took effect, those included whose result was unknown but was seen.
+    /// Transactions that took effect, including those with an unknown result whose elements were read.
     pub committed: u64,
-    /// Transactions whose result was unknown and which nobody saw.
+    /// Transactions with an unknown result whose elements were never read.
     pub unseen: u64,
     pub aborted: u64,
     pub keys: u64,
-    /// Lists left out, because an element was appended to them twice.
+    /// Keys skipped because an element was appended to them twice.
     pub keys_skipped: u64,
-    /// Dependencies found, barriers of real time included.
+    /// Edges in the dependency graph, including those of the real-time barriers.
     pub edges: u64,
 }
 
@@ -150,14 +148,14 @@ pub struct Checked {
     pub figures: Figures,
 }
 
-/// Anomalies found so far, and how many more.
-struct Found {
+/// The anomalies found so far, and the number omitted beyond the limit.
+struct AnomalyList {
     anomalies: Vec<Anomaly>,
     max: usize,
     omitted: u64,
 }
 
-impl Found {
+impl AnomalyList {
     fn add(&mut self, anomaly: Anomaly) {
         if self.is_full() {
             self.omitted += 1;
@@ -173,19 +171,19 @@ impl Found {
 
 /// Looks for anomalies in transactions, given in any order.
 ///
-/// Processor time is linear but for sorting; see the [module](self) for what the outcome means.
-/// Histories of 2^30 operations or more are not judged.
+/// Takes linear time apart from sorting; see the [module](self) for the meaning of the outcome.
+/// Histories of 2^30 operations or more are inconclusive.
 pub fn check(transactions: &[Transaction], options: &Options) -> Checked {
     let operations: usize = transactions.iter().map(|t| t.operations.len() + 1).sum();
     if operations >= 1 << 30 {
         return Checked {
             outcome: Outcome::Inconclusive {
-                reason: format!("{operations} operations are more than the 2^30 that are judged"),
+                reason: format!("{operations} operations exceed the check's limit of 2^30"),
             },
             figures: Figures::default(),
         };
     }
-    let mut found = Found {
+    let mut found = AnomalyList {
         anomalies: Vec::new(),
         max: options.anomalies_max.max(1),
         omitted: 0,
@@ -194,7 +192,7 @@ pub fn check(transactions: &[Transaction], options: &Options) -> Checked {
     let reads = Reads::of(transactions, &index, &mut found);
     let versions = versions::of(&index, &reads, &mut found);
     let graph = Graph::of(transactions, &index, &reads, &versions);
-    let whole = components(&graph, 0..graph.nodes() as u32, None, Edges::ALL);
+    let whole = components(&graph, 0..graph.nodes() as u32, None, EdgeKinds::ALL);
     cycles::search(&graph, &whole, &index, options.steps_max, &mut found);
     let committed = reads.committed.iter().filter(|c| **c).count() as u64;
     let aborted = transactions
@@ -227,7 +225,7 @@ pub fn check(transactions: &[Transaction], options: &Options) -> Checked {
             Ok(()) => Outcome::Holds { order },
             Err(at) => Outcome::Inconclusive {
                 reason: format!(
-                    "no anomaly was found, but transaction {at} does not fit the order inferred: a fault of this check"
+                    "no anomaly was found, but transaction {at} does not fit the inferred order: this is a bug in the check"
                 ),
             },
         }

@@ -1,38 +1,37 @@
-//! Consistency models, and which of them imply which.
+//! Consistency models and the implications between them.
 //!
-//! Adya 1999 for the levels (PL-1, PL-2, PL-2.99, PL-3, PL-SI), K. Daudjee and K. Salem
-//! (VLDB 2006) for strong sessions, and the lattice of P. Bailis et al., *Highly Available
-//! Transactions*, VLDB 2014, for what implies what.
+//! Sources: Adya 1999 for the levels (PL-1, PL-2, PL-2.99, PL-3, PL-SI), K. Daudjee and K. Salem (VLDB 2006) for strong
+//! sessions, and P. Bailis et al., *Highly Available Transactions*, VLDB 2014, for the hierarchy.
 
 use std::fmt;
 
 /// A consistency model of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Model {
-    /// Writes have one order (PL-1).
+    /// Writes are totally ordered (PL-1).
     ReadUncommitted,
-    /// Reads see what was committed, and the final state of each transaction (PL-2).
+    /// Reads see only committed data, and only each transaction's final state (PL-2).
     ReadCommitted,
-    /// Transactions see all of each other's effects or none, and their own.
+    /// A transaction sees its own effects, and either all or none of another transaction's.
     ReadAtomic,
-    /// Reads are of one snapshot, and no two transactions update one version (PL-SI).
+    /// Each transaction reads from one snapshot, and no two transactions update the same version (PL-SI).
     SnapshotIsolation,
-    /// There is one order for all that touches single items (PL-2.99).
+    /// Serializable for operations on individual items, but not for predicate reads (PL-2.99).
     RepeatableRead,
-    /// There is one serial order (PL-3).
+    /// The transactions are equivalent to some serial order (PL-3).
     Serializable,
-    /// Snapshot isolation that keeps the order of each process.
+    /// Snapshot isolation that respects each process's order.
     StrongSessionSnapshotIsolation,
-    /// Serializability that keeps the order of each process.
+    /// Serializability that respects each process's order.
     StrongSessionSerializable,
-    /// Snapshot isolation that keeps real time.
+    /// Snapshot isolation that respects real-time order.
     StrongSnapshotIsolation,
-    /// One serial order that keeps real time.
+    /// Serializability that respects real-time order.
     StrictSerializable,
 }
 
 impl Model {
-    /// All of them, weaker ones before stronger ones.
+    /// All models, weaker ones before stronger ones.
     pub const ALL: [Self; 10] = [
         Self::ReadUncommitted,
         Self::ReadCommitted,
@@ -67,7 +66,7 @@ impl Model {
         }
     }
 
-    /// Whether what keeps this model keeps the other.
+    /// Whether every history that satisfies this model also satisfies `other`.
     pub fn implies(self, other: Self) -> bool {
         self == other
             || self
@@ -76,7 +75,7 @@ impl Model {
                 .any(|weaker| weaker.implies(other))
     }
 
-    /// The name, as sentences use it.
+    /// The model's name, as used in explanations.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadUncommitted => "read uncommitted",

@@ -1,24 +1,22 @@
-//! Reads a recorded history as transactions on lists.
+//! Interprets a recorded history as transactions on lists.
 //!
-//! etcd has no lists. A value is one here if it reads `a:` and decimal numbers, at least one, with
-//! commas between: `a:1,2,3` (the numbers need no order, and are less than 2^64). A client appends
-//! as in Jepsen's tests of etcd: it reads the key, and puts the longer value in a transaction
-//! guarded by the key's mod revision being the one it read; 0, and the empty list, where there was
-//! no key.
+//! etcd has no lists, so a list is encoded as `a:` followed by one or more comma-separated decimal numbers below 2^64,
+//! in any order: `a:1,2,3`. A client appends as in Jepsen's etcd tests: it reads the key, then puts the longer value in
+//! a transaction guarded by the mod revision that it read. For an absent key, that is 0 and the empty list.
 //!
 //! | recorded | becomes |
 //! | --- | --- |
-//! | such a transaction whose guards held | a read of what the guard stands for, for each guarded key, and the appends |
-//! | the same with unknown result | the same, unknown |
-//! | one whose guards failed | the appends, aborted; and what the other branch read, committed |
-//! | one that certainly failed | the appends, aborted |
-//! | linearizable range at the newest revision, also in a transaction | a read of each value shown |
+//! | such a transaction whose guards held | a read of the guarded list for each guarded key, and the appends |
+//! | such a transaction with unknown result | the same operations, with unknown status |
+//! | such a transaction whose guards failed | the appends, aborted; and the other branch's reads, committed |
+//! | such a transaction that definitely failed | the appends, aborted |
+//! | linearizable range at the latest revision, also in a transaction | a read of each value returned |
 //! | such a range of one key without filters that finds nothing | a read of the empty list |
 //!
-//! What the guard stands for is what the same client was last shown of the key, or put there itself. Revisions are used
-//! for this alone. A key is *spoiled*, and left out, if anything may have written it in another way
-//! (a put of something else, without that guard, or with a lease; a delete) or if something else
-//! than a list was read. Not projected: serializable reads, reads at a revision, keys and counts.
+//! The guarded list is the value that the same client last read from the key or wrote to it; revisions are used only to
+//! match it with the guard. A key is *spoiled*, and skipped, if a value other than a list was read from it, or if it
+//! may have been written in another way (a delete, or a put of a non-list, without that guard, or with a lease).
+//! Serializable reads, reads at a past revision, and keys-only and count-only reads are ignored.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -30,21 +28,21 @@ use crate::history::{
 use crate::model::{bounds, is_serializable};
 use crate::run::{Class, Op, OperationId, Paired};
 
-/// The process of what the harness asked.
+/// The process number of the harness's own requests.
 const HARNESS: u32 = u32::MAX;
 
 /// Transactions on lists, implied by a recorded history.
 #[derive(Clone, Debug, Default)]
 pub struct Projection<'a> {
-    /// The transactions, keys by their place in `keys`.
+    /// The transactions. Their keys are indices into `keys`.
     pub transactions: Vec<Transaction>,
     pub origins: Vec<OperationId>,
     pub keys: Vec<&'a Bytes>,
-    /// Keys that hold lists, but were written in other ways too.
+    /// The number of keys skipped because they hold lists but were also written in other ways.
     pub spoiled: u64,
 }
 
-/// The list that a value stands for.
+/// Decodes a value as a list.
 pub fn parse(value: &Bytes) -> Option<Vec<u64>> {
     let text = std::str::from_utf8(value.as_slice()).ok()?;
     let numbers = text.strip_prefix("a:")?.split(',');
@@ -57,20 +55,20 @@ pub fn parse(value: &Bytes) -> Option<Vec<u64>> {
         .collect()
 }
 
-/// The value that stands for a list.
+/// Encodes a list as a value.
 pub fn format(elements: &[u64]) -> Bytes {
     let numbers: Vec<_> = elements.iter().map(u64::to_string).collect();
     Bytes::from(format!("a:{}", numbers.join(",")))
 }
 
-/// Projects the traffic, and what the harness itself read, on lists.
+/// Projects the client history and the harness's own reads onto list transactions.
 pub fn project<'a>(history: &'a [Record], observations: &'a [ObservationRecord]) -> Projection<'a> {
     let asked = Paired::of(history, observations).ops;
     let mut projector = Projector::default();
     projector.find_lists(&asked);
     if !projector.numbers.is_empty() {
-        for one in &asked {
-            projector.project(one);
+        for op in &asked {
+            projector.project(op);
         }
     }
     projector.finish()
@@ -88,14 +86,14 @@ struct Projector<'a> {
     /// Keys to which a list was put.
     numbers: BTreeMap<&'a Bytes, u32>,
     spoiled: BTreeSet<u32>,
-    /// Mod revision and list that each process was last shown of a key.
-    shown: HashMap<(u32, u32), (i64, Vec<u64>)>,
+    /// The mod revision and list that each process last saw, by (process, key).
+    last_seen: HashMap<(u32, u32), (i64, Vec<u64>)>,
 }
 
 impl<'a> Projector<'a> {
     fn find_lists(&mut self, asked: &[Op<'a>]) {
-        for one in asked {
-            one.request.puts().for_each(|put| {
+        for op in asked {
+            op.request.puts().for_each(|put| {
                 if put.value.as_slice().starts_with(b"a:") {
                     let next = self.numbers.len() as u32;
                     self.numbers.entry(&put.key).or_insert(next);
@@ -189,7 +187,7 @@ impl<'a> Projector<'a> {
             _ => (&[][..], None),
         };
         if succeeded != Some(true) && class != Class::Definite {
-            // Appends belong into the branch for guards that hold.
+            // Appends are valid only in the success branch.
             self.spoil_writes(&txn.failure);
         }
         let mut appends = Vec::new();
@@ -231,7 +229,7 @@ impl<'a> Projector<'a> {
                 asked.request.puts().for_each(|put| {
                     if let (Some(key), Some(list)) = (self.numbers.get(&put.key), parse(&put.value))
                     {
-                        self.shown.insert((process, *key), (revision, list));
+                        self.last_seen.insert((process, *key), (revision, list));
                     }
                 });
                 self.add(asked, Status::Committed, guarded());
@@ -251,7 +249,7 @@ impl<'a> Projector<'a> {
         }
     }
 
-    /// The list that a guard stands for.
+    /// The key number and the list that a mod revision guard refers to.
     fn guarded(&self, process: u32, guard: &Compare) -> Option<(u32, Vec<u64>)> {
         let number = *self.numbers.get(&guard.key)?;
         if !guard.range_end.is_empty() {
@@ -260,14 +258,14 @@ impl<'a> Projector<'a> {
         match (&guard.target, guard.result) {
             (CompareTarget::Mod(0), CompareResult::Equal) => Some((number, Vec::new())),
             (CompareTarget::Mod(revision), CompareResult::Equal) => {
-                let (shown, list) = self.shown.get(&(process, number))?;
-                (shown == revision).then(|| (number, list.clone()))
+                let (last_seen, list) = self.last_seen.get(&(process, number))?;
+                (last_seen == revision).then(|| (number, list.clone()))
             }
             _ => None,
         }
     }
 
-    /// What a put appends to what its guard stands for.
+    /// The elements that a put appends to its guarded list; `None` if the put is not a valid append.
     fn appended(
         &self,
         put: &PutRequest,
@@ -302,7 +300,7 @@ impl<'a> Projector<'a> {
         }
     }
 
-    /// The reads that an answer shows.
+    /// The list reads in a range response.
     fn range(
         &mut self,
         process: u32,
@@ -328,7 +326,7 @@ impl<'a> Projector<'a> {
                 self.spoiled.insert(number);
                 continue;
             };
-            self.shown
+            self.last_seen
                 .insert((process, number), (*mod_revision, elements.clone()));
             if now {
                 reads.push(Operation::Read {

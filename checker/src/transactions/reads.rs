@@ -1,15 +1,15 @@
 //! Checks reads of transactions against their own appends and against each other.
 
-use super::index::{Groups, Index, NONE};
-use super::{Anomaly, Found, Operation, Status, Transaction};
+use super::index::{Index, KeyGroups, NONE};
+use super::{Anomaly, AnomalyList, Operation, Status, Transaction};
 
-/// What a transaction read of a key before its own appends.
+/// A transaction's read of a key, excluding its own appends.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct External<'a> {
+pub(super) struct ExternalRead<'a> {
     pub(super) key: u32,
     pub(super) transaction: u32,
     pub(super) elements: &'a [u64],
-    /// Whether it appended to the key as well.
+    /// Whether the transaction also appended to the key.
     pub(super) appends: bool,
 }
 
@@ -18,42 +18,47 @@ pub(super) struct External<'a> {
 pub(super) struct Order<'a> {
     pub(super) elements: &'a [u64],
     pub(super) reader: u32,
-    /// The appends of its elements.
+    /// The append ID of each element.
     pub(super) appends: Vec<u32>,
-    /// Whether all reads agree on it, and each element was appended once.
+    /// Whether all reads agree with this order, and each element was appended exactly once.
     pub(super) sound: bool,
 }
 
 /// The reads of a history.
 pub(super) struct Reads<'a> {
-    /// By transaction: whether it took effect.
+    /// For each transaction, whether it took effect.
     pub(super) committed: Vec<bool>,
-    pub(super) external: Vec<External<'a>>,
-    /// By number of the key.
+    pub(super) external: Vec<ExternalRead<'a>>,
+    /// Indexed by key number.
     pub(super) orders: Vec<Order<'a>>,
-    /// By append: its place in its key's order.
+    /// For each append, its position in its key's order.
     pub(super) places: Vec<u32>,
 }
 
-struct Reading<'a, 'f> {
+struct ReadsBuilder<'a, 'f> {
     index: &'a Index,
     reads: Reads<'a>,
     queue: Vec<u32>,
-    /// By append: whether a read of it after its transaction aborted was found.
+    /// For each append, whether an aborted read of it has been reported.
     aborted_read: Vec<bool>,
-    found: &'f mut Found,
+    found: &'f mut AnomalyList,
 }
 
 impl<'a> Reads<'a> {
-    /// Reads all that committed, then what was unknown and turns out to have been read.
-    pub(super) fn of(transactions: &'a [Transaction], index: &'a Index, found: &mut Found) -> Self {
+    /// Processes the committed transactions, then those with an unknown result whose elements turn out to have been
+    /// read.
+    pub(super) fn of(
+        transactions: &'a [Transaction],
+        index: &'a Index,
+        found: &mut AnomalyList,
+    ) -> Self {
         let orders = index.ambiguous.iter().map(|ambiguous| Order {
             elements: &[],
             reader: NONE,
             appends: Vec::new(),
             sound: !ambiguous,
         });
-        let mut reading = Reading {
+        let mut builder = ReadsBuilder {
             reads: Reads {
                 committed: transactions
                     .iter()
@@ -68,21 +73,21 @@ impl<'a> Reads<'a> {
             index,
             found,
         };
-        let mut groups = Groups::default();
+        let mut groups = KeyGroups::default();
         for (number, transaction) in (0..).zip(transactions) {
             if transaction.status == Status::Committed {
-                reading.transaction(&mut groups, number, transaction);
+                builder.transaction(&mut groups, number, transaction);
             }
         }
-        while let Some(number) = reading.queue.pop() {
-            reading.transaction(&mut groups, number, &transactions[number as usize]);
+        while let Some(number) = builder.queue.pop() {
+            builder.transaction(&mut groups, number, &transactions[number as usize]);
         }
-        reading.reads
+        builder.reads
     }
 }
 
-impl<'a> Reading<'a, '_> {
-    fn transaction(&mut self, groups: &mut Groups, number: u32, transaction: &'a Transaction) {
+impl<'a> ReadsBuilder<'a, '_> {
+    fn transaction(&mut self, groups: &mut KeyGroups, number: u32, transaction: &'a Transaction) {
         let index = self.index;
         groups.each(index, transaction, |key, places| {
             let mut own = Vec::new();
@@ -115,7 +120,7 @@ impl<'a> Reading<'a, '_> {
                 });
             }
             if let Some(elements) = before {
-                self.reads.external.push(External {
+                self.reads.external.push(ExternalRead {
                     key,
                     transaction: number,
                     elements,
@@ -125,7 +130,7 @@ impl<'a> Reading<'a, '_> {
         });
     }
 
-    /// Takes in a list that was read.
+    /// Merges a read into its key's order.
     fn observe(&mut self, reader: u32, key: u32, elements: &'a [u64]) {
         if self.index.ambiguous[key as usize] {
             return;
@@ -186,7 +191,7 @@ impl<'a> Reading<'a, '_> {
         });
     }
 
-    /// The append of an element that was read.
+    /// Finds the append of an element that was read, and reports it if it is missing or aborted.
     fn element(&mut self, reader: u32, key: u32, element: u64) -> u32 {
         let name = self.index.keys[key as usize];
         let Some(id) = self.index.find(key, element) else {

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use super::{Operation, Transaction};
 
-/// Runs the transactions one after another, and compares what they read.
-/// The error: the first that read something else, or that returned before an earlier one of the order was called.
+/// Executes the transactions in order and checks their reads. Fails with the index of the first transaction that read a
+/// different value, or that returned before an earlier one in the order was invoked.
 pub(super) fn replay(transactions: &[Transaction], order: &[usize]) -> Result<(), usize> {
     let mut lists: HashMap<u32, Vec<u64>> = HashMap::new();
     let mut latest_call = 0;

@@ -6,25 +6,24 @@ use crate::history::{ObservationRecord, Record};
 use crate::linearizable::OperationId;
 use crate::verdict::{Finding, Kind};
 
-/// How the check decides, as in reports.
+/// The name and version of this algorithm, as shown in reports.
 pub const ENGINE: &str = "list-append 1";
 
-/// What transactions on lists come to. An anomaly is a proof; but where the revision order holds,
-/// one of the two engines, and so the harness, is wrong.
+/// The result of the list-append check. An anomaly proves a violation. If the revision-order check holds for the same
+/// history, one of the two checks has a bug.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecondOpinion {
-    /// One finding for each anomaly; none if there are none.
+    /// One finding per anomaly.
     pub violations: Vec<Finding>,
-    /// What was judged; all zero where no key holds a list.
+    /// Statistics of the check; all zero if no key holds a list.
     pub figures: Figures,
-    /// Whether strict serializability was proved by an order that was replayed.
+    /// Whether strict serializability was proved by replaying a serial order.
     pub proved: bool,
-    /// Lists that were written in other ways too, and left out.
+    /// The number of lists skipped because they were also written in other ways.
     pub spoiled: u64,
 }
 
-/// Judges the transactions on lists of a recorded history, without looking at revisions but to see
-/// what a guard stands for.
+/// Checks the list transactions in a recorded history. Uses revisions only to match guards with earlier reads.
 pub fn second_opinion(
     history: &[Record],
     observations: &[ObservationRecord],
@@ -49,7 +48,7 @@ pub fn second_opinion(
 }
 
 impl SecondOpinion {
-    /// The figures by name, for reports; none where no key holds a list.
+    /// The statistics by name, for reports; empty if no key holds a list.
     pub fn named_figures(&self) -> Vec<(String, u64)> {
         let figures = &self.figures;
         if figures.keys + self.spoiled == 0 {
@@ -90,7 +89,7 @@ fn finding(projection: &Projection<'_>, anomaly: &Anomaly) -> Finding {
         let transaction = &projection.transactions[*at];
         let end = match (transaction.ret, transaction.status) {
             (Some(ret), Status::Aborted) => format!("failed at {ret} ns"),
-            (Some(ret), _) => format!("answered at {ret} ns"),
+            (Some(ret), _) => format!("returned at {ret} ns"),
             (None, _) => "result unknown".to_owned(),
         };
         let name = name_of(projection, *at);

@@ -1,24 +1,28 @@
-//! The order of the versions of each key, and what reads of single versions show.
+//! Infers the version order of each key, and finds the anomalies visible in individual reads.
 
 use super::index::{Index, NONE};
-use super::reads::{External, Order, Reads};
-use super::{Anomaly, Found, Status};
+use super::reads::{ExternalRead, Order, Reads};
+use super::{Anomaly, AnomalyList, Status};
 
 /// The versions of one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions<'a> {
     pub(super) key: u32,
-    /// Appends that took effect, in the order in which they did.
+    /// The appends that took effect, in order.
     pub(super) chain: Vec<u32>,
-    /// By length of a list that is read: how many of the chain are in it.
+    /// For each length of a read, the number of appends from `chain` that it contains.
     pub(super) rank: Vec<u32>,
-    /// Appends that took effect after the chain, in any order.
+    /// Appends that took effect after the chain, in unknown order.
     pub(super) rest: Vec<u32>,
-    pub(super) reads: Vec<External<'a>>,
+    pub(super) reads: Vec<ExternalRead<'a>>,
 }
 
-/// The versions of the keys on whose order all reads agree.
-pub(super) fn of<'a>(index: &Index, reads: &Reads<'a>, found: &mut Found) -> Vec<Versions<'a>> {
+/// Infers the versions of every key on whose order all reads agree.
+pub(super) fn of<'a>(
+    index: &Index,
+    reads: &Reads<'a>,
+    found: &mut AnomalyList,
+) -> Vec<Versions<'a>> {
     let mut external = reads.external.clone();
     external.sort_unstable_by_key(|read| (read.key, read.elements.len(), read.transaction));
     let mut external = external.as_slice();
@@ -44,7 +48,7 @@ pub(super) fn of<'a>(index: &Index, reads: &Reads<'a>, found: &mut Found) -> Vec
 }
 
 impl Versions<'_> {
-    fn observed(&mut self, index: &Index, order: &[u32], found: &mut Found) {
+    fn observed(&mut self, index: &Index, order: &[u32], found: &mut AnomalyList) {
         let mut dirty = NONE;
         for id in order {
             self.rank.push(self.chain.len() as u32);
@@ -68,8 +72,14 @@ impl Versions<'_> {
         self.rank.push(self.chain.len() as u32);
     }
 
-    /// Each append must be seen after those of its transaction before it.
-    fn own_order(&self, index: &Index, reads: &Reads<'_>, order: &Order<'_>, found: &mut Found) {
+    /// Checks that each append appears after its transaction's earlier appends.
+    fn own_order(
+        &self,
+        index: &Index,
+        reads: &Reads<'_>,
+        order: &Order<'_>,
+        found: &mut AnomalyList,
+    ) {
         let place = |id: u32| reads.places[id as usize];
         let wrong = order.appends.iter().find_map(|id| {
             let before = index.before(*id)?;
@@ -86,7 +96,13 @@ impl Versions<'_> {
         }
     }
 
-    fn single_reads(&self, index: &Index, reads: &Reads<'_>, order: &[u32], found: &mut Found) {
+    fn single_reads(
+        &self,
+        index: &Index,
+        reads: &Reads<'_>,
+        order: &[u32],
+        found: &mut AnomalyList,
+    ) {
         let key = index.keys[self.key as usize];
         for read in &self.reads {
             if let Some(last) = read.elements.len().checked_sub(1) {
@@ -124,9 +140,9 @@ impl Versions<'_> {
         }
     }
 
-    /// Appends that nobody read. The next of them is known if the last element read is of a
-    /// transaction that appended more, or if the last version was read by one that appended to it.
-    /// A second one of these stays among the rest: it is part of a lost update, and of a cycle.
+    /// Orders the appends that were never read. The next one is known if the last element read belongs to a transaction
+    /// that appended more, or if a transaction read the last version and appended to it. A second such transaction
+    /// stays in `rest`; it is part of a lost update and of a cycle.
     fn unobserved(&mut self, index: &Index, reads: &Reads<'_>) {
         let unread = |id: &u32| {
             let append = &index.appends[*id as usize];

@@ -4,23 +4,23 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;
 
-use super::hash::Fast;
+use super::hash::BuildFxHasher;
 use super::{Contradiction, Figures, Kind, Operation, Violation};
 
-/// The return of what never returned.
+/// The return time of an operation that never returned.
 const NEVER: u64 = u64::MAX;
 
-/// A write with the reads that saw it.
+/// A write and the reads that returned its value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cluster {
     pub write: u32,
-    /// The operation that returned first, and the one that was called last.
+    /// The operation that returned first. `last` is the one that was invoked last.
     pub first: u32,
     pub last: u32,
     key: u32,
     reads: u32,
-    /// The value is written by others, too.
-    twin: bool,
+    /// Whether another write has the same value.
+    duplicate_value: bool,
     first_return: u64,
     last_call: u64,
 }
@@ -37,9 +37,9 @@ struct Register {
     dropped_writes: u64,
     dropped_reads: u64,
     skipped: bool,
-    /// The latest call of a read that saw the initial value.
+    /// The invocation time and index of the latest read that saw the initial value.
     initial: Option<(u64, u32)>,
-    /// What was found while clusters were formed.
+    /// A violation found while building the clusters.
     violation: Option<Violation>,
     clusters: u32,
 }
@@ -63,9 +63,9 @@ impl Clusters {
             registers: Vec::new(),
             all: Vec::with_capacity(writes),
         };
-        let mut keys: HashMap<&K, u32, Fast> = HashMap::default();
-        let mut written: HashMap<(u32, &V), u32, Fast> =
-            HashMap::with_capacity_and_hasher(writes, Fast::default());
+        let mut keys: HashMap<&K, u32, BuildFxHasher> = HashMap::default();
+        let mut written: HashMap<(u32, &V), u32, BuildFxHasher> =
+            HashMap::with_capacity_and_hasher(writes, BuildFxHasher::default());
         for (at, op) in operations.iter().enumerate() {
             let fresh = index(this.registers.len());
             let key = *keys.entry(&op.key).or_insert(fresh);
@@ -79,13 +79,13 @@ impl Clusters {
             register.operations += 1;
             register.clusters += 1;
             let id = index(this.all.len());
-            let twin = match written.entry((key, value)) {
+            let duplicate_value = match written.entry((key, value)) {
                 Entry::Vacant(entry) => {
                     entry.insert(id);
                     false
                 }
                 Entry::Occupied(entry) => {
-                    this.all[*entry.get() as usize].twin = true;
+                    this.all[*entry.get() as usize].duplicate_value = true;
                     true
                 }
             };
@@ -96,7 +96,7 @@ impl Clusters {
                 last: at,
                 key,
                 reads: 0,
-                twin,
+                duplicate_value,
                 first_return: op.ret.unwrap_or(NEVER),
                 last_call: op.call,
             });
@@ -116,7 +116,8 @@ impl Clusters {
         this
     }
 
-    /// Enters a read that saw the initial value (`None`), or that of a cluster if there is one.
+    /// Adds a read. `seen` is `None` for the initial value, `Some(None)` for a value never written, or else its
+    /// cluster.
     fn read<K, V>(
         &mut self,
         operations: &[Operation<K, V>],
@@ -152,7 +153,7 @@ impl Clusters {
         if ret < operations[cluster.write as usize].call {
             violated(Contradiction::BeforeItsWrite, &[at, cluster.write]);
         }
-        register.skipped |= cluster.twin;
+        register.skipped |= cluster.duplicate_value;
         if ret < cluster.first_return {
             (cluster.first_return, cluster.first) = (ret, at);
         }
@@ -161,12 +162,12 @@ impl Clusters {
         }
     }
 
-    /// Judges every register; at most one proof for each.
+    /// Checks every register, reporting at most one violation for each.
     pub(super) fn judge<K, V>(
         mut self,
         operations: &[Operation<K, V>],
     ) -> (Vec<Violation>, Figures) {
-        // Clusters by register, and in each by their earliest return.
+        // Group the clusters by register; each group is then sorted by earliest return.
         let mut ends = Vec::with_capacity(self.registers.len());
         let mut end = 0;
         for register in &self.registers {
@@ -191,7 +192,7 @@ impl Clusters {
                 continue;
             }
             zones.sort_unstable();
-            // Unanswered writes that nobody read have no return, and so they come last.
+            // Indeterminate writes that were never read have no return time, so they sort last.
             let read = zones.partition_point(|(first_return, _)| *first_return < NEVER);
             register.dropped_writes = (zones.len() - read) as u64;
             let found = register.violation.take();
@@ -213,8 +214,7 @@ impl Clusters {
     }
 }
 
-/// Looks for two clusters of one register that precede each other, among clusters by their
-/// earliest return.
+/// Looks for two clusters of one register that precede each other. `zones` is sorted by earliest return.
 fn sweep<K, V>(
     all: &[Cluster],
     zones: &[(u64, u32)],
@@ -247,7 +247,7 @@ fn sweep<K, V>(
         .map(|pair| (pair[0], pair[1]));
     let inside = || {
         backward.iter().find_map(|inner| {
-            // Forward zones are disjoint here: only the last that began before can reach beyond.
+            // Forward zones are disjoint here, so only the last one that began earlier can contain this zone.
             let began = forward.partition_point(|outer| outer.first_return < inner.last_call);
             let outer = forward[..began].last()?;
             (inner.first_return < outer.last_call).then_some((*outer, *inner))
@@ -257,8 +257,7 @@ fn sweep<K, V>(
     Some(value_reappeared(a, b, operations))
 }
 
-/// Of the operations that can show that each of two clusters precedes the other, those that need
-/// the fewest besides the two writes.
+/// Builds the smallest set of operations, including both writes, that proves that two clusters precede each other.
 pub(super) fn value_reappeared<K, V>(
     a: &Cluster,
     b: &Cluster,

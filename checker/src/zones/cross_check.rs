@@ -1,4 +1,4 @@
-//! The cross-check of a recorded history.
+//! Cross-checks a recorded history with the zone algorithm.
 
 use super::{
     Contradiction, Counts, Figures, Outcome, Projection, Value, Violation, check, project,
@@ -8,22 +8,22 @@ use crate::history::{Bytes, ObservationRecord, Record};
 use crate::linearizable::OperationId;
 use crate::verdict::Finding;
 
-/// How the cross-check decides, as in reports.
+/// The name and version of this algorithm, as shown in reports.
 pub const ENGINE: &str = "zones 1";
 
-/// What the cross-check comes to. A violation is a proof; but where the revision order holds, one
-/// of the two engines, and so the harness, is wrong.
+/// The result of the cross-check. A finding proves a violation. If the revision-order check holds for the same history,
+/// one of the two checks has a bug.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CrossCheck {
-    /// One finding for each key whose operations are not linearizable; none if all are.
+    /// One finding for each key whose operations are not linearizable.
     pub violations: Vec<Finding>,
-    /// What the history was projected to.
+    /// Statistics of the projection onto registers.
     pub counts: Counts,
-    /// What was judged of it.
+    /// Statistics of the check.
     pub figures: Figures,
 }
 
-/// Judges every key of a recorded history by zones, without looking at revisions.
+/// Checks every key of a recorded history as a register, without using revisions.
 pub fn cross_check(history: &[Record], observations: &[ObservationRecord]) -> CrossCheck {
     let projection = project(history, observations);
     let checked = check(&projection.operations);
@@ -39,7 +39,7 @@ pub fn cross_check(history: &[Record], observations: &[ObservationRecord]) -> Cr
 }
 
 impl CrossCheck {
-    /// The figures by name, for reports.
+    /// The statistics by name, for reports.
     pub fn named_figures(&self) -> Vec<(String, u64)> {
         let Self {
             counts, figures, ..
@@ -106,8 +106,8 @@ fn sentence(op: &Operation<&Bytes, Value<'_>>, id: OperationId) -> String {
         OperationId::Observation(id) => format!("observation {id}"),
     };
     let until = match op.ret {
-        Some(ret) => format!("answered at {ret} ns"),
-        None => "not answered".to_owned(),
+        Some(ret) => format!("returned at {ret} ns"),
+        None => "no response".to_owned(),
     };
     format!("{who} {what}: sent at {} ns, {until}", op.call)
 }

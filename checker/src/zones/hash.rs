@@ -1,23 +1,22 @@
-//! A fast hash for the two tables of the check: the multiplication and rotation of Firefox's and
-//! rustc's `FxHasher` (<https://github.com/rust-lang/rustc-hash>). It does not resist keys that are
-//! chosen to collide: these would make the check slow, never wrong.
+//! A fast hash for the check's two tables, using the multiplication and rotation of Firefox's and rustc's `FxHasher`
+//! (<https://github.com/rust-lang/rustc-hash>). Deliberately colliding keys would make the check slow, but never wrong.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
-pub(super) type Fast = BuildHasherDefault<Folded>;
+pub(super) type BuildFxHasher = BuildHasherDefault<FxHasher>;
 
 const FACTOR: u64 = 0xf135_7aea_2e62_a9c5;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Folded(u64);
+pub(super) struct FxHasher(u64);
 
-impl Folded {
+impl FxHasher {
     fn add(&mut self, word: u64) {
         self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(FACTOR);
     }
 }
 
-impl Hasher for Folded {
+impl Hasher for FxHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

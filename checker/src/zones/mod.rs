@@ -1,12 +1,11 @@
-//! A linearizability check for registers whose written values are unique. It knows nothing of
-//! revisions, and so it cross-checks the [revision order](crate::linearizable).
+//! A linearizability check for registers whose written values are unique. It does not use revisions, so it can
+//! cross-check the [revision order](crate::linearizable).
 //!
 //! P. B. Gibbons and E. Korach, *Testing Shared Memories*, SIAM J. Comput. 26(4), 1997, section on
-//! known read mappings: where each value is written once, a read names the write it saw. A
-//! *cluster* is a write with its reads, and no other write may come between them. An operation
-//! precedes another if it returned before the other was called; equal times do not order. Let *r*
-//! be the earliest return in a cluster and *c* its latest call: some operation of cluster A
-//! precedes some of cluster B if and only if r(A) < c(B). Then a history of one register is
+//! known read mappings: if each value is written once, a read identifies the write that it saw. A *cluster* is a write
+//! with its reads, and no other write may come between them. An operation precedes another if it returned before the
+//! other was called; equal times impose no order. Let *r* be the earliest return in a cluster and *c* its latest call.
+//! Some operation of cluster A precedes one of cluster B if and only if r(A) < c(B). Then a history of one register is
 //! linearizable if and only if
 //!
 //! 1. no read returned before its write was called, and every value read was written; and
@@ -21,10 +20,10 @@
 //! those terms condition 2 says that forward zones do not overlap, and that no backward zone lies
 //! inside a forward one: sorting, one sweep, and a binary search for each backward zone, O(n log n).
 //!
-//! The initial value is a write that returned before all time. A write that was not answered has no
-//! return; if its value is never read it is left out, since it need not have taken effect and, if
-//! it did, no read depends on it. An unanswered read says nothing. Registers are independent, so
-//! each key is judged alone (Herlihy and Wing 1990, locality).
+//! The initial value is a write that returned before all other operations. A write without a response has no return
+//! time. If its value is never read, it is dropped: it need not have taken effect, and no read depends on it. A read
+//! without a response is dropped too. Registers are independent, so each key is checked separately (Herlihy and Wing
+//! 1990, locality).
 
 mod clusters;
 mod cross_check;
@@ -43,27 +42,27 @@ pub struct Operation<K, V> {
     /// Read or write, with its value.
     pub kind: Kind<V>,
     pub call: u64,
-    /// When it returned; None where the result is unknown.
+    /// The return time; `None` if the result is unknown.
     pub ret: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind<V> {
     Write(V),
-    /// Saw this value; None is the initial one.
+    /// A read that returned this value; `None` is the initial value.
     Read(Option<V>),
 }
 
-/// Why a history of one register is not linearizable.
+/// The reason that a register's history is not linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Contradiction {
-    /// A read saw a value that nobody writes.
+    /// A read returned a value that was never written.
     NeverWritten,
     /// A read returned before the write of its value was called.
     BeforeItsWrite,
-    /// A read saw the initial value after another value was there.
+    /// A read returned the initial value after another value had been established.
     InitialAgain,
-    /// Two values were each there before the other: one of them came back, though written once.
+    /// Each of two values precedes the other, so one reappeared although it was written only once.
     CameBack,
 }
 
@@ -71,19 +70,18 @@ pub enum Contradiction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub contradiction: Contradiction,
-    /// The operations that prove it, as indices into the slice checked, by their calls. They are a
-    /// violation by themselves. Two or three where the writes themselves are out of order with one
-    /// read, as for a stale read; at most six.
+    /// The operations that prove the violation by themselves, as indices into the checked slice, sorted by invocation
+    /// time. There are two or three for a simple case such as a stale read, and at most six.
     pub operations: Vec<usize>,
 }
 
-/// What the check comes to.
+/// The verdict of the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Every register that could be judged is linearizable.
+    /// Every register that could be checked is linearizable.
     Holds,
     Violated {
-        /// One proof for each of them, in the order in which the registers first appear.
+        /// One proof per non-linearizable register, in the order in which the registers first appear.
         witnesses: Vec<Violation>,
     },
 }
@@ -91,11 +89,11 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub keys: u64,
-    /// Operations on them that entered the judgement.
+    /// The number of operations checked.
     pub operations: u64,
-    /// Writes left out because they were not answered and their value is never read.
+    /// Writes dropped because they got no response and their value was never read.
     pub writes_dropped: u64,
-    /// Reads left out because they were not answered.
+    /// Reads dropped because they got no response.
     pub reads_dropped: u64,
     /// Registers skipped because a value that was read is written more than once.
     pub keys_skipped: u64,
@@ -105,16 +103,16 @@ pub struct Figures {
 /// Result of [`check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
-    /// The verdict on all registers that were judged.
+    /// The verdict on all registers that were checked.
     pub outcome: Outcome,
-    /// What was judged and what was not.
+    /// Counts of the checked and the skipped registers and operations.
     pub figures: Figures,
 }
 
 /// Checks operations on any number of registers, in any order.
 ///
-/// Exact for registers each of whose values that is read is written once; others are skipped, and
-/// counted.
+/// The check is exact for a register if every value read from it was written only once. Other registers are skipped
+/// and counted.
 pub fn check<K: Eq + Hash, V: Eq + Hash>(operations: &[Operation<K, V>]) -> Checked {
     let (witnesses, figures) = clusters::Clusters::of(operations).judge(operations);
     let outcome = if witnesses.is_empty() {

@@ -1,25 +1,23 @@
-//! Reads a recorded history as operations on single registers.
+//! Interprets a recorded history as operations on individual registers.
 //!
-//! Every operation here is implied by the recorded ones: if these have an order that explains them,
-//! so have those. An operation on several keys, or one that reads and writes, becomes one for each
-//! key and part, all over the interval of the whole: they take effect together where it does.
+//! The recorded operations imply the projected ones, so if the history is linearizable, so is its projection. An
+//! operation on several keys, or one that both reads and writes, becomes one operation per key and part. Each spans the
+//! original's whole interval, so all can take effect at the original's linearization point.
 //!
 //! | recorded | becomes |
 //! | --- | --- |
 //! | put, also in the branch that a transaction took | a write of the value |
 //! | put with unknown result; each put in either branch of such a transaction | a write without return |
-//! | linearizable range at the newest revision, also in a transaction | a read of each value shown |
+//! | linearizable range at the latest revision, also in a transaction | a read of each value returned |
 //! | such a range of one key without filters that finds nothing | a read of the initial value, if the key never vanishes |
 //! | previous key-value of a put or delete | a read of its value |
-//! | acknowledged delete, for each key in its range | a write that nobody reads: the key is absent after it, whether or not it was before |
+//! | acknowledged delete, for each key in its range | a write that is never read: the key is absent afterwards in any case |
 //!
-//! A key may *vanish* if any delete of it was or may have been done, or any put may have attached a
-//! lease: an expiry is not recorded. Absence then has several causes, so that reads of it say
-//! nothing and are left out; a value that comes back after it has been seen overwritten, or after
-//! an acknowledged delete, is still found. Not projected: serializable reads, reads at a revision,
-//! keys and counts without values, guards, puts that keep the value (they write none), and requests
-//! that were refused or failed without effect. A key on which a value that is read was put more
-//! than once is skipped by the check.
+//! A key may *vanish* if any delete may have removed it, or if any put may have attached a lease, since expiries are
+//! not recorded. Its absence then has several possible causes, so reads that find nothing are dropped. A value that
+//! reappears after it was seen overwritten, or after an acknowledged delete, is still detected. These are ignored:
+//! serializable reads, reads at a past revision, keys-only and count-only reads, guards, puts with `ignore_value`, and
+//! requests that were rejected or failed without effect. The check skips a key if a value read from it was put twice.
 
 use std::collections::BTreeMap;
 
@@ -35,18 +33,18 @@ use crate::run::{Class, Op, OperationId, Paired};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Value<'a> {
     Put(&'a Bytes),
-    /// Absent, by the delete that is this one of [`Projection::origins`].
+    /// Absent because of the delete at this index of [`Projection::origins`].
     Deleted(usize),
 }
 
-/// What was projected, and what was not.
+/// Statistics of a projection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Ranges, puts, deletes and transactions recorded.
+    /// The number of recorded ranges, puts, deletes and transactions.
     pub recorded: u64,
-    /// Of these, answered from a member's own state, or from the past.
+    /// The number of those that were serializable or read at a past revision.
     pub local_or_past: u64,
-    /// Absences that say nothing, because the key may vanish.
+    /// Reads of an absent key that were dropped because the key may have been deleted or have expired.
     pub absences: u64,
 }
 
@@ -54,13 +52,12 @@ pub struct Counts {
 #[derive(Clone, Debug, Default)]
 pub struct Projection<'a> {
     pub operations: Vec<Operation<&'a Bytes, Value<'a>>>,
-    /// Where each of them comes from.
+    /// The recorded operation from which each projected operation comes.
     pub origins: Vec<OperationId>,
-    /// What was projected, and what was not.
     pub counts: Counts,
 }
 
-/// Projects the traffic, and what the harness itself read and wrote, on single keys.
+/// Projects the client history and the harness's own reads and writes onto individual keys.
 pub fn project<'a>(history: &'a [Record], observations: &'a [ObservationRecord]) -> Projection<'a> {
     let mut ops = Paired::of(history, observations).ops;
     let on_keys = |request: &Request| {
@@ -69,7 +66,7 @@ pub fn project<'a>(history: &'a [Record], observations: &'a [ObservationRecord])
             Request::Range(_) | Request::Put(_) | Request::Delete(_) | Request::Txn(_)
         )
     };
-    // Those that may have had an effect or were answered.
+    // Keep the requests that succeeded or may have taken effect.
     ops.retain(|op| on_keys(op.request) && matches!(op.class, Class::Ok | Class::Unknown));
     let mut projector = Projector {
         vanishes: vanishing(&ops),
@@ -82,7 +79,7 @@ pub fn project<'a>(history: &'a [Record], observations: &'a [ObservationRecord])
     projector.projection
 }
 
-/// For each key that was put, whether it may vanish.
+/// For each key that was put, whether it may be deleted or expire.
 fn vanishing<'a>(ops: &[Op<'a>]) -> BTreeMap<&'a Bytes, bool> {
     let mut vanishes = BTreeMap::new();
     for op in ops {

@@ -47,7 +47,7 @@ fn read_of_a_value_nobody_wrote() {
     bad.op((0, 10), 1, put("a", "1"), put_at(2));
     bad.op((11, 20), 2, get("a"), got(3, &[kv("a", "x", 2, 3, 2)]));
     let finding = bad.violated();
-    assert!(finding.title.contains("nobody wrote"), "{finding:?}");
+    assert!(finding.title.contains("no request wrote"), "{finding:?}");
     let mut ok = bad.clone();
     ok.op((11, 0), 1, put("a", "x"), Unknown);
     ok.holds();
@@ -77,7 +77,9 @@ fn phantom_revision() {
     bad.op((11, 20), 2, put("b", "2"), put_at(4));
     let finding = bad.violated();
     assert!(
-        finding.title.contains("nothing can have made revision 3"),
+        finding
+            .title
+            .contains("no operation can have made revision 3"),
         "{finding:?}"
     );
     let mut late = bad.clone();
@@ -312,7 +314,7 @@ fn refused_request_that_took_effect() {
     );
     bad.op((11, 20), 1, get("a"), got(2, &[kv("a", "1", 2, 2, 1)]));
     let finding = bad.violated();
-    assert!(finding.title.contains("refused"), "{finding:?}");
+    assert!(finding.title.contains("rejected"), "{finding:?}");
     assert_eq!(finding.operations, [1, 2]);
 }
 
@@ -480,7 +482,7 @@ fn a_malformed_answer_is_left_out() {
     let Outcome::Inconclusive { why, .. } = &outcome else {
         panic!("{outcome:#?}")
     };
-    assert!(why.contains("another kind of request"), "{why}");
+    assert!(why.contains("different kind of request"), "{why}");
     history.op((21, 30), 2, get("a"), got(2, &[kv("a", "1", 2, 2, 1)]));
     let finding = history.violated();
     assert!(finding.title.starts_with("stale read"), "{finding:?}");

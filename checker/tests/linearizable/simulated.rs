@@ -288,7 +288,7 @@ fn a_member_that_replays_puts_is_named() {
         };
         let printed = witness[0].explanation.join(" ");
         assert!(
-            printed.contains("Every answer of m2 from 1020.000 ms on"),
+            printed.contains("Every response of m2 from 1020.000 ms on"),
             "{printed}"
         );
         assert!(printed.contains(&format!("{ahead} revision")), "{printed}");
@@ -396,7 +396,7 @@ fn the_budget_in_steps_is_kept() {
             assert_ne!(report.verdict, Verdict::Violated, "{shape:?}");
             if report.verdict == Verdict::Inconclusive {
                 cut_short += 1;
-                assert!(report.summary.contains("undecided from revision"));
+                assert!(report.summary.contains("inconclusive from revision"));
             }
         }
     }

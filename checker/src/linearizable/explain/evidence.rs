@@ -1,6 +1,6 @@
 //! Explains violations that two or three operations prove by themselves.
 
-use super::super::facts::Shown;
+use super::super::facts::ObservedKv;
 use super::super::leases::time_to_live;
 use super::super::operation::Role;
 use super::{Explainer, millis, push_once};
@@ -30,15 +30,14 @@ impl Explainer<'_, '_> {
             "Each write adds exactly 1 to the revision, so two different writes cannot share one."
                 .to_owned(),
         ];
-        let (one, other) = (self.op(first).member, self.op(second).member);
-        if one != other {
-            lines.insert(2, format!("{one} and {other} have applied different logs."));
+        let (a, b) = (self.op(first).member, self.op(second).member);
+        if a != b {
+            lines.insert(2, format!("{a} and {b} have applied different logs."));
         }
         self.finding(title, lines, &[first, second])
     }
 
-    /// `earlier` must come before `later` by revision, but `later` had returned before `earlier`
-    /// was invoked.
+    /// A real-time inversion: `earlier` precedes `later` by revision, but was invoked after `later` had returned.
     pub(in super::super) fn inversion(&self, earlier: Op, later: Op) -> Finding {
         let low = self.op(earlier).order_revision().unwrap_or(0);
         let high = self.op(later).order_revision().unwrap_or(0);
@@ -57,15 +56,17 @@ impl Explainer<'_, '_> {
             )
         };
         let why = if low == high {
-            "What saw a revision cannot have returned before the write that made it was invoked."
+            "An operation that saw a revision cannot return before the write that made it is invoked."
                 .to_owned()
         } else if write {
             format!(
-                "A write makes a revision above all that came before it, so it had to make one \
-                 above {high}."
+                "A write gets a higher revision than all operations that completed before it, so its \
+                 revision had to be above {high}."
             )
         } else {
-            format!("A read sees everything that came before it, so it had to see {high} or more.")
+            format!(
+                "A read sees all operations that completed before it, so it had to see revision {high} or later."
+            )
         };
         let lines = vec![
             format!("{} returned revision {high}.", self.full(later)),
@@ -78,8 +79,8 @@ impl Explainer<'_, '_> {
         self.finding(title, lines, &[later, earlier])
     }
 
-    /// An answer shows a key-value that its revision's write did not put there.
-    pub(in super::super) fn not_written(&self, shown: Shown, writer: Op) -> Finding {
+    /// A response contains a key-value that the write at its mod revision did not put.
+    pub(in super::super) fn not_written(&self, shown: ObservedKv, writer: Op) -> Finding {
         let (revision, key) = (shown.kv.mod_revision, &shown.kv.key);
         let mut put = None;
         self.op(writer).each_put(|request| {
@@ -93,25 +94,27 @@ impl Explainer<'_, '_> {
                 format!("put {value:?} to {key}"),
             ),
             None => (
-                format!("{key} is shown with revision {revision}, which did not write it"),
+                format!(
+                    "{key} was returned with mod revision {revision}, but that revision did not write it"
+                ),
                 format!("did not write {key}"),
             ),
         };
         let lines = vec![
             format!("{} made revision {revision} and {did}.", self.full(writer)),
             format!(
-                "{} shows {}.",
+                "{} returned {}.",
                 self.full(shown.op),
                 describe(Some(shown.kv))
             ),
-            "The acknowledged write is lost, or another one was made at the same revision."
+            "Either the acknowledged write was lost, or another write got the same revision."
                 .to_owned(),
         ];
-        about(shown, self.finding(title, lines, &[writer, shown.op]))
+        with_key_value(shown, self.finding(title, lines, &[writer, shown.op]))
     }
 
-    /// An answer shows another lease than the one that was put with the key.
-    pub(in super::super) fn wrong_lease(&self, shown: Shown, writer: Op) -> Finding {
+    /// A response contains a key with a different lease from the one that it was put with.
+    pub(in super::super) fn wrong_lease(&self, shown: ObservedKv, writer: Op) -> Finding {
         let (revision, key) = (shown.kv.mod_revision, &shown.kv.key);
         let mut put = 0;
         self.op(writer).each_put(|request| {
@@ -123,9 +126,9 @@ impl Explainer<'_, '_> {
             0 => "no lease".to_owned(),
             lease => format!("lease {lease}"),
         };
-        let (with, shows) = (named(put), named(shown.kv.lease));
+        let (with, observed) = (named(put), named(shown.kv.lease));
         let title = format!(
-            "wrong lease of {key}: {} names {shows}, and it was put with {with}",
+            "wrong lease of {key}: {} returned {observed}, but the key was put with {with}",
             self.name(shown.op)
         );
         let lines = vec![
@@ -134,18 +137,18 @@ impl Explainer<'_, '_> {
                 self.full(writer)
             ),
             format!(
-                "{} shows {key} of revision {revision} with {shows}.",
+                "{} returned {key} at mod revision {revision} with {observed}.",
                 self.full(shown.op)
             ),
             "A key keeps the lease that it was put with until it is put again.".to_owned(),
         ];
         let mut finding = self.finding(title, lines, &[writer, shown.op]);
         finding.members = vec![self.op(shown.op).member.to_owned()];
-        about(shown, finding)
+        with_key_value(shown, finding)
     }
 
-    /// The acknowledged put of the value that an answer shows, and the revision that it made.
-    pub(in super::super) fn wrote_elsewhere(&self, shown: Shown) -> Option<(i64, Op)> {
+    /// The revision and operation of an acknowledged put of the observed value, if any.
+    pub(in super::super) fn wrote_elsewhere(&self, shown: ObservedKv) -> Option<(i64, Op)> {
         let facts = self.facts.keys.get(&shown.kv.key)?;
         let wrote = |op: Op| {
             let mut found = false;
@@ -156,11 +159,11 @@ impl Explainer<'_, '_> {
         facts.puts.iter().copied().find(|(_, op)| wrote(*op))
     }
 
-    /// An answer shows a value that no request can have put there.
-    pub(in super::super) fn nobody_wrote(&self, shown: Shown) -> Finding {
+    /// A response contains a value that no request can have written at that revision.
+    pub(in super::super) fn never_written(&self, shown: ObservedKv) -> Finding {
         let (revision, key, value) = (shown.kv.mod_revision, &shown.kv.key, &shown.kv.value);
-        let shows = format!(
-            "{} shows {}.",
+        let observed = format!(
+            "{} returned {}.",
             self.full(shown.op),
             describe(Some(shown.kv))
         );
@@ -171,39 +174,42 @@ impl Explainer<'_, '_> {
             .and_then(|ops| ops.first());
         let (title, lines, ops) = if let Some((made, op)) = self.wrote_elsewhere(shown) {
             let title = format!(
-                "{key} is shown with revision {revision}, but its write made revision {made}"
+                "{key} was returned with mod revision {revision}, but its write made revision {made}"
             );
             let lines = vec![
                 format!("{} put that value and made revision {made}.", self.full(op)),
-                shows,
-                format!("No other request put it, so nothing can have at {revision}."),
+                observed,
+                format!(
+                    "No other request put that value, so it cannot have been written at revision {revision}."
+                ),
             ];
             (title, lines, vec![op, shown.op])
         } else if let Some(op) = refused {
             let title = format!(
-                "a refused request took effect: {key} holds its value since revision {revision}"
+                "a rejected request took effect: {key} has held its value since revision {revision}"
             );
             let lines = vec![
                 format!(
-                    "{} was refused, which claims that it had no effect.",
+                    "{} was rejected, so it should have had no effect.",
                     self.full(*op)
                 ),
-                shows,
-                "No other request put that value: the refused one took effect.".to_owned(),
+                observed,
+                "No other request put that value: the rejected one took effect.".to_owned(),
             ];
             (title, lines, vec![*op, shown.op])
         } else {
-            let title = format!("{key} holds a value that nobody wrote, at revision {revision}");
-            let line = "No request in the history that can have taken effect put that value.";
-            (title, vec![shows, line.to_owned()], vec![shown.op])
+            let title =
+                format!("{key} holds a value that no request wrote, at revision {revision}");
+            let line = "No request in the history that could have taken effect put that value.";
+            (title, vec![observed, line.to_owned()], vec![shown.op])
         };
-        about(shown, self.finding(title, lines, &ops))
+        with_key_value(shown, self.finding(title, lines, &ops))
     }
 
-    /// A write changed a key that an answer shows unchanged since before.
+    /// A write changed a key, but a response at the same or a later revision returned the older version.
     pub(in super::super) fn unseen_write(
         &self,
-        shown: Shown,
+        shown: ObservedKv,
         writer: Op,
         revision: i64,
     ) -> Finding {
@@ -218,15 +224,17 @@ impl Explainer<'_, '_> {
                 self.full(writer)
             ),
             format!(
-                "{} shows the state at revision {at}, and there {}.",
+                "{} read the state at revision {at}, and returned {}.",
                 self.full(shown.op),
                 describe(Some(shown.kv))
             ),
-            format!("At revision {at} the write at {revision} must be seen: it is lost."),
+            format!(
+                "The write at revision {revision} must be visible at revision {at}, so it was lost."
+            ),
         ];
         let mut finding = self.finding(title, lines, &[writer, shown.op]);
         push_once(&mut finding.revisions, revision);
-        about(shown, finding)
+        with_key_value(shown, finding)
     }
 
     pub(in super::super) fn pinned_to_future(&self, op: Op, revision: i64) -> Finding {
@@ -236,31 +244,31 @@ impl Explainer<'_, '_> {
             self.name(op)
         );
         let lines = vec![format!(
-            "{} asked for revision {revision} and was answered at revision {header}, when that did \
-             not exist yet: the answer had to be an error.",
+            "{} asked for revision {revision} and succeeded at revision {header}, before the requested \
+             revision existed: it had to return an error.",
             self.full(op),
         )];
         self.finding(title, lines, &[op])
     }
 
-    pub(in super::super) fn strange_part(&self, op: Op, revision: i64) -> Finding {
+    pub(in super::super) fn stray_revision(&self, op: Op, revision: i64) -> Finding {
         let header = self.op(op).proves_revision().unwrap_or(0);
         let title = format!(
-            "{} was answered at revision {header}, and a part of it at {revision}",
+            "{} returned revision {header}, but one of its operations returned {revision}",
             self.name(op)
         );
         let lines = vec![
             format!("{} returned revision {header}.", self.full(op)),
             format!(
-                "The answer to one request of its branch names revision {revision}, but a \
+                "The response to one operation of its branch has revision {revision}, but a \
                  transaction is applied at one revision."
             ),
         ];
         self.finding(title, lines, &[op])
     }
 
-    /// The title and the first line of a phantom revision, and the operation that first proves
-    /// that the revision exists.
+    /// The title and first line of a phantom revision finding, and the earliest operation that proves that the revision
+    /// exists.
     pub(in super::super) fn must_exist(&self, gap: i64) -> (String, String, Op) {
         let all = &self.operations.all;
         let proves = |op: &Op| {
@@ -274,11 +282,11 @@ impl Explainer<'_, '_> {
         let proven = self.op(op).proves_revision().unwrap_or(0);
         let saw = match self.op(op).role {
             Role::SawCompacted(_) => {
-                format!("was answered that a revision below {proven} is compacted")
+                format!("returned an error saying that a revision below {proven} is compacted")
             }
             _ => format!("returned revision {proven}"),
         };
-        let title = format!("phantom revision: nothing can have made revision {gap}");
+        let title = format!("phantom revision: no operation can have made revision {gap}");
         let line = format!(
             "{} {saw}, so revision {gap} had been made by then.",
             self.full(op)
@@ -286,7 +294,8 @@ impl Explainer<'_, '_> {
         (title, line, op)
     }
 
-    /// The first revisions up to `gap` need more writes than there are.
+    /// There are more unacknowledged revisions up to `gap` than indeterminate writes and lease expiries to explain
+    /// them.
     pub(in super::super) fn phantom(&self, gap: i64, gaps: usize, candidates: usize) -> Finding {
         let (title, first, op) = self.must_exist(gap);
         let mut lines = vec![first];
@@ -305,7 +314,7 @@ impl Explainer<'_, '_> {
         let by = self.op(op).ret;
         let granted = self.operations.all.iter().filter(|op| {
             matches!(op.request, Request::LeaseGrant { .. })
-                && matches!(op.role, Role::Read(_) | Role::Maybe)
+                && matches!(op.role, Role::Read(_) | Role::MaybeWrite)
                 && op.call <= by
         });
         let expiry = granted
@@ -324,8 +333,8 @@ impl Explainer<'_, '_> {
     }
 }
 
-/// Names what was shown too.
-fn about(shown: Shown, mut finding: Finding) -> Finding {
+/// Adds the observed key and its mod revision to a finding.
+fn with_key_value(shown: ObservedKv, mut finding: Finding) -> Finding {
     push_once(&mut finding.revisions, shown.kv.mod_revision);
     push_once(&mut finding.keys, shown.kv.key.to_string());
     finding

@@ -1,8 +1,8 @@
-//! The kind of a finding, by which it is grouped, and matched with known bugs.
+//! Classifies findings, so that they can be grouped and matched with known bugs.
 
 use std::ops::RangeBounds as _;
 
-use super::super::operation::each_answered;
+use super::super::operation::each_executed;
 use super::Explainer;
 use crate::history::{
     Bytes, DeleteRequest, KeyValue, PutRequest, RangeRequest, Request, Response, SortOrder,
@@ -13,9 +13,8 @@ use crate::model::bounds;
 use crate::verdict::{FindingKind, Kind};
 
 impl Explainer<'_, '_> {
-    /// The kind of what is wrong with an operation; `key` and `field` say where it shows, if that
-    /// is known. Of a transaction it is the request that was answered with the `wrong` key-value, or else one
-    /// that the key is in.
+    /// Classifies a violation by an operation; `key` and `field` locate it, if known. For a transaction, uses the inner
+    /// request whose response contains the `wrong` key-value, or else one whose range contains the key.
     pub(in super::super) fn kind(
         &self,
         kind: FindingKind,
@@ -32,7 +31,7 @@ impl Explainer<'_, '_> {
             (Request::Txn(txn), Some(Response::Txn(answer))) => {
                 let mut inner = ("txn", Vec::new());
                 let mut best = None;
-                each_answered(txn, answer, &mut |op, answer| {
+                each_executed(txn, answer, &mut |op, answer| {
                     let (span, found, is_shown) = match op {
                         TxnOp::Range(range) => (
                             (&range.key, &range.range_end),
@@ -78,7 +77,7 @@ fn key_values(answer: &TxnOpResponse) -> &[KeyValue] {
 
 static NO_END: Bytes = Bytes::EMPTY;
 
-/// The names of those options that are set.
+/// The names of the options that are set.
 fn set<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> {
     let set = options.into_iter().filter(|(_, set)| *set);
     set.map(|(name, _)| name).collect()

@@ -11,10 +11,10 @@ use super::revisions::Revisions;
 use crate::history::{Bytes, Request, TxnOp};
 use crate::verdict::Finding;
 
-/// Keys named in a sentence.
+/// The maximum number of keys listed in a sentence.
 const KEYS_MAX: usize = 3;
 
-/// A time in milliseconds.
+/// Formats nanoseconds as milliseconds.
 pub(super) fn millis(nanos: u64) -> String {
     format!("{}.{:03} ms", nanos / 1_000_000, nanos / 1_000 % 1_000)
 }
@@ -31,7 +31,7 @@ impl<'a> Explainer<'a, '_> {
         &self.operations.all[op]
     }
 
-    /// For example `c3's put of k/5 through m2`.
+    /// Describes an operation, for example `c3's put of k/5 through m2`.
     fn name(&self, op: Op) -> String {
         let operation = self.op(op);
         let who = operation
@@ -44,7 +44,7 @@ impl<'a> Explainer<'a, '_> {
         format!("{who}'s {}{through}", what(operation.request))
     }
 
-    /// For example `invoked at 12.000 ms, returned at 13.500 ms`.
+    /// Describes an operation's timing, for example `invoked at 12.000 ms, returned at 13.500 ms`.
     fn times(&self, op: Op) -> String {
         let operation = self.op(op);
         let call = millis(operation.call);
@@ -55,13 +55,13 @@ impl<'a> Explainer<'a, '_> {
         }
     }
 
-    /// The name, with the times.
+    /// Describes an operation together with its timing.
     fn full(&self, op: Op) -> String {
         format!("{} ({})", self.name(op), self.times(op))
     }
 
-    /// A finding about operations; members, keys, revisions and the time come from them. The last of
-    /// several lines says why they cannot all be right.
+    /// Builds a finding, taking its members, keys, revisions and time from `ops`. If the explanation has several lines,
+    /// the last states the rule that was broken.
     fn finding(&self, title: String, explanation: Vec<String>, ops: &[Op]) -> Finding {
         let mut finding = Finding::new(title, explanation);
         finding.facts.rule = finding
@@ -96,7 +96,7 @@ pub(super) fn push_once<T: PartialEq>(list: &mut Vec<T>, item: T) {
     }
 }
 
-/// A request in words, for example `put of k/5`.
+/// Describes a request, for example `put of k/5`.
 fn what(request: &Request) -> String {
     match request {
         Request::Range(range) => {
@@ -138,7 +138,7 @@ fn span(key: &Bytes, end: &Bytes) -> String {
     }
 }
 
-/// Keys that a request names.
+/// The keys that a request names.
 fn keys(request: &Request) -> Vec<String> {
     let mut found = Vec::new();
     match request {

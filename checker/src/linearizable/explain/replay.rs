@@ -2,7 +2,7 @@
 
 use super::super::layout::Conflict;
 use super::super::operation::Role;
-use super::super::search::{Mismatch, Why};
+use super::super::search::{Mismatch, Reason};
 use super::{Explainer, push_once, what};
 use crate::history::{Bytes, EventKind};
 use crate::linearizable::operation::Op;
@@ -10,17 +10,17 @@ use crate::model::{Difference, DifferenceKind, Refusal, Side};
 use crate::verdict::{Finding, FindingKind};
 
 impl Explainer<'_, '_> {
-    /// An answer that is none of etcd's making.
+    /// Explains a response that etcd could never send.
     pub(in super::super) fn malformed(&self, op: Op, why: &str) -> Finding {
-        let title = format!("the answer to {} {why}", self.name(op));
+        let title = format!("the response to {} {why}", self.name(op));
         let lines = vec![
             format!("{}.", self.full(op)),
-            "No store that speaks this API answers so: it counts as not answered.".to_owned(),
+            "This is not a valid response in the etcd API, so it is treated as missing.".to_owned(),
         ];
         self.finding(title, lines, &[op])
     }
 
-    /// Why compactions, and errors that speak of revisions, have no place.
+    /// Explains why a compaction, or an error about a compacted or future revision, has no valid position in the order.
     pub(in super::super) fn conflict(&self, conflict: Conflict) -> Finding {
         let (kind, accused) = match conflict {
             Conflict::RealTime { later, .. } => (FindingKind::RealTime, later),
@@ -39,22 +39,22 @@ impl Explainer<'_, '_> {
     fn describe(&self, conflict: Conflict) -> Finding {
         match conflict {
             Conflict::RealTime { earlier, later } => {
-                let (one, other) = (self.name(earlier), self.name(later));
-                let title = format!("{one} must come before {other}, but was invoked after it");
+                let (first, second) = (self.name(earlier), self.name(later));
+                let title = format!("{first} must come before {second}, but was invoked after it");
                 let lines = vec![
-                    format!("{other} was {}.", self.times(later)),
-                    format!("{one} was {}.", self.times(earlier)),
+                    format!("{second} was {}.", self.times(later)),
+                    format!("{first} was {}.", self.times(earlier)),
                     self.why_first(earlier, later),
                 ];
                 self.finding(title, lines, &[later, earlier])
             }
             Conflict::ReadBelowCompaction { read, compaction } => {
-                let title = format!("{} read what had been compacted", self.name(read));
+                let title = format!("{} read a compacted revision", self.name(read));
                 let lines = vec![
                     format!("{} was acknowledged.", self.full(compaction)),
                     format!(
                         "It was acknowledged at a lower revision than {} returned, so it came \
-                         first, and the read had to be refused.",
+                         first, and the read had to be rejected.",
                         self.full(read)
                     ),
                 ];
@@ -65,7 +65,9 @@ impl Explainer<'_, '_> {
                 let title = format!("{name} was acknowledged when the store was at {header}");
                 let lines = vec![
                     format!("{} was acknowledged.", self.full(compaction)),
-                    format!("At revision {header} that had to be an error: it is in the future."),
+                    format!(
+                        "At revision {header} it had to fail, because its target was a future revision."
+                    ),
                 ];
                 self.finding(title, lines, &[compaction])
             }
@@ -74,15 +76,18 @@ impl Explainer<'_, '_> {
                 let lines = vec![
                     format!("{} was acknowledged.", self.full(first)),
                     format!("{} was acknowledged too.", self.full(second)),
-                    "The second had to be answered with an error.".to_owned(),
+                    "The second had to return an error.".to_owned(),
                 ];
                 self.finding(title, lines, &[first, second])
             }
             Conflict::NeverCompacted { error, revision } => {
-                let title = format!("wrong error: {} was refused as compacted", self.name(error));
+                let title = format!(
+                    "wrong error: {} was rejected as compacted",
+                    self.name(error)
+                );
                 let lines = vec![
                     format!(
-                        "{} was answered that its revision is compacted.",
+                        "{} returned an error saying that its revision is compacted.",
                         self.full(error)
                     ),
                     format!(
@@ -98,43 +103,43 @@ impl Explainer<'_, '_> {
     fn why_first(&self, earlier: Op, later: Op) -> String {
         match (self.op(earlier).role, self.op(later).role) {
             (Role::SawFuture(revision), _) => format!(
-                "The response was that revision {revision} is in the future, though that had been made."
+                "The error said that revision {revision} is in the future, but it already existed."
             ),
             (_, Role::Compaction(_) | Role::BareCompaction(_)) => {
                 "It read a revision that the compaction had made unreadable.".to_owned()
             }
             (_, Role::LocalRead(revision)) => format!(
-                "The serializable read shows revision {revision}, which cannot have been made yet."
+                "The serializable read returned revision {revision}, which cannot have existed yet."
             ),
             _ => "By revision, the one invoked later comes first.".to_owned(),
         }
     }
 
-    /// Where a replay cannot go on. `choices` counts the gaps that were open.
+    /// Explains why the replay failed. `choices` is the number of revision gaps that had alternatives.
     pub(in super::super) fn mismatch(&self, mismatch: &Mismatch, choices: usize) -> Finding {
         let Mismatch { revision, op, why } = mismatch;
         let revision = *revision;
         let mut finding = match (op, why) {
-            (Some(op), Why::Overwrites(shown)) => self.unseen_write(*shown, *op, revision),
-            (Some(op), Why::Answer(difference)) => self.wrong_answer(*op, revision, difference),
-            (Some(op), Why::Refused(refusal)) => self.wrong_success(*op, revision, *refusal),
-            (Some(op), Why::NoEffect) => self.simple(
+            (Some(op), Reason::Overwrites(shown)) => self.unseen_write(*shown, *op, revision),
+            (Some(op), Reason::Answer(difference)) => self.wrong_response(*op, revision, difference),
+            (Some(op), Reason::Refused(refusal)) => self.wrong_success(*op, revision, *refusal),
+            (Some(op), Reason::NoEffect) => self.simple(
                 *op,
                 format!("{} made revision {revision} without changing a key", self.name(*op)),
                 format!(
-                    "In the state at revision {} it changes nothing, so it had to make no revision.",
+                    "In the state at revision {} it changes nothing, so it must not make a revision.",
                     revision - 1
                 ),
             ),
-            (Some(op), Why::OneTooMany { key, before }) => self.simple(
+            (Some(op), Reason::OneTooMany { key, before }) => self.simple(
                 *op,
-                format!("nothing but {} can have made revision {revision}", self.name(*op)),
+                format!("only {} can have made revision {revision}", self.name(*op)),
                 format!(
-                    "The versions of {key} that answers show up to revision {before} leave no room \
+                    "The versions of {key} observed up to revision {before} leave no room \
                      for another put of it."
                 ),
             ),
-            (Some(op), Why::Effect) => self.simple(
+            (Some(op), Reason::Effect) => self.simple(
                 *op,
                 format!("{} made no revision, though keys were attached", self.name(*op)),
                 format!(
@@ -142,31 +147,31 @@ impl Explainer<'_, '_> {
                      a revision."
                 ),
             ),
-            (None, _) | (_, Why::Unfilled { .. }) => self.unfilled(revision, why),
+            (None, _) | (_, Reason::Unfilled { .. }) => self.unfilled(revision, why),
         };
         let (kind, key, field) = match why {
-            Why::Answer(difference) => {
+            Reason::Answer(difference) => {
                 let kind = difference.kind.finding_kind();
                 (kind, difference.key.as_ref(), difference.field())
             }
-            Why::Overwrites(shown) => (FindingKind::LostWrite, Some(&shown.kv.key), ""),
-            Why::Refused(_) => (FindingKind::WrongSuccess, None, ""),
-            Why::NoEffect => (FindingKind::NoEffect, None, ""),
-            Why::Effect => (FindingKind::NoRevision, None, ""),
-            Why::OneTooMany { .. } | Why::Unfilled { .. } => {
+            Reason::Overwrites(shown) => (FindingKind::LostWrite, Some(&shown.kv.key), ""),
+            Reason::Refused(_) => (FindingKind::WrongSuccess, None, ""),
+            Reason::NoEffect => (FindingKind::NoEffect, None, ""),
+            Reason::Effect => (FindingKind::NoRevision, None, ""),
+            Reason::OneTooMany { .. } | Reason::Unfilled { .. } => {
                 (FindingKind::PhantomRevision, None, "")
             }
         };
         let accused = op.unwrap_or_else(|| self.must_exist(revision).2);
         let wrong = match why {
-            Why::Answer(difference) => difference.answered.key_value(),
+            Reason::Answer(difference) => difference.answered.key_value(),
             _ => None,
         };
         finding.kind = Some(self.kind(kind, accused, key, wrong, field));
         if choices > 0 {
             finding.explanation.push(format!(
                 "Every other assignment of the writes with unknown result to the revisions without \
-                 an acknowledged write fails here or before ({choices} revisions were open)."
+                 an acknowledged write fails here or earlier ({choices} revisions had alternatives)."
             ));
         }
         finding
@@ -176,24 +181,24 @@ impl Explainer<'_, '_> {
         self.finding(title, vec![format!("{}.", self.full(op)), line], &[op])
     }
 
-    fn unfilled(&self, revision: i64, why: &Why) -> Finding {
+    fn unfilled(&self, revision: i64, why: &Reason) -> Finding {
         let (title, first, op) = self.must_exist(revision);
-        let tried = if let Why::Unfilled { tried } = why {
+        let tried = if let Reason::Unfilled { tried } = why {
             *tried
         } else {
             0
         };
         let line = format!(
             "No acknowledged write made revision {revision}. Of the writes with unknown result and \
-             the leases that can have expired, {tried} could have by their times and by what \
-             answers show of their keys, but none leaves every answer right."
+             the leases that can have expired, {tried} fit the timing and the observed \
+             key-values, but none is consistent with every response."
         );
         let mut finding = self.finding(title, vec![first, line], &[op]);
         push_once(&mut finding.revisions, revision);
         finding
     }
 
-    fn wrong_answer(&self, op: Op, revision: i64, difference: &Difference) -> Finding {
+    fn wrong_response(&self, op: Op, revision: i64, difference: &Difference) -> Finding {
         let name = self.name(op);
         let of = difference
             .key
@@ -210,20 +215,25 @@ impl Explainer<'_, '_> {
             DifferenceKind::Deleted => format!("wrong count of deleted keys: {name}: {answered}"),
             DifferenceKind::More => format!("wrong `more`: {name} says {answered}"),
             DifferenceKind::Presence if *expected == Side::KeyValue(None) => {
-                format!("a key that is not there: {name} shows one{of}")
+                format!("unexpected key: {name} returned a key-value{of}, which should not exist")
             }
-            DifferenceKind::Presence => format!("a key is missing: {name} shows none{of}"),
+            DifferenceKind::Presence => {
+                format!("a key is missing: {name} returned no key-value{of}")
+            }
             DifferenceKind::Content => format!("wrong key-value{of}: {name}"),
             DifferenceKind::Order => format!("wrong order: {name}"),
             DifferenceKind::LimitBeforeSort => format!("limit applied before sorting: {name}"),
             DifferenceKind::Previous => format!("wrong previous key-value{of}: {name}"),
             DifferenceKind::Branch => format!("wrong branch: {name} took {answered}"),
             DifferenceKind::Refusal => format!("success instead of an error: {name}"),
-            DifferenceKind::Shape => format!("an answer of another kind: {name}"),
+            DifferenceKind::Shape => format!("wrong kind of response: {name}"),
         };
         let made_it = self.op(op).role == Role::Write(revision);
         let at = if made_it { revision - 1 } else { revision };
-        let mut lines = vec![format!("{} answers at revision {revision}.", self.full(op))];
+        let mut lines = vec![format!(
+            "{} is checked at revision {revision}.",
+            self.full(op)
+        )];
         let mut ops = vec![op];
         if let Some((made, writer)) = difference
             .key
@@ -231,14 +241,14 @@ impl Explainer<'_, '_> {
             .and_then(|key| self.last_put(key, at))
         {
             lines.push(format!(
-                "{} was the last acknowledged put{of} up to there, at revision {made}.",
+                "{} was the last acknowledged put{of} up to that point, at revision {made}.",
                 self.full(writer)
             ));
             if writer != op {
                 ops.insert(0, writer);
             }
         }
-        lines.push(format!("The answer is {answered}."));
+        lines.push(format!("The response is {answered}."));
         lines.push(format!("The writes up to revision {at} leave {expected}."));
         let mut finding = self.finding(title, lines, &ops);
         let lacks = *kind == DifferenceKind::Presence && *expected != Side::KeyValue(None);
@@ -255,7 +265,7 @@ impl Explainer<'_, '_> {
         let title = format!("{} succeeded, but {words}", self.name(op));
         let lines = vec![
             format!("{} succeeded at revision {revision}.", self.full(op)),
-            format!("In the state it found, {words}: it had to be answered with an error."),
+            format!("In the state at that point, {words}, so it had to return an error."),
         ];
         self.finding(title, lines, &[op])
     }

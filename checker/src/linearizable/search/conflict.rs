@@ -3,12 +3,12 @@
 use super::super::facts::Facts;
 use super::super::footprint::{Footprints, KEY_BITS};
 use super::super::leases::lease_of;
-use super::{Mismatch, Search, Why};
+use super::{Mismatch, Reason, Search};
 use crate::history::{KeyValue, RangeRequest, Request};
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Side};
 
-/// A set of frames, by their place on the stack.
+/// A set of search frames, identified by their stack index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Conflict {
     words: Vec<u64>,
@@ -36,7 +36,7 @@ impl Conflict {
         self.words.iter().all(|word| *word == 0)
     }
 
-    /// Takes a frame out; whether it was in.
+    /// Removes a frame and returns whether it was present.
     pub(super) fn take(&mut self, frame: usize) -> bool {
         let Some(word) = self.words.get_mut(frame / 64) else {
             return false;
@@ -48,17 +48,17 @@ impl Conflict {
     }
 }
 
-/// Keys and leases, each from the revision on at which its changes matter.
-struct Concern<'a, 's> {
+/// The keys and leases relevant to a contradiction, each with the first revision at which its changes matter.
+struct RelevantKeys<'a, 's> {
     facts: &'s Facts<'a>,
     footprints: &'s Footprints<'a>,
     mask: u128,
     since: [i64; 128],
 }
 
-impl Concern<'_, '_> {
-    /// Adds what decides the state of some keys and leases just before a revision, from `floor`
-    /// on: what an answer has settled before needs no looking into.
+impl RelevantKeys<'_, '_> {
+    /// Marks changes to these keys and leases as relevant from `floor` up to just before revision `before`. Skips
+    /// revisions at which a response has already determined the key's state.
     fn add(&mut self, mask: u128, before: i64, floor: i64) {
         let mut bits = mask;
         while bits != 0 {
@@ -77,7 +77,7 @@ impl Concern<'_, '_> {
         self.mask |= mask;
     }
 
-    /// Those of a mask that a change at a revision matters to.
+    /// The bits of `mask` for which a change at `revision` is relevant.
     fn at(&self, revision: i64, mask: u128) -> u128 {
         let mut bits = mask & self.mask;
         let mut left = bits;
@@ -93,9 +93,9 @@ impl Concern<'_, '_> {
 }
 
 impl<'a, 's> Search<'a, 's> {
-    fn concern(&self) -> Concern<'a, 's> {
+    fn relevant(&self) -> RelevantKeys<'a, 's> {
         let (facts, footprints) = (self.facts, self.footprints);
-        Concern {
+        RelevantKeys {
             facts,
             footprints,
             mask: 0,
@@ -103,29 +103,29 @@ impl<'a, 's> Search<'a, 's> {
         }
     }
 
-    /// The frames that the concern depends on: those at which any candidate writes one of its
-    /// keys, and so on for what decides the branch of a transaction that was chosen.
-    fn blame(&self, mut concern: Concern) -> Conflict {
+    /// The frames at which any candidate writes a relevant key. If the chosen candidate is a transaction, the keys in
+    /// its comparisons become relevant too.
+    fn blame(&self, mut relevant: RelevantKeys) -> Conflict {
         let mut conflict = Conflict::default();
         for fill in self.fills.iter().rev() {
-            if concern.at(fill.revision, fill.any_writes) == 0 {
+            if relevant.at(fill.revision, fill.any_writes) == 0 {
                 continue;
             }
             if let Some(frame) = fill.frame {
                 conflict.add(frame);
             }
-            if concern.at(fill.revision, fill.writes) != 0 {
-                concern.add(fill.decided_by, fill.revision, 0);
+            if relevant.at(fill.revision, fill.writes) != 0 {
+                relevant.add(fill.decided_by, fill.revision, 0);
             }
         }
         conflict
     }
 
-    /// The frames that the state of some keys and leases before a revision depends on.
+    /// The frames that determine the state of these keys and leases before a revision.
     pub(super) fn culprits(&self, mask: u128, before: i64) -> Conflict {
-        let mut concern = self.concern();
-        concern.add(mask, before, 0);
-        self.blame(concern)
+        let mut relevant = self.relevant();
+        relevant.add(mask, before, 0);
+        self.blame(relevant)
     }
 
     pub(super) fn all_frames(&self) -> Conflict {
@@ -141,45 +141,46 @@ impl<'a, 's> Search<'a, 's> {
         };
         let operation = &self.operations.all[op];
         let touched = self.footprints.touches(self.operations, op);
-        // Grants with unknown results come to help wherever they are needed.
+        // Indeterminate grants are applied on demand, so their dependencies are not tracked.
         let grants = &self.leases.maybe_grants;
-        let by_grants = matches!(mismatch.why, Why::Refused(_) | Why::Effect) && !grants.is_empty();
+        let by_grants =
+            matches!(mismatch.why, Reason::Refused(_) | Reason::Effect) && !grants.is_empty();
         if by_grants || lease_of(operation).is_some_and(|lease| grants.contains_key(&lease)) {
             return self.all_frames();
         }
-        if let (Why::Overwrites(_), Request::Put(_)) = (&mismatch.why, operation.request) {
+        if let (Reason::Overwrites(_), Request::Put(_)) = (&mismatch.why, operation.request) {
             // A put changes its key in any state.
             return Conflict::default();
         }
-        let mut concern = self.concern();
+        let mut relevant = self.relevant();
         let (mut keys, mut floor) = (touched, 0);
-        // Without a limit each key is shown or not for itself.
+        // Without a limit, each key's presence in the response is independent of the other keys.
         let each_alone = match operation.request {
             Request::Range(RangeRequest { limit: 0, .. }) | Request::Put(_) => true,
             Request::Delete(delete) => delete.range_end.is_empty(),
             _ => false,
         };
-        if let (Why::Answer(difference), true) = (&mismatch.why, each_alone)
+        if let (Reason::Answer(difference), true) = (&mismatch.why, each_alone)
             && let Some(key) = &difference.key
             && difference.kind != DifferenceKind::Order
         {
             keys = self.footprints.key(key);
             floor = matters_since(difference);
         }
-        concern.add(keys, mismatch.revision, floor);
-        let mut conflict = self.blame(concern);
-        if let Why::OneTooMany { key, before } = mismatch.why {
-            let mut concern = self.concern();
-            concern.add(
+        relevant.add(keys, mismatch.revision, floor);
+        let mut conflict = self.blame(relevant);
+        if let Reason::OneTooMany { key, before } = mismatch.why {
+            let mut relevant = self.relevant();
+            relevant.add(
                 self.footprints.decides(self.operations, op),
                 mismatch.revision,
                 0,
             );
             let suppliers = &self.supplied[&(key, before)];
             for fill in suppliers {
-                concern.add(fill.decided_by, fill.revision, 0);
+                relevant.add(fill.decided_by, fill.revision, 0);
             }
-            conflict = self.blame(concern);
+            conflict = self.blame(relevant);
             suppliers
                 .iter()
                 .filter_map(|fill| fill.frame)
@@ -194,8 +195,7 @@ impl<'a, 's> Search<'a, 's> {
     }
 }
 
-/// The first revision at which a write to the key can have made a difference about it, given that
-/// the answer must come out right in any case.
+/// The first revision at which a different write to the key could have made the state match the response.
 fn matters_since(difference: &Difference) -> i64 {
     let (Side::KeyValue(own), Side::KeyValue(answered)) =
         (&difference.expected, &difference.answered)
@@ -203,7 +203,7 @@ fn matters_since(difference: &Difference) -> i64 {
         return 0;
     };
     match (own, answered) {
-        // It was written and stayed, or was written and is gone.
+        // The key exists on only one side, so only writes from its mod revision on matter.
         (Some(kv), None) | (None, Some(kv)) => kv.mod_revision,
         (Some(own), Some(answered)) => differs_since(own, answered),
         (None, None) => 0,
@@ -212,7 +212,7 @@ fn matters_since(difference: &Difference) -> i64 {
 
 fn differs_since(own: &KeyValue, answered: &KeyValue) -> i64 {
     if own.mod_revision != answered.mod_revision {
-        // One of the two was overwritten at the other's revision.
+        // One version was overwritten at the other's mod revision.
         own.mod_revision.max(answered.mod_revision)
     } else if own.create_revision != answered.create_revision {
         own.create_revision.min(answered.create_revision)

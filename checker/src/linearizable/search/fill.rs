@@ -1,29 +1,29 @@
-//! Applies the write that made a revision, or tries candidates if none is known.
+//! Applies the write that produced a revision, or tries the candidates if that write is unknown.
 
 use std::rc::Rc;
 
 use hashbrown::HashSet;
 
-use super::super::candidates::{Candidate, Domain};
+use super::super::candidates::{Candidate, GapCandidates};
 use super::super::leases::lease_of;
 use super::super::operation::Role;
 use super::super::revisions::slot;
 use super::conflict::Conflict;
-use super::{Fill, Frame, Mismatch, Search, Undo, Why};
+use super::{Fill, Frame, Mismatch, Reason, Search, Undo};
 use crate::history::{Bytes, Response};
 use crate::linearizable::calls::NEVER;
 use crate::linearizable::candidates::Step;
 use crate::linearizable::operation::Op;
 use crate::model::{Checkpoint, DifferenceKind};
 
-/// Why a revision cannot be made, and the frames that this depends on.
+/// The reason that a revision cannot be produced, and the frames that the failure depends on.
 type Failure<'a> = Box<(Mismatch<'a>, Conflict)>;
 
-/// Keys that are looked at in the time of one step.
+/// The number of keys whose fingerprinting counts as one step.
 const KEYS_PER_STEP: u64 = 4;
 
 impl<'a> Search<'a, '_> {
-    /// Makes a revision, by its acknowledged write or by what a gap allows.
+    /// Produces a revision, with its acknowledged write or with a candidate for the gap.
     pub(super) fn fill(&mut self, revision: i64) -> Result<(), Failure<'a>> {
         if revision > 1 && self.revisions.writer[slot(revision, self.revisions.last)].is_none() {
             return self.fill_gap(revision);
@@ -52,12 +52,12 @@ impl<'a> Search<'a, '_> {
         let state = if constant {
             0
         } else {
-            // This looks at every key: it is no single step.
+            // Fingerprinting visits every key, so it costs several steps.
             self.steps += self.store.key_values().len() as u64 / KEYS_PER_STEP;
             self.store.fingerprint() ^ self.used_print
         };
         if !constant && self.failed.contains(&(revision, state)) {
-            let why = Why::Unfilled { tried: 0 };
+            let why = Reason::Unfilled { tried: 0 };
             return Err(Box::new((
                 Mismatch {
                     revision,
@@ -95,8 +95,7 @@ impl<'a> Search<'a, '_> {
         })
     }
 
-    /// Takes the next candidate of a frame that works; keeps the frame where others may have to be
-    /// tried.
+    /// Applies a frame's next working candidate, and pushes the frame if alternatives may be needed later.
     pub(super) fn advance(&mut self, mut frame: Frame) -> Result<(), Failure<'a>> {
         let revision = frame.revision;
         let domain = self.domain(revision);
@@ -136,26 +135,26 @@ impl<'a> Search<'a, '_> {
             _ => Mismatch {
                 revision,
                 op: None,
-                why: Why::Unfilled { tried },
+                why: Reason::Unfilled { tried },
             },
         };
         Err(Box::new((mismatch, frame.conflict)))
     }
 
-    /// Whether the answer that contradicts a candidate is more likely to be wrong than the candidate: it is wrong in a
-    /// lease alone, or in any state, or the candidate is a revocation that was acknowledged at this revision.
+    /// Whether a mismatching response is more likely to be wrong than the candidate: it differs only in a lease, it is
+    /// invalid in every state, or the candidate is a revocation acknowledged at this revision.
     fn is_likely(&self, candidate: Candidate, mismatch: &Mismatch<'a>) -> bool {
-        let (Some(op), Why::Answer(difference)) = (mismatch.op, &mismatch.why) else {
+        let (Some(op), Reason::Answer(difference)) = (mismatch.op, &mismatch.why) else {
             return false;
         };
         let all = &self.operations.all;
         difference.field() == "lease"
             || all[op].response().is_some_and(has_a_key_twice)
-            || matches!(candidate.step, Step::Op(made) if all[made].role != Role::Maybe)
+            || matches!(candidate.step, Step::Op(made) if all[made].role != Role::MaybeWrite)
     }
 
-    /// What may fill a gap whatever the state is.
-    fn domain(&mut self, revision: i64) -> Rc<Domain> {
+    /// The candidates for a gap that do not depend on the store's state.
+    fn domain(&mut self, revision: i64) -> Rc<GapCandidates> {
         if let Some(domain) = self.gaps.get(&revision) {
             return domain.clone();
         }
@@ -163,7 +162,7 @@ impl<'a> Search<'a, '_> {
         let mut domain = self
             .domains
             .at(self.operations, self.facts, revision, deadline);
-        for lease in self.leases.ending_by(deadline) {
+        for lease in self.leases.expirable_by(deadline) {
             domain.leases |= self.footprints.lease(lease);
         }
         for (_, op) in self.revisions.revokes_at(revision) {
@@ -183,8 +182,8 @@ impl<'a> Search<'a, '_> {
         domain
     }
 
-    /// What fills the gap was invoked by then: every revocation acknowledged there comes after it,
-    /// but for the one that made it.
+    /// The latest possible invocation time of the gap's writer. Every revocation acknowledged at this revision comes
+    /// after the writer, unless it is the writer (`made_by`).
     fn gap_deadline(&self, revision: i64, made_by: Option<Op>) -> u64 {
         let revokes = self
             .revisions
@@ -199,7 +198,7 @@ impl<'a> Search<'a, '_> {
         first.min(self.revisions.deadline[slot(revision, self.revisions.last)])
     }
 
-    /// Revocations acknowledged at a gap, and expiries, as the state allows them.
+    /// Adds the revocations acknowledged at a gap, and the lease expiries, that the current state allows.
     fn lease_candidates(&self, revision: i64, found: &mut Vec<Candidate>) {
         for (_, op) in self.revisions.revokes_at(revision) {
             let operation = &self.operations.all[*op];
@@ -232,7 +231,7 @@ impl<'a> Search<'a, '_> {
         revision: i64,
         candidate: Candidate,
         frame: Option<usize>,
-        domain: &Domain,
+        domain: &GapCandidates,
     ) -> Result<(), Mismatch<'a>> {
         self.steps += 1;
         let at = slot(revision, self.revisions.last);
@@ -247,7 +246,7 @@ impl<'a> Search<'a, '_> {
         let fill = match candidate.step {
             Step::Op(op) => {
                 let before = self.store.checkpoint();
-                let maybe = self.operations.all[op].role == Role::Maybe;
+                let maybe = self.operations.all[op].role == Role::MaybeWrite;
                 if maybe {
                     self.mark_used(op, frame);
                     self.ensure_leases(revision - 1, op, self.revisions.deadline_with[at]);
@@ -269,7 +268,7 @@ impl<'a> Search<'a, '_> {
         self.after_write(revision)
     }
 
-    /// Counts unknown puts against those that the versions shown around them leave room for.
+    /// Counts an indeterminate put against the number of puts that the surrounding observed versions allow.
     fn supply(&mut self, op: Op, fill: Fill, before: Checkpoint) -> Result<(), Mismatch<'a>> {
         let revision = fill.revision;
         let facts = self.facts;
@@ -288,7 +287,7 @@ impl<'a> Search<'a, '_> {
             };
             let supplied = self.supplied.entry((key, span.before)).or_default();
             if supplied.len() >= usize::try_from(span.missing).unwrap_or(0) {
-                let why = Why::OneTooMany {
+                let why = Reason::OneTooMany {
                     key,
                     before: span.before,
                 };
@@ -304,7 +303,7 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Applies a write that must make this revision.
+    /// Applies a write that must produce `revision`.
     fn write(&mut self, revision: i64, index: Op) -> Result<(), Mismatch<'a>> {
         let op = &self.operations.all[index];
         let fail = |why| {
@@ -324,17 +323,17 @@ impl<'a> Search<'a, '_> {
         };
         let differs = match applied {
             Ok(differs) => differs,
-            Err(refusal) => return fail(Why::Refused(refusal)),
+            Err(refusal) => return fail(Reason::Refused(refusal)),
         };
         if self.store.revision() != revision {
-            return fail(differs.map_or(Why::NoEffect, Why::Answer));
+            return fail(differs.map_or(Reason::NoEffect, Reason::Answer));
         }
         if let Some(difference) = differs.filter(|_| !self.noted_ops.contains(&index)) {
-            let only_shown = is_only_shown(difference.kind);
+            let only_shown = is_data_only(difference.kind);
             let mismatch = Mismatch {
                 revision,
                 op: Some(index),
-                why: Why::Answer(difference),
+                why: Reason::Answer(difference),
             };
             if !only_shown {
                 return Err(mismatch);
@@ -343,12 +342,12 @@ impl<'a> Search<'a, '_> {
         }
         let mut changed = self.store.changed_since(before);
         if let Some(shown) = changed.find_map(|key| self.facts.unchanged(key, revision)) {
-            return fail(Why::Overwrites(shown));
+            return fail(Reason::Overwrites(shown));
         }
         Ok(())
     }
 
-    /// What stands between the write of a revision and the next one.
+    /// Replays the lease operations and reads between a revision's write and the next write.
     fn after_write(&mut self, revision: i64) -> Result<(), Mismatch<'a>> {
         self.lease_operations(revision)?;
         let checks = self.checks;
@@ -358,7 +357,7 @@ impl<'a> Search<'a, '_> {
                 continue;
             }
             if let Err(difference) = check.judge(&self.operations.all[check.op], &mut self.store) {
-                let why = Why::Answer(difference);
+                let why = Reason::Answer(difference);
                 self.note(Mismatch {
                     revision,
                     op: Some(check.op),
@@ -378,8 +377,8 @@ fn has_a_key_twice(response: &Response) -> bool {
     !answer.kvs.iter().all(|kv| keys.insert(&kv.key))
 }
 
-/// Whether a write's answer differs only in what it shows: its effect is not in doubt.
-pub(in super::super) fn is_only_shown(kind: DifferenceKind) -> bool {
+/// Whether a difference in a write's response concerns only the returned data, and not the write's effect.
+pub(in super::super) fn is_data_only(kind: DifferenceKind) -> bool {
     match kind {
         DifferenceKind::Count
         | DifferenceKind::More

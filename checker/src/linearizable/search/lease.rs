@@ -1,17 +1,17 @@
-//! Lease operations between revisions: grants, revocations of leases without keys, and what must
-//! have happened unseen for others to succeed.
+//! Replays the lease operations between revisions: grants, revocations of leases without keys, and the unobserved
+//! grants and expiries that other operations require.
 
 use super::super::leases::lease_of;
 use super::super::revisions::slot;
-use super::{Mismatch, Search, Why};
+use super::{Mismatch, Reason, Search};
 use crate::history::Request;
 use crate::linearizable::candidates::Step;
 use crate::linearizable::operation::Op;
 use crate::model::Refusal;
 
 impl<'a> Search<'a, '_> {
-    /// Grants at a revision, and revocations that took no revision: those of one lease in any
-    /// order that works, by call where several do.
+    /// Applies the grants at a revision and the revocations that produced no revision. Operations on one lease may go
+    /// in any order that works; invocation order is preferred.
     pub(super) fn lease_operations(&mut self, revision: i64) -> Result<(), Mismatch<'a>> {
         let at = slot(revision, self.revisions.last);
         let made_it = self.writes[at];
@@ -64,7 +64,8 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// A grant or an empty revocation; with `hidden`, unknown operations may come to its help.
+    /// Applies a grant, or a revocation of a lease without keys. With `hidden`, first applies any indeterminate
+    /// operation or expiry that it needs.
     fn between_write(
         &mut self,
         revision: i64,
@@ -84,10 +85,10 @@ impl<'a> Search<'a, '_> {
         if matches!(op.request, Request::LeaseGrant { .. }) {
             let attached = self.store.lease_keys(lease).map(|keys| !keys.is_empty());
             if hidden && attached == Some(false) {
-                self.end_quietly(revision, lease, deadline);
+                self.remove_empty_lease(revision, lease, deadline);
             }
             if let Err(refusal) = self.store.grant(lease) {
-                return fail(Why::Refused(refusal));
+                return fail(Reason::Refused(refusal));
             }
             self.note_grant(lease, index);
         } else {
@@ -95,8 +96,8 @@ impl<'a> Search<'a, '_> {
                 self.ensure_lease(revision, lease, deadline);
             }
             match self.store.lease_keys(lease) {
-                None => return fail(Why::Refused(Refusal::LeaseNotFound)),
-                Some(keys) if !keys.is_empty() => return fail(Why::Effect),
+                None => return fail(Reason::Refused(Refusal::LeaseNotFound)),
+                Some(keys) if !keys.is_empty() => return fail(Reason::Effect),
                 Some(_) => self.store.revoke(lease).expect("it is there"),
             };
         }
@@ -104,7 +105,7 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Takes unknown grants for the leases that a write needs.
+    /// Applies the indeterminate grants of the leases that a write needs.
     pub(super) fn ensure_leases(&mut self, revision: i64, op: Op, deadline: u64) {
         if self.leases.maybe_grants.is_empty() {
             return;
@@ -142,14 +143,15 @@ impl<'a> Search<'a, '_> {
         self.between.push((revision, Step::Op(grant)));
     }
 
-    /// Ends a lease without keys by an unknown revocation or by expiry, so that it can be granted
-    /// again.
-    fn end_quietly(&mut self, revision: i64, lease: i64, deadline: u64) {
+    /// Removes a lease without keys, by an indeterminate revocation or by expiry, so that its ID can be granted again.
+    fn remove_empty_lease(&mut self, revision: i64, lease: i64, deadline: u64) {
         let at = slot(revision, self.revisions.last);
         let Some(grant) = self.granted_by.get(&lease).copied() else {
             return;
         };
-        self.lossy = Some("a lease is granted again, and how it ended is not known");
+        self.lossy = Some(
+            "a lease ID is granted again, and it is unknown how the earlier lease was removed",
+        );
         let expiry = self.leases.earliest_expiry(
             lease,
             &self.operations.all[grant],

@@ -1,10 +1,9 @@
-//! The replay of all revisions, with a search over what filled the gaps.
+//! Replays all revisions, with a backtracking search for the writes that filled the revision gaps.
 //!
-//! Revision by revision: the acknowledged write is applied and its answer compared; at a gap each
-//! unknown write, and each expiry of a lease, that real time and the answers allow is tried in
-//! turn; then every answer that shows this revision is compared. A contradiction names the gaps
-//! that could have made a difference to the keys concerned, and the search goes back to the last
-//! of those that has an untried candidate.
+//! For each revision, the acknowledged write is applied and its response compared. At a gap, the search instead tries
+//! each indeterminate write and lease expiry that real time and the responses allow. Then every read of that revision
+//! is compared. On a contradiction, the search jumps back to the latest gap that could have affected the keys involved
+//! and that has an untried candidate.
 
 mod conflict;
 mod fill;
@@ -15,9 +14,9 @@ use std::sync::atomic::Ordering;
 
 use hashbrown::{HashMap, HashSet};
 
-use super::candidates::{Candidate, Domain, Domains, Step};
+use super::candidates::{Candidate, GapCandidates, MaybeWrites, Step};
 use super::content::Checks;
-use super::facts::{Facts, Shown};
+use super::facts::{Facts, ObservedKv};
 use super::footprint::Footprints;
 use super::leases::Leases;
 use super::operation::{Op, Operations, Role};
@@ -26,83 +25,83 @@ use super::{Options, Progress};
 use crate::history::{Bytes, Request};
 use crate::model::{Checkpoint, Difference, Refusal, Store};
 use conflict::Conflict;
-pub(super) use fill::is_only_shown;
+pub(super) use fill::is_data_only;
 
-/// Where and why a replay cannot go on.
+/// The revision at which a replay failed, and the reason.
 #[derive(Clone, Debug)]
 pub(super) struct Mismatch<'a> {
     pub revision: i64,
-    /// The operation whose answer does not fit; none for a gap.
+    /// The operation whose response does not match; `None` for a gap.
     pub op: Option<Op>,
-    pub why: Why<'a>,
+    pub why: Reason<'a>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Why<'a> {
-    /// The store would have answered with an error.
+pub(super) enum Reason<'a> {
+    /// The store would have returned an error.
     Refused(Refusal),
-    /// The write changes nothing in this state, though it took a revision.
+    /// The write would change nothing in this state, although it produced a revision.
     NoEffect,
-    /// It would have changed keys, though it took no revision.
+    /// The operation would have changed keys, although it produced no revision.
     Effect,
     Answer(Difference),
-    /// It changes a key that an answer shows unchanged.
-    Overwrites(Shown<'a>),
-    /// Versions shown of this key up to this revision leave no room for another put.
+    /// The write changes a key that a response shows to be unchanged.
+    Overwrites(ObservedKv<'a>),
+    /// The versions observed for this key up to revision `before` leave no room for another put.
     OneTooMany {
         key: &'a Bytes,
         before: i64,
     },
-    /// Nothing can have made this revision.
+    /// No candidate can have produced this revision.
     Unfilled {
         tried: usize,
     },
 }
 
 /// The result of a search.
-pub(super) struct Searched<'a> {
-    pub found: Found<'a>,
-    /// Answers that do not fit, whatever fills the gaps, and that hindered nothing else.
+pub(super) struct SearchResult<'a> {
+    pub found: SearchOutcome<'a>,
+    /// Responses that mismatch however the gaps are filled, and that did not stop the search.
     pub noted: Vec<Mismatch<'a>>,
-    /// How many gaps were open at once.
+    /// The maximum number of gaps with open alternatives at any one time.
     pub choices: usize,
 }
 
-pub(super) enum Found<'a> {
+pub(super) enum SearchOutcome<'a> {
     Complete(Placement),
-    /// A contradiction, whatever fills the gaps.
+    /// The history is contradictory however the gaps are filled.
     Contradiction(Mismatch<'a>),
-    Undecided {
+    Inconclusive {
         reached: i64,
         why: String,
     },
 }
 
-/// What filled each revision, and the lease operations between revisions in their order.
+/// The step that produced each revision, and the lease operations between revisions.
 pub(super) struct Placement {
-    /// By revision; none for 0 and 1.
+    /// Indexed by revision; `None` for 0 and 1.
     pub writes: Vec<Option<Step>>,
-    /// After the write of which revision, in order.
+    /// The lease operations in order, each with the revision that precedes it.
     pub between: Vec<(i64, Step)>,
-    /// Why another placement might have been possible that was not tried.
+    /// Set if the search skipped an alternative placement, with the reason.
     pub lossy: Option<&'static str>,
 }
 
-/// A gap that was filled, with what else could fill it.
+/// A choice point: a filled gap and its remaining candidates.
 struct Frame {
     revision: i64,
     candidates: Vec<Candidate>,
     next: usize,
-    mark: Mark,
-    /// The state that these candidates were tried in.
+    mark: Savepoint,
+    /// The fingerprint of the state in which the candidates are tried.
     state: u128,
     /// Earlier frames that the failures so far depend on.
     conflict: Conflict,
 }
 
-/// A moment of the search, to return to.
+/// A checkpoint of the search, for backtracking.
 #[derive(Clone, Copy)]
-struct Mark {
+struct Savepoint {
     store: Checkpoint,
     undo: usize,
     between: usize,
@@ -115,15 +114,15 @@ enum Undo<'a> {
     Supplied(&'a Bytes, i64),
 }
 
-/// A gap as it is filled, for the naming of conflicts.
+/// A filled gap, as needed to compute the dependencies of a contradiction.
 #[derive(Clone, Copy)]
 struct Fill {
     revision: i64,
-    /// What any of its candidates writes, as a mask.
+    /// The mask of the keys and leases that any candidate writes.
     any_writes: u128,
-    /// What the chosen one writes.
+    /// The mask of the keys and leases that the chosen candidate writes.
     writes: u128,
-    /// What decides which of those it writes.
+    /// The mask of the keys in the chosen candidate's comparisons.
     decided_by: u128,
     frame: Option<usize>,
 }
@@ -132,20 +131,20 @@ pub(super) struct Search<'a, 's> {
     operations: &'s Operations<'a>,
     revisions: &'s Revisions,
     facts: &'s Facts<'a>,
-    domains: &'s Domains,
+    domains: &'s MaybeWrites,
     footprints: &'s Footprints<'a>,
     leases: &'s Leases,
     checks: &'s Checks<'a>,
     /// Lease grants acknowledged at a revision, by revision.
     grants: HashMap<i64, Vec<Op>>,
-    gaps: HashMap<i64, Rc<Domain>>,
+    gaps: HashMap<i64, Rc<GapCandidates>>,
     store: Store,
-    /// Unknown operations taken, and the frame that did.
+    /// The indeterminate operations used so far, each with the frame that chose it.
     used: HashMap<Op, Option<usize>>,
-    /// A number for the set of used operations.
+    /// The fingerprint of the set of used operations.
     used_print: u128,
     granted_by: HashMap<i64, Op>,
-    /// The fills that put to a key in one of its spans, by the span's end.
+    /// The filled gaps that put a key within one of its version spans, by key and span end.
     supplied: HashMap<(&'a Bytes, i64), Vec<Fill>>,
     writes: Vec<Option<Step>>,
     between: Vec<(i64, Step)>,
@@ -153,31 +152,31 @@ pub(super) struct Search<'a, 's> {
     undo: Vec<Undo<'a>>,
     frames: Vec<Frame>,
     held: usize,
-    /// Gaps and states in which every candidate has failed.
+    /// The (gap, state fingerprint) pairs for which every candidate has failed.
     failed: HashSet<(i64, u128)>,
     steps: u64,
-    /// A choice was made without keeping its alternatives.
+    /// Set if a choice was made without keeping its alternatives, with the reason.
     lossy: Option<&'static str>,
-    /// Go back to the last choice, whatever a contradiction depends on.
+    /// Whether to backtrack to the latest choice instead of jumping to the one that a contradiction depends on.
     step_by_step: bool,
     noted: Vec<Mismatch<'a>>,
     noted_ops: HashSet<Op>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Known<'a, 's> {
+pub(super) struct SearchInput<'a, 's> {
     pub operations: &'s Operations<'a>,
     pub revisions: &'s Revisions,
     pub facts: &'s Facts<'a>,
-    pub domains: &'s Domains,
+    pub domains: &'s MaybeWrites,
     pub footprints: &'s Footprints<'a>,
     pub leases: &'s Leases,
     pub checks: &'s Checks<'a>,
 }
 
 impl<'a, 's> Search<'a, 's> {
-    pub(super) fn new(known: Known<'a, 's>) -> Self {
-        let Known {
+    pub(super) fn new(known: SearchInput<'a, 's>) -> Self {
+        let SearchInput {
             operations,
             revisions,
             facts,
@@ -222,26 +221,24 @@ impl<'a, 's> Search<'a, 's> {
         }
     }
 
-    /// Goes back to the last choice at each contradiction: slower, and free of any reasoning about
-    /// what a contradiction depends on.
+    /// Uses plain backtracking, which is slower but does not rely on the dependency analysis.
     pub(super) fn step_by_step(mut self) -> Self {
         self.step_by_step = true;
         self
     }
 
-    pub(super) fn run(mut self, options: &Options, progress: &mut Progress) -> Searched<'a> {
+    pub(super) fn run(mut self, options: &Options, progress: &mut Progress) -> SearchResult<'a> {
         let mut choices = 0;
         let found = self.search(options, progress, &mut choices);
-        Searched {
+        SearchResult {
             found,
             noted: self.noted,
             choices,
         }
     }
 
-    /// Passes over an answer that no choice so far can have made wrong, so that it hides nothing
-    /// else.
-    /// The error: the mismatch, where another choice may fix it.
+    /// Records a mismatch that no earlier choice can have caused, and continues so that it hides no other violation.
+    /// Returns the mismatch as an error if a different choice might fix it.
     fn note(&mut self, mismatch: Mismatch<'a>) -> Result<(), Mismatch<'a>> {
         let certain = !self.step_by_step && self.lossy.is_none();
         let Some(op) = mismatch.op.filter(|_| certain) else {
@@ -260,21 +257,21 @@ impl<'a, 's> Search<'a, 's> {
         options: &Options,
         progress: &mut Progress,
         choices: &mut usize,
-    ) -> Found<'a> {
+    ) -> SearchOutcome<'a> {
         let mut revision = 1;
         let mut deepest: Option<Mismatch<'a>> = None;
         loop {
             progress.steps = self.steps;
             *choices = self.frames.len().max(*choices);
             if let Some(why) = self.over_budget(options) {
-                return Found::Undecided {
+                return SearchOutcome::Inconclusive {
                     reached: revision,
                     why,
                 };
             }
             let (mismatch, conflict) = match self.fill(revision) {
                 Ok(()) if revision == self.revisions.last => {
-                    return Found::Complete(Placement {
+                    return SearchOutcome::Complete(Placement {
                         writes: std::mem::take(&mut self.writes),
                         between: std::mem::take(&mut self.between),
                         lossy: self.lossy,
@@ -300,16 +297,16 @@ impl<'a, 's> Search<'a, 's> {
             } else {
                 conflict
             };
-            match self.back(conflict) {
+            match self.backjump(conflict) {
                 Some(from) => revision = from + 1,
                 None => {
                     let mismatch = deepest.expect("just set");
                     return match self.lossy {
-                        Some(why) => Found::Undecided {
+                        Some(why) => SearchOutcome::Inconclusive {
                             reached: mismatch.revision,
                             why: why.to_owned(),
                         },
-                        None => Found::Contradiction(mismatch),
+                        None => SearchOutcome::Contradiction(mismatch),
                     };
                 }
             }
@@ -332,14 +329,14 @@ impl<'a, 's> Search<'a, 's> {
         stopped.then(|| "stopped by the caller".to_owned())
     }
 
-    /// Goes back to the last frame that the conflict names and that has an untried candidate,
-    /// takes that, and returns the frame's revision.
-    fn back(&mut self, mut conflict: Conflict) -> Option<i64> {
+    /// Backtracks to the latest frame in `conflict` that has a working untried candidate, applies that candidate, and
+    /// returns the frame's revision.
+    fn backjump(&mut self, mut conflict: Conflict) -> Option<i64> {
         while let Some(mut frame) = self.frames.pop() {
             self.undo_to(frame.mark);
             self.held -= frame.candidates.len();
             if !conflict.take(self.frames.len()) {
-                // Whatever is taken here, the contradiction stays.
+                // No other choice in this frame can remove the contradiction.
                 continue;
             }
             frame.conflict.merge(&conflict);
@@ -353,8 +350,8 @@ impl<'a, 's> Search<'a, 's> {
         None
     }
 
-    fn mark(&self) -> Mark {
-        Mark {
+    fn mark(&self) -> Savepoint {
+        Savepoint {
             store: self.store.checkpoint(),
             undo: self.undo.len(),
             between: self.between.len(),
@@ -362,7 +359,7 @@ impl<'a, 's> Search<'a, 's> {
         }
     }
 
-    fn undo_to(&mut self, mark: Mark) {
+    fn undo_to(&mut self, mark: Savepoint) {
         self.store.roll_back(mark.store);
         self.between.truncate(mark.between);
         self.fills.truncate(mark.fills);
@@ -370,7 +367,7 @@ impl<'a, 's> Search<'a, 's> {
             match self.undo.pop().expect("longer than that") {
                 Undo::Used(op) => {
                     self.used.remove(&op);
-                    self.used_print ^= Domains::fingerprint(op);
+                    self.used_print ^= MaybeWrites::fingerprint(op);
                 }
                 Undo::Granted(lease, Some(grant)) => {
                     self.granted_by.insert(lease, grant);
@@ -389,7 +386,7 @@ impl<'a, 's> Search<'a, 's> {
     fn mark_used(&mut self, op: Op, frame: Option<usize>) {
         let before = self.used.insert(op, frame);
         debug_assert!(before.is_none(), "an operation takes effect once");
-        self.used_print ^= Domains::fingerprint(op);
+        self.used_print ^= MaybeWrites::fingerprint(op);
         self.undo.push(Undo::Used(op));
     }
 
