@@ -22,34 +22,32 @@ use crate::run::Run;
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
 
-/// What a judgement depends on besides the run.
+/// The inputs of a judgement other than the run.
 #[derive(Clone, Debug, Default)]
 pub struct Options<'a> {
     /// The build that judges, for example `gauntlet 0.1.0`.
     pub build: String,
-    /// Set if the harness itself failed, to what failed: the exit code is then at least
-    /// [`Exit::HarnessFault`].
+    /// The error, if the harness itself failed. The exit code is then at least [`Exit::HarnessFault`].
     pub harness_fault: Option<String>,
-    /// Known bugs that were put into the store for this run, a line each.
+    /// Known bugs that were planted in the store for this run, one line each.
     pub planted: Vec<String>,
-    /// Guarantees that the run was for: where one was not put to the test, that is what is missing.
+    /// Guarantees that the scenario is meant to test. If one of their checks does not apply, it is inconclusive.
     pub tests: Vec<Guarantee>,
-    /// What is broken by evidence that is not in the records.
+    /// Violations whose evidence is outside the records.
     pub seen: Vec<(Guarantee, Finding)>,
-    /// Known bugs of the store, as far as they can show in this run.
+    /// The store's known bugs that can occur in this run.
     pub bugs: Vec<KnownBug>,
-    /// Bounds of the linearizability check; whether the store compacts by itself, the run says.
+    /// Limits of the linearizability check. Its `foreign_compactions` and `partial` are taken from the run.
     pub linearizable: linearizable::Options<'a>,
 }
 
-/// Judges a run: runs every check and combines what they say.
+/// Runs every check and combines the results.
 ///
-/// The run's verdict is violated if a guarantee other than [`Guarantee::Live`] is broken. A run in
-/// which nothing else is broken but the cluster did not recover in time was safe: its check says
-/// violated, the run says inconclusive with `guarantee` live and exit code 3, unless a known bug does just
-/// that.
+/// The run's verdict is violated if a guarantee other than [`Guarantee::Live`] is violated. If only liveness is
+/// violated, the run was safe: that check is violated, and the run is inconclusive with `guarantee` live and exit code
+/// 3, unless a known bug explains it.
 ///
-/// If a stream is not whole, no check holds: what held in a prefix may be broken in the rest.
+/// If a stream is truncated, no check holds, because the missing part may contain a violation.
 pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     let bounds = linearizable::Options {
         foreign_compactions: run.about.foreign_compactions,
@@ -78,22 +76,26 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
             cut.join(", ")
         );
         let why = "holds so far, but the records are a prefix";
-        withhold(&mut checks, &[Finding::new(title, vec![])], why);
+        mark_inconclusive(&mut checks, &[Finding::new(title, vec![])], why);
     }
     let exhaustion = run.exhaustion().into_iter().next();
     let reasons = Vec::from_iter(exhaustion.iter().map(Exhaustion::finding));
-    let why = "holds, but not all that the plan counts on happened";
-    withhold(&mut checks, &[reasons, planned::missing(run)].concat(), why);
+    let why = "holds, but not everything that the plan requires happened";
+    mark_inconclusive(&mut checks, &[reasons, planned::missing(run)].concat(), why);
     for (guarantee, finding) in &options.seen {
-        let check = checks.iter_mut().find(|one| one.guarantee == *guarantee);
-        check.into_iter().for_each(|check| accuse(check, finding));
+        let check = checks
+            .iter_mut()
+            .find(|check| check.guarantee == *guarantee);
+        check
+            .into_iter()
+            .for_each(|check| add_violation(check, finding));
     }
     if let Some(exhaustion) = &exhaustion {
         machine::excuse_liveness(&mut checks, exhaustion);
     }
     known::note_roles(run, &mut checks);
     let mut attribution = known::attribute(run, &mut checks, &options.bugs);
-    if attribution.new > 0 && planned::distrust(&mut checks, run) {
+    if attribution.new > 0 && planned::discount_bit_flips(&mut checks, run) {
         attribution = known::attribute(run, &mut checks, &options.bugs);
     }
     let (verdict, guarantee, mut exit) = combine(&checks, complete, harness_fault.is_some());
@@ -149,8 +151,8 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     judgement
 }
 
-/// What clients asked by kind and class of result, as `put ok` or `txn unknown`, in name order. A
-/// watch without a return is open.
+/// Counts client operations by kind and result, such as `put ok` or `txn unknown`, in name order. A watch without a
+/// return counts as `open`.
 fn operations(run: &Run<'_>) -> Vec<(String, u64)> {
     let mut counts = BTreeMap::new();
     for op in run.traffic() {
@@ -164,8 +166,8 @@ fn operations(run: &Run<'_>) -> Vec<(String, u64)> {
     counts.into_iter().collect()
 }
 
-/// Calls the linearizability engine, in a prefix with what both streams are known to cover. Where it has no order,
-/// the anomalies of transactions on lists may reveal more.
+/// Runs the linearizability engine; for a truncated run, on the time span that both streams cover. If it finds no
+/// order, also looks for anomalies in list-append transactions.
 fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckReport, LeftOut) {
     let cut = run.recorded.whole_part();
     let recorded = cut.as_ref().unwrap_or(run.recorded);
@@ -187,8 +189,9 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
 /// Applies the coverage rule of the other checks to the linearizability engine's report.
 fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
     let mut figures = report.figures.iter();
-    let operations = figures.find(|(name, _)| name == "operations");
-    let operations = operations.map_or(0, |(_, count)| *count as usize);
+    let operations = figures
+        .find(|(name, _)| name == "operations")
+        .map_or(0, |(_, count)| *count as usize);
     let is_ordered =
         |rest: &linearizable::Rest| rest.order.is_ok() && rest.left_out.from().is_none();
     let coverage = &mut report.coverage;
@@ -205,8 +208,8 @@ fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
     }
 }
 
-/// Takes the second opinion on transactions where there is no order: its findings are listed after
-/// the others, and where the first engine could not decide, they do: each is a proof.
+/// Adds the transaction anomalies to a report without an order. Each is a proof, so they turn an inconclusive report
+/// into a violation. In a violated report they are listed last.
 fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     let Some(first) = opinion.violations.first() else {
         return;
@@ -225,8 +228,8 @@ fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     report.findings_omitted += omitted as u64;
 }
 
-/// Adds a proof to a check.
-fn accuse(check: &mut CheckReport, finding: &Finding) {
+/// Adds a violation to a check's report.
+fn add_violation(check: &mut CheckReport, finding: &Finding) {
     if check.verdict != Verdict::Violated {
         check.rest = Some(match check.verdict {
             Verdict::NotRun => Verdict::Holds,
@@ -238,8 +241,8 @@ fn accuse(check: &mut CheckReport, finding: &Finding) {
     check.findings.push(finding.clone());
 }
 
-/// Turns what holds as far as the records go into what is not known, if there are reasons to.
-fn withhold(checks: &mut [CheckReport], reasons: &[Finding], summary: &str) {
+/// If there are `reasons`, makes every check that holds inconclusive.
+fn mark_inconclusive(checks: &mut [CheckReport], reasons: &[Finding], summary: &str) {
     if reasons.is_empty() {
         return;
     }
@@ -257,8 +260,8 @@ fn withhold(checks: &mut [CheckReport], reasons: &[Finding], summary: &str) {
     }
 }
 
-/// Combines checks into the run's verdict, the guarantee to name, and the exit code: violated
-/// before a harness fault, before liveness, before inconclusive, before nothing ran, before holds.
+/// Combines checks into the run's verdict, the guarantee to name, and the exit code. The precedence is: violated,
+/// harness fault, liveness, inconclusive, nothing ran, holds.
 pub fn combine(
     checks: &[CheckReport],
     complete: bool,
@@ -273,11 +276,11 @@ pub fn combine(
     };
     let ran = checks.iter().any(|check| check.verdict != Verdict::NotRun);
     let broken = summary::first_broken(checks);
-    let undecided = first(Verdict::Inconclusive);
+    let inconclusive = first(Verdict::Inconclusive);
     let (verdict, exit) = match broken {
         Some(Guarantee::Live) => (Verdict::Inconclusive, Exit::Liveness),
         Some(_) => (Verdict::Violated, Exit::Violated),
-        None if undecided.is_some() || !complete => (Verdict::Inconclusive, Exit::Inconclusive),
+        None if inconclusive.is_some() || !complete => (Verdict::Inconclusive, Exit::Inconclusive),
         None if ran => (Verdict::Holds, Exit::Holds),
         None => (Verdict::NotRun, Exit::NothingRan),
     };
@@ -290,7 +293,7 @@ pub fn combine(
         Verdict::Holds if harness_fault => Verdict::Inconclusive,
         verdict => verdict,
     };
-    (verdict, broken.or(undecided), exit)
+    (verdict, broken.or(inconclusive), exit)
 }
 
 #[cfg(test)]
@@ -314,8 +317,8 @@ mod tests {
     #[test]
     fn outside_evidence_violates_a_guarantee_that_holds_by_the_records() {
         let mut check = report(Verdict::Holds);
-        accuse(&mut check, &stale());
-        accuse(&mut check, &stale());
+        add_violation(&mut check, &stale());
+        add_violation(&mut check, &stale());
         assert_eq!(
             (check.verdict, check.rest),
             (Verdict::Violated, Some(Verdict::Holds))

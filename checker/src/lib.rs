@@ -1,20 +1,18 @@
-//! History in, verdict out: no async, no network, no clock.
+//! Turns a recorded history into a verdict. The crate uses no async code, network or clock.
 //!
-//! | question | engine | answer |
+//! | question | engine | result |
 //! | --- | --- | --- |
 //! | Is a history of etcd's key-value API linearizable? | [`linearizable::check`]: the order of revisions, near-linear | [`Outcome`](linearizable::Outcome): `Holds { order }`, `Violated { witness }`, `Inconclusive { reached, why }` |
-//! | Of registers whose values are unique? | [`zones::check`]: Gibbons & Korach's zones, blind to revisions | [`Outcome`](zones::Outcome) |
-//! | Of transactions on lists? | [`transactions::check`]: Elle's anomalies, blind to revisions | [`Outcome`](transactions::Outcome): the same three, with anomalies by name |
+//! | Is a history of registers with unique values? | [`zones::check`]: Gibbons & Korach's zones; ignores revisions | [`Outcome`](zones::Outcome) |
+//! | Is a history of list-append transactions? | [`transactions::check`]: Elle's anomalies; ignores revisions | [`Outcome`](transactions::Outcome): the same three, with anomalies by name |
 //! | Did a whole run meet its guarantees? | [`judge`]: all [`checks`] | [`Judgement`](verdict::Judgement), with its [`Exit`](verdict::Exit) |
 //!
-//! Every `Holds` rests on an order that was replayed, answer by answer; every `Violated` on a proof
-//! that stands alone; what is neither is `Inconclusive`, with how far the search got.
-//! Options bound what is tried and the bytes held, and take a stop flag.
+//! Every `Holds` is backed by an order that was replayed against each response, and every `Violated` by a
+//! self-contained proof. Anything else is `Inconclusive` and states how far the search got. Options limit the search's
+//! steps and memory, and take a stop flag.
 //!
-//! The files of a run are in [`history`], a run with its calls paired in [`run`], the sequential
-//! store in [`model`]. What to read: M. Herlihy
-//! and J. Wing, *Linearizability*, TOPLAS 1990; the papers behind each engine are named in its
-//! module.
+//! [`history`] defines a run's files, [`run`] pairs requests with responses, and [`model`] is the sequential store.
+//! Background: M. Herlihy and J. Wing, *Linearizability*, TOPLAS 1990. Each engine's module names its own sources.
 #![forbid(unsafe_code)]
 
 pub mod checks;

@@ -11,15 +11,15 @@ pub use crate::checks::Guarantee;
 use crate::history::{EventKind, is_default};
 use crate::run::OperationId;
 
-/// What one check, or a run, comes to. Never a guess.
+/// The result of one check or of a whole run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// The guarantee held in this run.
     Holds,
-    /// It was broken, and a finding proves it.
+    /// The guarantee was violated, and a finding proves it.
     Violated,
-    /// It could not be decided, and the findings say why.
+    /// The records do not suffice to decide; the findings say why.
     Inconclusive,
     /// The check does not apply to this run, and the findings say why. Never counts as holding.
     #[default]
@@ -37,26 +37,26 @@ impl Verdict {
     }
 }
 
-/// A known bug that shows in a run.
+/// A known bug that occurred in a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
-    /// How people call it, as `etcd #22209`.
+    /// The display name, such as `etcd #22209`.
     pub issue: String,
-    /// What is wrong, in a line.
+    /// The defect, in one line.
     pub title: String,
-    /// Since when, and whether it is fixed, as `since 3.7.0, open`.
+    /// When it was introduced and fixed, such as `since 3.7.0, open`.
     #[serde(default)]
     pub state: String,
-    /// In how many answers, or other findings, it shows.
+    /// The number of responses or other findings attributed to it.
     pub answers: u64,
-    /// By what it was recognised, in words that follow "by".
+    /// The evidence for the attribution, as a phrase that follows "by".
     #[serde(default, skip_serializing_if = "is_default")]
     pub by: String,
-    /// Whether it is known by no more than the guarantees that are broken: those that it breaks in this
-    /// scenario on this release. Something else may break them in the same way.
+    /// Whether the attribution is circumstantial, for example because the bug violates these guarantees in this
+    /// scenario on this release. Another bug could cause the same violations.
     #[serde(default, skip_serializing_if = "is_default")]
     pub likely: bool,
-    /// Whether it cannot be distinguished from others that are named: any of them may be at work.
+    /// Whether the evidence fits other listed bugs equally well.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ambiguous: bool,
     /// The release on which it was seen; empty unless the run had several.
@@ -64,16 +64,15 @@ pub struct Known {
     pub release: String,
 }
 
-/// What one check found. A check reports everything it finds.
+/// The result of one check, with all of its findings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CheckReport {
-    /// The guarantee it is about.
     pub guarantee: Guarantee,
     pub verdict: Verdict,
-    /// How it was decided, for example `revision-order 1`.
+    /// The name and version of the algorithm, for example `revision-order 1`.
     pub engine: String,
     pub summary: String,
-    /// Where it is violated: what it comes to without what the proofs accuse.
+    /// For a violated check: the verdict on the remaining evidence, without the violations.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rest: Option<Verdict>,
     /// Everything found, the most informative first; at most [`FINDINGS_MAX`].
@@ -81,22 +80,22 @@ pub struct CheckReport {
     /// Findings left out because there were more.
     #[serde(default)]
     pub findings_omitted: u64,
-    /// What was judged, and what was not.
+    /// The cases that were and were not judged.
     #[serde(default, skip_serializing_if = "is_default")]
     pub coverage: Coverage,
-    /// Figures about the check, name and value: operations, configurations, windows.
+    /// Statistics by name, such as the number of operations, configurations or windows.
     #[serde(default)]
     pub figures: Vec<(String, u64)>,
 }
 
 pub const FINDINGS_MAX: usize = 50;
 
-/// One thing that proves, or hinders, a judgement.
+/// A violation, a reason for an inconclusive verdict, or a remark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
-    /// One sentence that stands alone.
+    /// A self-contained sentence.
     pub title: String,
-    /// The argument, one sentence a line: what was guaranteed, what was seen, why both cannot be.
+    /// The reasoning, one sentence per line: the guarantee, the observation, and why they conflict.
     pub explanation: Vec<String>,
     /// The operations of `history.jsonl` that prove it (two to five where possible), by id.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -106,57 +105,56 @@ pub struct Finding {
     pub observations: Vec<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub members: Vec<String>,
-    /// Those of them that are in the wrong, where that is known.
+    /// The faulty members among `members`, if known.
     #[serde(default, skip_serializing_if = "is_default")]
     pub odd: Vec<String>,
-    /// What those are: `voter`, `learner` or `newcomer`.
+    /// The role of the faulty members: `voter`, `learner` or `newcomer`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: String,
-    /// Since when their answers do not fit the others', in nanoseconds since the run's start.
+    /// When their responses began to differ from the other members', in nanoseconds since the run's start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub revisions: Vec<i64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub keys: Vec<String>,
-    /// When it shows, in nanoseconds since the run's start.
+    /// When it was observed, in nanoseconds since the run's start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub at: Option<u64>,
-    /// By what it is grouped, and matched with known bugs. Every proof that a guarantee was broken
-    /// has one, and nothing else has.
+    /// The classification by which findings are grouped and matched with known bugs. Set only for violations.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kind: Option<Kind>,
-    /// The last words of a process in its log, where that is the finding.
+    /// For a crash or a fatal line: the process's last log message.
     #[serde(default, skip_serializing_if = "is_default")]
     pub says: String,
-    /// What was found, as data; title and explanation say the same in words.
+    /// The content of the title and explanation as structured data.
     #[serde(default, skip_serializing_if = "is_default")]
     pub facts: Facts,
-    /// Further ones of the same kind that are not listed.
+    /// The number of further findings of this kind that are not listed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more: u64,
-    /// The known bug that it is, as `etcd #22209`.
+    /// The known bug to which it is attributed, such as `etcd #22209`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub issue: Option<String>,
 }
 
-/// What was found, for those who put it in words of their own. Verdicts before format 1.6 have none.
+/// Structured details of a finding, for reports that write their own text. Absent before format 1.6.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Facts {
-    /// The line of the explanation that is true of any run: why what was seen cannot all be right.
+    /// The index of the explanation line that states the general rule that was violated.
     #[serde(skip_serializing_if = "is_default")]
     pub rule: Option<usize>,
-    /// The change of a key that a watch or an answer lacks.
+    /// The kind of change that a watch or a response is missing.
     #[serde(skip_serializing_if = "is_default")]
     pub missing: Option<EventKind>,
-    /// The functions of the store's own that a process ended in, the innermost first.
+    /// The store's functions in which a process crashed, innermost first.
     #[serde(skip_serializing_if = "is_default")]
     pub site: String,
-    /// What a watch did, in words that follow its name.
+    /// The watch's misbehaviour, as a phrase that follows its name.
     #[serde(skip_serializing_if = "is_default")]
     pub watch: String,
-    /// The acknowledged writes that are gone, and the keys that are wrong.
+    /// The number of lost acknowledged writes. `keys` is the number of wrong keys.
     #[serde(skip_serializing_if = "is_default")]
     pub writes: usize,
     #[serde(skip_serializing_if = "is_default")]
@@ -184,7 +182,7 @@ pub struct Kind {
     /// The options that the request was sent with, as `keys_only`.
     #[serde(skip_serializing_if = "is_default")]
     pub options: Vec<String>,
-    /// The field of the answer that is wrong, as `lease`.
+    /// The wrong field of the response, such as `lease`.
     #[serde(skip_serializing_if = "is_default")]
     pub field: String,
 }
@@ -210,7 +208,7 @@ impl Finding {
         self.kind.as_ref()?.finding_kind()
     }
 
-    /// A finding with a title and an argument; the rest is filled in where it is known.
+    /// A finding with only a title and an explanation.
     pub fn new(title: impl Into<String>, explanation: Vec<String>) -> Self {
         Self {
             title: title.into(),
@@ -219,13 +217,13 @@ impl Finding {
         }
     }
 
-    /// Adds a line to the argument.
+    /// Adds a line to the explanation.
     pub(crate) fn because(mut self, line: impl Into<String>) -> Self {
         self.explanation.push(line.into());
         self
     }
 
-    /// Adds the line of the argument that is true of any run.
+    /// Adds the explanation line that states the general rule.
     pub(crate) fn by_rule(mut self, line: impl Into<String>) -> Self {
         self.facts.rule = Some(self.explanation.len());
         self.because(line)
@@ -237,11 +235,14 @@ impl Finding {
     }
 
     pub(crate) fn about<S: AsRef<str>>(mut self, members: &[S]) -> Self {
-        self.members = members.iter().map(|one| one.as_ref().to_owned()).collect();
+        self.members = members
+            .iter()
+            .map(|member| member.as_ref().to_owned())
+            .collect();
         self
     }
 
-    /// Names members that are in the wrong.
+    /// Sets the members, and marks them as faulty.
     pub(crate) fn accusing<S: AsRef<str>>(self, members: &[S]) -> Self {
         let found = self.about(members);
         let odd = found.members.clone();
@@ -268,13 +269,13 @@ impl Finding {
         self
     }
 
-    /// Counts further ones of the same kind.
+    /// Sets the number of further findings of this kind.
     pub(crate) fn again(mut self, more: usize) -> Self {
         self.more = more as u64;
         self
     }
 
-    /// Why what was seen cannot all be right, in any run; nothing where that was not recorded.
+    /// The general rule that was violated; empty if none was recorded.
     pub fn rule(&self) -> &str {
         let line = self.facts.rule.and_then(|line| self.explanation.get(line));
         line.map_or("", String::as_str)
@@ -299,20 +300,20 @@ impl Finding {
     }
 }
 
-/// Makes the exit codes. A row is a code, its name and its meaning; the strongest stands first.
+/// Defines [`Exit`]. A row is a variant, its code and its meaning, from highest to lowest precedence.
 macro_rules! exits {
     ($($exit:ident = $code:literal $words:literal;)+) => {
         /// Process exit codes, the same for every command.
         ///
-        /// When several runs are merged the strongest wins, in the order here. With `--expect`, and for
-        /// `reproduce`: 0 as expected, 1 a definite mismatch, else the code itself.
+        /// When runs are merged, the code listed first wins. With `--expect`, and for `reproduce`, the exit code is 0
+        /// for the expected result, 1 for a definite mismatch, and otherwise unchanged.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         #[repr(u8)]
         pub enum Exit { $(#[doc = $words] $exit = $code,)+ }
 
         impl Exit {
-            /// Every one, the strongest first.
+            /// All codes, from highest to lowest precedence.
             pub const ALL: &[Self] = &[$(Self::$exit),+];
 
             pub fn words(self) -> &'static str {
@@ -327,7 +328,7 @@ exits! {
     HarnessFault = 70 "the harness itself failed";
     Usage = 64 "wrong flags, files or names";
     Liveness = 3 "safe, but the cluster did not recover in time";
-    Inconclusive = 2 "undecided, cut short, or data missing";
+    Inconclusive = 2 "inconclusive, cut short, or data missing";
     NothingRan = 4 "nothing ran";
     Known = 5 "a guarantee is violated, by known bugs of this release alone";
     CommandFailed = 6 "your command failed, though every guarantee holds";
@@ -335,7 +336,7 @@ exits! {
 }
 
 impl Exit {
-    /// The exit of this code; a harness fault where there is none.
+    /// The variant with this code, or [`Exit::HarnessFault`] for an unknown code.
     pub fn of(code: u8) -> Self {
         let mut all = Self::ALL.iter().copied();
         all.find(|exit| exit.code() == code)
@@ -367,10 +368,10 @@ pub struct Judgement {
     pub major: u32,
     pub minor: u32,
     pub build: String,
-    /// Options the judgement depends on, name and value (budgets).
+    /// The options that affect the judgement, such as search limits, by name.
     pub options: Vec<(String, String)>,
-    /// Known bugs that were put into the store for this run, a line each: what is violated then
-    /// says nothing about the store as it is shipped.
+    /// Known bugs that were planted in the store for this run, one line each. Violations in such a run say nothing
+    /// about the released store.
     #[serde(default, skip_serializing_if = "is_default")]
     pub planted: Vec<String>,
     /// Whether the run directory was complete (all three streams had their footer).
@@ -378,21 +379,21 @@ pub struct Judgement {
     /// The run's verdict: violated if any check is; else inconclusive if any is, or if the
     /// directory is a prefix; else holds.
     pub verdict: Verdict,
-    /// The process exit code that follows.
+    /// The resulting process exit code.
     pub exit: u8,
     /// The verdict in a sentence.
     #[serde(default)]
     pub summary: String,
-    /// The known bugs that show, each once.
+    /// The known bugs that occurred, each listed once.
     #[serde(default, skip_serializing_if = "is_default")]
     pub known: Vec<Known>,
-    /// Proofs of broken guarantees that no known bug explains.
+    /// The number of violations that no known bug explains.
     #[serde(default)]
     pub new: u64,
-    /// The known bugs that break sometimes what is new here.
+    /// Known bugs that occasionally cause the new violations in this scenario.
     #[serde(default, skip_serializing_if = "is_default")]
     pub possible: Vec<String>,
-    /// The first broken guarantee, in the order of [`Guarantee::ALL`], or the first undecided one.
+    /// The first violated guarantee in the order of [`Guarantee::ALL`], or else the first inconclusive one.
     pub guarantee: Option<Guarantee>,
     pub checks: Vec<CheckReport>,
     /// Operations by kind and result: `put ok`, `put unknown`, `put refused`, `put definite`.
@@ -400,16 +401,17 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// Reads `verdict.json`.
-    /// Fails when it is none.
+    /// Parses `verdict.json`.
     pub fn read(text: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(text)
     }
 
-    /// The guarantees that were broken.
+    /// The violated guarantees.
     pub fn broken(&self) -> impl Iterator<Item = Guarantee> {
-        let broken = self.checks.iter();
-        let broken = broken.filter(|check| check.verdict == Verdict::Violated);
+        let broken = self
+            .checks
+            .iter()
+            .filter(|check| check.verdict == Verdict::Violated);
         broken.map(|check| check.guarantee)
     }
 }

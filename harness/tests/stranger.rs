@@ -138,11 +138,11 @@ fn neither_a_pipe_nor_a_device_nor_a_line_without_end_is_waited_for() {
         let path = theirs.join(name);
         let _ = std::fs::remove_file(&path);
         std::os::unix::fs::symlink("/dev/zero", &path).unwrap();
-        refused("check", name, "no regular file");
+        refused("check", name, "not a regular file");
         std::fs::remove_file(&path).unwrap();
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
-        refused("check", name, "no regular file");
-        refused("report", name, "no regular file");
+        refused("check", name, "not a regular file");
+        refused("report", name, "not a regular file");
         std::fs::remove_file(&path).unwrap();
         std::fs::File::create(&path)
             .unwrap()

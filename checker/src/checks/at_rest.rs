@@ -1,4 +1,4 @@
-//! Reads how far members had applied after healing, and the whole content that each had in the end.
+//! Reads each member's applied index after healing, and its final key-values.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +11,29 @@ use crate::run::{Roster, Run, error_text};
 
 /// A member's state that did not change between the last two rounds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Settled<'a> {
+pub(super) struct SettledMember<'a> {
     pub(super) member: &'a str,
     pub(super) revision: i64,
     pub(super) applied: u64,
     pub(super) observation: u64,
     pub(super) at: u64,
-    /// The release that it takes a downgrade to lead to, if any; none where releases do not say.
+    /// The target version of a downgrade, empty if none is in progress. `None` if the release does not report it.
     pub(super) downgrade_to: Option<&'a str>,
 }
 
 /// The outcome of the last two rounds of Status.
 #[derive(Debug, Default)]
-pub(super) struct Quiet<'a> {
-    /// Members that stood still, by applied index.
-    pub(super) groups: BTreeMap<u64, Vec<Settled<'a>>>,
-    /// Members that did not, or did not answer, each with the reason.
+pub(super) struct StatusRounds<'a> {
+    /// Members whose state did not change, by applied index.
+    pub(super) groups: BTreeMap<u64, Vec<SettledMember<'a>>>,
+    /// Members that changed or did not respond, each with the reason.
     pub(super) unsettled: Vec<(&'a str, String)>,
     pub(super) began: u64,
     pub(super) rounds: usize,
 }
 
-impl<'a> Quiet<'a> {
-    /// Reads the last two rounds in which every current member was asked.
+impl<'a> StatusRounds<'a> {
+    /// Reads the last two rounds that queried every current member.
     pub(super) fn of(run: &Run<'a>, roster: &Roster<'a>) -> Self {
         let members = roster.members();
         let mut rounds: BTreeMap<u32, BTreeMap<&str, &'a Asked>> = BTreeMap::new();
@@ -49,9 +49,10 @@ impl<'a> Quiet<'a> {
         rounds.retain(|_, round| round.len() == members.len());
         let mut last = rounds.values().rev();
         let (Some(second), Some(first)) = (last.next(), last.next()) else {
-            let why = match rounds.is_empty() {
-                true => "no round of Status reached every member",
-                false => "there was one round of Status where two equal ones are needed",
+            let why = if rounds.is_empty() {
+                "no round of Status reached every member"
+            } else {
+                "there was only one round of Status; two equal rounds are needed"
             };
             return Self {
                 unsettled: members.into_iter().map(|m| (m, why.to_owned())).collect(),
@@ -70,14 +71,18 @@ impl<'a> Quiet<'a> {
                 (Some(now), Some(before)) if point(now) == point(before) => {
                     let (revision, applied) = point(now);
                     let knows = !now.storage_version.is_empty();
-                    quiet.groups.entry(applied).or_default().push(Settled {
-                        member,
-                        revision,
-                        applied,
-                        observation: asked.id,
-                        at: asked.until,
-                        downgrade_to: knows.then_some(&now.downgrade_to),
-                    });
+                    quiet
+                        .groups
+                        .entry(applied)
+                        .or_default()
+                        .push(SettledMember {
+                            member,
+                            revision,
+                            applied,
+                            observation: asked.id,
+                            at: asked.until,
+                            downgrade_to: knows.then_some(&now.downgrade_to),
+                        });
                     continue;
                 }
                 (Some(now), Some(before)) => {
@@ -88,7 +93,8 @@ impl<'a> Quiet<'a> {
                 }
                 (None, _) => format!("its Status failed with {}", error_text(&asked.outcome)),
                 (Some(_), None) => {
-                    "it answered the last round of Status but not the one before".to_owned()
+                    "it responded to the last round of Status but not to the previous one"
+                        .to_owned()
                 }
             };
             quiet.unsettled.push((member, why));
@@ -96,15 +102,15 @@ impl<'a> Quiet<'a> {
         quiet
     }
 
-    /// The state of a member that stood still.
-    pub(super) fn settled(&self, member: &str) -> Option<&Settled<'a>> {
+    /// The member's state, if it did not change between the rounds.
+    pub(super) fn settled(&self, member: &str) -> Option<&SettledMember<'a>> {
         self.groups
             .values()
             .flatten()
             .find(|settled| settled.member == member)
     }
 
-    /// True if no member had applied more.
+    /// Whether all members are settled and none has applied more than this one.
     pub(super) fn is_newest(&self, member: &str) -> bool {
         let newest = self.groups.last_key_value().map(|(_, group)| group);
         self.unsettled.is_empty()
@@ -130,55 +136,56 @@ fn point(status: &StatusResponse) -> (i64, u64) {
     (status.header.revision, status.raft_applied_index)
 }
 
-/// The progress of a member, after healing, towards the leader's applied index of then.
+/// A member's progress, after healing, towards the applied index that the leader had at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CatchUp {
-    /// It reached it, by this time.
+    /// The member had reached the target index by this time.
     Reached {
         at: u64,
-        /// The last time at which it was seen short of it.
+        /// The last time at which it was seen below the target.
         behind: Option<u64>,
     },
-    /// It was last seen here.
+    /// The member was below the target when it was last seen.
     Behind {
         applied: u64,
         target: u64,
         at: u64,
         observation: u64,
     },
-    /// Nothing is known of it.
+    /// There is no evidence of the member's progress.
     Unseen,
 }
 
-/// The applied index that every member had to reach: the leader's at its first answer; where no
-/// leader answered, the highest in the first round.
+/// The applied index that every member must reach: the one in the leader's first response or, if no leader responded,
+/// the highest in the first round.
 fn target(run: &Run<'_>) -> Option<u64> {
-    let answers = || {
+    let responses = || {
         run.asked_for(Purpose::LivenessCatchUp)
             .filter_map(|asked| Some((asked, status(asked)?)))
     };
-    answers()
+    responses()
         .find(|(_, status)| status.leader != 0 && status.leader == status.header.member_id)
         .map(|(_, status)| status.raft_applied_index)
         .or_else(|| {
-            let first = answers().map(|(asked, _)| asked.round).min()?;
-            answers()
+            let first = responses().map(|(asked, _)| asked.round).min()?;
+            responses()
                 .filter(|(asked, _)| asked.round == first)
                 .map(|(_, status)| status.raft_applied_index)
                 .max()
         })
 }
 
-/// Besides Status, an answered write, linearizable read or log-in through a member after healing
-/// proves that it caught up: it had to apply its log up to that point first.
+/// Besides Status, a successful write, linearizable read or login after healing proves that a member caught up, because
+/// it must first apply all earlier entries.
 pub(super) fn catch_up(run: &Run<'_>, member: &str) -> CatchUp {
     let through_log = run.asked().find(|asked| {
         asked.member == member && asked.outcome.response().is_some() && proves_catch_up(asked)
     });
     let mut reached = through_log.map(|asked| asked.until);
     let mut behind = None;
-    let own = run.asked_for(Purpose::LivenessCatchUp);
-    let own = own.filter(|asked| asked.member == member);
+    let own = run
+        .asked_for(Purpose::LivenessCatchUp)
+        .filter(|asked| asked.member == member);
     let seen = own.filter_map(|asked| Some((asked, status(asked)?.raft_applied_index)));
     let Some(target) = target(run) else {
         return reached.map_or(CatchUp::Unseen, |at| CatchUp::Reached { at, behind: None });
@@ -230,9 +237,9 @@ pub(super) fn last_start(run: &Run<'_>, member: &str) -> u64 {
     starts.map(|event| event.at).max().unwrap_or(0)
 }
 
-/// The answer of one member to a request for all keys.
+/// One member's response to a read of all keys.
 #[derive(Clone, Debug)]
-pub(super) struct Content<'a> {
+pub(super) struct FinalRead<'a> {
     pub(super) member: &'a str,
     pub(super) asked: &'a Asked,
     pub(super) range: &'a RangeRequest,
@@ -240,13 +247,13 @@ pub(super) struct Content<'a> {
     pub(super) keys: BTreeMap<&'a Bytes, &'a KeyValue>,
 }
 
-impl Content<'_> {
+impl FinalRead<'_> {
     pub(super) fn covers(&self, key: &Bytes) -> bool {
         in_range(key, &self.range.key, &self.range.range_end)
     }
 }
 
-/// An empty end means one key, an end of one zero byte every key from `start` on.
+/// An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
 pub(super) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
     if end.is_empty() {
         return key == start;
@@ -254,16 +261,16 @@ pub(super) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
     key >= start && (end.as_slice() == [0] || key < end)
 }
 
-/// The last whole answers, one per member and kind of read, and the reasons why others are missing.
+/// The last complete read of all keys, for each member and consistency level.
 #[derive(Debug, Default)]
-pub(super) struct Contents<'a> {
-    pub(super) serializable: BTreeMap<&'a str, Content<'a>>,
-    pub(super) linearizable: BTreeMap<&'a str, Content<'a>>,
-    /// By member, the reason why it has no answer to a serializable read.
+pub(super) struct FinalReads<'a> {
+    pub(super) serializable: BTreeMap<&'a str, FinalRead<'a>>,
+    pub(super) linearizable: BTreeMap<&'a str, FinalRead<'a>>,
+    /// For each member without a serializable read, the reason.
     pub(super) missing: BTreeMap<&'a str, String>,
 }
 
-impl<'a> Contents<'a> {
+impl<'a> FinalReads<'a> {
     pub(super) fn is_empty(&self) -> bool {
         self.serializable.is_empty() && self.linearizable.is_empty()
     }
@@ -274,7 +281,7 @@ impl<'a> Contents<'a> {
         for &member in &members {
             contents
                 .missing
-                .insert(member, "nobody asked it".to_owned());
+                .insert(member, "it was not queried".to_owned());
         }
         for asked in run.asked_for(Purpose::ConvergenceContent) {
             let member = asked.member.as_str();
@@ -286,14 +293,14 @@ impl<'a> Contents<'a> {
             }
             match &asked.outcome {
                 Outcome::Ok {
-                    response: Response::Range(answer),
-                } if !answer.more && range.is_plain() => {
-                    let content = Content {
+                    response: Response::Range(response),
+                } if !response.more && range.is_plain() => {
+                    let content = FinalRead {
                         member,
                         asked,
                         range,
-                        revision: answer.header.revision,
-                        keys: answer.kvs.iter().map(|kv| (&kv.key, kv)).collect(),
+                        revision: response.header.revision,
+                        keys: response.kvs.iter().map(|kv| (&kv.key, kv)).collect(),
                     };
                     if range.serializable {
                         contents.missing.remove(member);
@@ -304,8 +311,8 @@ impl<'a> Contents<'a> {
                 }
                 outcome if range.serializable && !contents.serializable.contains_key(member) => {
                     let why = match outcome {
-                        Outcome::Ok { .. } => "its answer is only a part".to_owned(),
-                        Outcome::Error { .. } => format!("it answered {}", error_text(outcome)),
+                        Outcome::Ok { .. } => "its response is incomplete".to_owned(),
+                        Outcome::Error { .. } => format!("it returned {}", error_text(outcome)),
                     };
                     contents.missing.insert(member, why);
                 }

@@ -1,20 +1,18 @@
 //! Auth is consistent: credentials and permissions that are valid on one member are valid on all.
 //!
-//! Evidence: the probes asked after healing of each voter, namely
-//! [`Purpose::AuthLogin`] (must succeed), [`Purpose::AuthAllowed`] (must succeed) and
-//! [`Purpose::AuthDenied`] (must be refused for want of permission); requests with tokens from before an
-//! acknowledged change of password, after a barrier, and with forged ones ([`Purpose::AuthOutdated`]; must be
-//! refused); liveness requests that the auth layer refused; and users and roles as each voter lists them.
-//! Learners refuse log-ins rightly and are left out.
+//! Evidence: the probes sent to each voter after healing, namely [`Purpose::AuthLogin`] and [`Purpose::AuthAllowed`]
+//! (must succeed) and [`Purpose::AuthDenied`] (must be denied); requests with forged tokens or, after a barrier, tokens
+//! older than an acknowledged password change ([`Purpose::AuthOutdated`]; must be rejected); liveness requests that the
+//! auth layer rejected; and each voter's lists of users and roles. Learners always reject logins and are ignored.
 //!
-//! Probes are compared between voters when they agree in purpose, user, kind of request and key
-//! range; values may differ. Of each voter the last conclusive answer counts: a success, or a
-//! refusal by the auth layer. Anything else (no answer, no leader) is none.
+//! Probes are compared between voters if they have the same purpose, user, request kind and key range; values may
+//! differ. Each voter's last conclusive response counts: a success, or a rejection by the auth layer. Other results,
+//! such as a timeout or "no leader", are not conclusive.
 //!
-//! - Some voters answer as they must and others do not: violated, and those others are named,
-//!   provided that they had caught up; a voter that lags may lack the permission's entry.
-//! - All voters answer alike but not as expected: inconclusive. Members agree, so this guarantee is
-//!   not broken, but either the set-up is wrong or something is broken everywhere.
+//! - If only some voters respond as expected, the others violate the guarantee, provided that they had caught up. A
+//!   lagging voter may not have applied the permission yet.
+//! - If all voters give the same unexpected response, the result is inconclusive: the members are consistent, but
+//!   either the setup is wrong or all of them are.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,38 +23,38 @@ use api::errors::{
 };
 
 use super::at_rest::{CatchUp, catch_up, last_start};
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{Detail, and, answer, count, ms, request, verb};
 use crate::history::{Asked, AuthRequest, Bytes, Outcome, Phase, Purpose, Request, Response};
 use crate::run::{Class, Roster, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let roster = run.roster();
-    let probes = last_answers(run, &roster);
+    let probes = last_responses(run, &roster);
     let mut findings = Findings::default();
-    for (probe, answers) in &probes {
-        compare(run, &roster, probe, answers, &mut findings);
+    for (probe, responses) in &probes {
+        compare(run, &roster, probe, responses, &mut findings);
     }
     lists(run, &roster, &mut findings);
-    let refused = refused_liveness(run, &roster, &mut findings);
-    if probes.is_empty() && !findings.is_broken() {
+    let refused = check_rejected_liveness(run, &roster, &mut findings);
+    if probes.is_empty() && !findings.has_violation() {
         if refused == 0 && !run.auth_was_on() {
-            return Found::NotRun("auth was off in this run: nobody logged in");
+            return CheckResult::NotRun("auth was off in this run: no user logged in");
         }
         if refused == 0 && is_switched_off(run) {
-            return Found::NotRun(
-                "the plan switched auth off: there was nobody to log in at the end",
+            return CheckResult::NotRun(
+                "the plan switched auth off: logins could not be tested at the end",
             );
         }
-        findings.undecided(Finding::new(
-            "auth was on, but the run ended before any voter was probed with log-ins and requests",
+        findings.inconclusive(Finding::new(
+            "auth was on, but the run ended before any voter was probed with logins and requests",
             vec![],
         ));
     }
     let asked: usize = probes.values().map(BTreeMap::len).sum();
-    let is_conclusive = |answers: &&BTreeMap<&str, Answer<'_>>| {
-        answers.values().any(|answer| answer.conclusive.is_some())
+    let is_conclusive = |responses: &&BTreeMap<&str, ProbeResponses<'_>>| {
+        responses.values().any(|answer| answer.conclusive.is_some())
     };
     let judged = probes.values().filter(is_conclusive).count();
     findings.judged(judged, "probe");
@@ -70,10 +68,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         count(judged, "probe"),
         and(&roster.voters),
     );
-    findings.found(holds, &figures)
+    findings.finish(holds, &figures)
 }
 
-/// Whether the last change of auth that a step made was to switch it off.
+/// Whether the plan's last auth switch disabled auth.
 fn is_switched_off(run: &Run<'_>) -> bool {
     let nemesis = run.asked_for(Purpose::Nemesis);
     let changes = nemesis.filter_map(|asked| match asked.request {
@@ -88,21 +86,21 @@ fn compare(
     run: &Run<'_>,
     roster: &Roster<'_>,
     probe: &Probe<'_>,
-    answers: &BTreeMap<&str, Answer<'_>>,
+    responses: &BTreeMap<&str, ProbeResponses<'_>>,
     findings: &mut Findings,
 ) {
-    // Old tokens are tried while the run goes on, and only of those who answer then.
-    if probe.kind == Kind::Outdated {
-        let inconclusive = answers
+    // Outdated tokens are tested during the run, and only on members that are available at the time.
+    if probe.kind == ProbeKind::Outdated {
+        let inconclusive = responses
             .values()
             .filter(|answer| answer.conclusive.is_none());
         let why = "neither served nor rejected by the auth layer";
         findings.not_judged(inconclusive.count(), "invalid-token request", why);
     } else {
-        without_answer(roster, probe, answers, findings);
+        report_missing_responses(roster, probe, responses, findings);
     }
     let conclusive = || {
-        answers
+        responses
             .iter()
             .filter_map(|(m, answer)| Some((*m, answer.conclusive?)))
     };
@@ -110,7 +108,7 @@ fn compare(
         conclusive().partition(|(_, asked)| probe.is_expected(asked));
     match (right.as_slice(), wrong.as_slice()) {
         (_, []) => {}
-        ([], wrong) => findings.undecided(all_wrong(probe, wrong)),
+        ([], wrong) => findings.inconclusive(all_wrong(probe, wrong)),
         (right, wrong) => {
             for (member, asked) in wrong {
                 disagreement(run, probe, member, asked, right, findings);
@@ -119,34 +117,34 @@ fn compare(
     }
 }
 
-/// Reports which voters did not answer a probe, or not as to decide anything.
-fn without_answer(
+/// Reports the voters that gave no conclusive response to a probe.
+fn report_missing_responses(
     roster: &Roster<'_>,
     probe: &Probe<'_>,
-    answers: &BTreeMap<&str, Answer<'_>>,
+    responses: &BTreeMap<&str, ProbeResponses<'_>>,
     findings: &mut Findings,
 ) {
     let unasked: Vec<_> = roster
         .voters
         .iter()
         .copied()
-        .filter(|voter| !answers.contains_key(voter))
+        .filter(|voter| !responses.contains_key(voter))
         .collect();
     if !unasked.is_empty() {
-        let title = format!("{probe} was not asked of {}", and(&unasked));
-        findings.undecided(Finding::new(title, vec![]).about(&unasked));
+        let title = format!("{probe} was not sent to {}", and(&unasked));
+        findings.inconclusive(Finding::new(title, vec![]).about(&unasked));
     }
-    for (voter, answer) in answers
+    for (voter, answer) in responses
         .iter()
         .filter(|(_, answer)| answer.conclusive.is_none())
     {
         let title = format!(
-            "{probe} got no conclusive answer from {voter} in {}: the last was {}",
+            "{probe} got no conclusive response from {voter} in {}: the last was {}",
             count(answer.tries, "try").replace("trys", "tries"),
             error_text(&answer.last.outcome),
         );
-        let undecided = Finding::new(title, vec![]).about(&[voter]);
-        findings.undecided(undecided.observed([answer.last.id]));
+        let inconclusive = Finding::new(title, vec![]).about(&[voter]);
+        findings.inconclusive(inconclusive.observed([answer.last.id]));
     }
 }
 
@@ -162,16 +160,16 @@ fn disagreement(
     let (usual, error) = (and(&others), error_text(&asked.outcome));
     let verb = |one, many| verb(others.len(), one, many);
     let mut title = match probe.kind {
-        Kind::Login | Kind::Allowed => {
+        ProbeKind::Login | ProbeKind::Allowed => {
             let accept = verb("accepts", "accept");
-            format!("{member} refuses what {usual} {accept}: {probe} was answered {error}")
+            format!("{member} rejects what {usual} {accept}: {probe} failed with {error}")
         }
-        Kind::Denied | Kind::Outdated if asked.outcome.response().is_some() => {
-            let refuse = verb("refuses", "refuse");
-            format!("{member} allows what {usual} {refuse}: {probe} was answered with data")
+        ProbeKind::Denied | ProbeKind::Outdated if asked.outcome.response().is_some() => {
+            let refuse = verb("rejects", "reject");
+            format!("{member} allows what {usual} {refuse}: {probe} returned data")
         }
-        Kind::Denied | Kind::Outdated => {
-            format!("{member} refuses {probe} for another reason than {usual}: {error}")
+        ProbeKind::Denied | ProbeKind::Outdated => {
+            format!("{member} rejects {probe} for a different reason than {usual}: {error}")
         }
     };
     let seen = catch_up(run, member);
@@ -181,12 +179,12 @@ fn disagreement(
     }
     let found = Finding::new(title, Vec::new())
         .because(format!(
-            "{member} was asked at {} and answered {}.",
+            "{member} was queried at {} and responded with {}.",
             ms(asked.at),
-            answer_text(asked)
+            response_text(asked)
         ))
         .because(format!(
-            "{usual} {} asked the same and answered what was expected: {}.",
+            "{usual} {} sent the same request and responded as expected: {}.",
             verb("was", "were"),
             probe.expectation(),
         ))
@@ -195,35 +193,36 @@ fn disagreement(
                 "{member} had caught up after healing, so it knew the same users, roles and permissions."
             ),
             CatchUp::Behind { applied, target, .. } => format!(
-                "{member} was last seen at applied index {applied} of {target}: it may rightly not know of the permission yet."
+                "{member} was last seen at applied index {applied} of {target}: it may not have applied the permission yet."
             ),
             CatchUp::Unseen => format!(
-                "Nothing shows that {member} had caught up: it may rightly not know of the permission yet."
+                "Nothing shows that {member} had caught up: it may not have applied the permission yet."
             ),
         });
-    let found = cited(found, member, asked, right);
-    match caught_up {
-        true => findings.broken(FindingKind::Probe, found),
-        false => findings.undecided(found),
+    let found = cite_requests(found, member, asked, right);
+    if caught_up {
+        findings.add_violation(FindingKind::Probe, found);
+    } else {
+        findings.inconclusive(found);
     }
 }
 
 fn all_wrong(probe: &Probe<'_>, wrong: &[(&str, &Asked)]) -> Finding {
     let names: Vec<_> = wrong.iter().map(|(member, _)| *member).collect();
     let title = format!(
-        "{probe} was not answered as expected by any voter that answered ({}): {}",
+        "{probe} got an unexpected response from every voter that responded ({}): {}",
         and(&names),
         wrong
             .first()
-            .map_or_else(String::new, |(_, asked)| answer_text(asked)),
+            .map_or_else(String::new, |(_, asked)| response_text(asked)),
     );
-    Finding::new(title, vec![format!("Expected was: {}.", probe.expectation())])
+    Finding::new(title, vec![format!("Expected: {}.", probe.expectation())])
         .because("All voters agree, so no member contradicts another; either users and permissions were not set up as the plan says, or the store is wrong everywhere.")
         .about(&names)
         .observed(wrong.iter().map(|(_, asked)| asked.id))
 }
 
-fn cited(found: Finding, member: &str, asked: &Asked, right: &[(&str, &Asked)]) -> Finding {
+fn cite_requests(found: Finding, member: &str, asked: &Asked, right: &[(&str, &Asked)]) -> Finding {
     let others = right.iter().map(|(_, other)| other.id);
     found
         .accusing(&[member])
@@ -232,18 +231,18 @@ fn cited(found: Finding, member: &str, asked: &Asked, right: &[(&str, &Asked)]) 
         .seen(asked.until)
 }
 
-fn answer_text(asked: &Asked) -> String {
+fn response_text(asked: &Asked) -> String {
     if asked.outcome.response().is_some() {
-        "with success".to_owned()
+        "success".to_owned()
     } else {
         error_text(&asked.outcome)
     }
 }
 
-/// Liveness requests whose last answer was a refusal by the auth layer, though the same user was
-/// served by another voter and had logged in since the refusing member started and healing ended.
-/// Gives the number of voters that refused, with or without a proof.
-fn refused_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) -> usize {
+/// Reports voters whose auth layer rejected their last liveness request. That is a violation if another voter served
+/// the same user, who had logged in since healing ended and the rejecting member started. Returns the number of
+/// rejections, whether or not they are violations.
+fn check_rejected_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) -> usize {
     let healed = run.phase_at(Phase::Liveness).unwrap_or(0);
     let mut refusals = 0;
     for purpose in [Purpose::LivenessWrite, Purpose::LivenessRead] {
@@ -277,7 +276,7 @@ fn refused_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings)
             let caught_up = matches!(catch_up(run, voter), CatchUp::Reached { .. });
             let user = last.user.as_deref().unwrap_or("nobody");
             let title = format!(
-                "{voter} refuses {user}'s {} after healing: {}",
+                "{voter} rejects {user}'s {} after healing: {}",
                 last.request.kind(),
                 error_text(&last.outcome)
             );
@@ -288,25 +287,25 @@ fn refused_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings)
                         ms(login.until)
                     ),
                     format!(
-                        "{other} served {user}; {voter}, which had caught up, refused until {}.",
+                        "{other} served {user}; {voter}, which had caught up, rejected the user until {}.",
                         ms(last.until)
                     ),
                 ];
                 let first = accepted.get(..1).unwrap_or_default();
-                let broken = cited(Finding::new(title, explanation), voter, last, first);
-                findings.broken(FindingKind::Login, broken.observed([login.id]));
+                let broken = cite_requests(Finding::new(title, explanation), voter, last, first);
+                findings.add_violation(FindingKind::Login, broken.observed([login.id]));
             } else {
-                let why = "This alone proves nothing: it takes a log-in after healing, another voter that serves the same user, and that the member had caught up.";
+                let why = "This alone proves nothing: a violation requires a login after healing, another voter that serves the same user, and evidence that the member had caught up.";
                 let note = Finding::new(title, vec![why.into()]);
-                findings.remark(cited(note, voter, last, &[]));
+                findings.remark(cite_requests(note, voter, last, &[]));
             }
         }
     }
     refusals
 }
 
-/// Looks for a voter that lists others than most do. These lists go through the log, so that a member that answers
-/// knows every change before.
+/// Finds voters whose users or roles differ from the majority's. These lists go through Raft, so a member that responds
+/// has applied all earlier changes.
 fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
     let mut questions: BTreeMap<String, BTreeMap<&str, (&[String], &Asked)>> = BTreeMap::new();
     for asked in run.asked_for(Purpose::Accounts) {
@@ -314,26 +313,27 @@ fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
             && roster.voters.contains(asked.member.as_str())
         {
             let question = request(&asked.request, Detail::SHORT);
-            let answers = questions.entry(question).or_default();
-            answers.insert(&asked.member, (listed, asked));
+            let responses = questions.entry(question).or_default();
+            responses.insert(&asked.member, (listed, asked));
         } else if asked.outcome.response().is_none() {
             findings.not_judged(1, "account list", "the request failed");
         }
     }
-    for (question, answers) in &questions {
-        if answers.len() > 1 {
-            findings.judged(answers.len(), "account list");
+    for (question, responses) in &questions {
+        if responses.len() > 1 {
+            findings.judged(responses.len(), "account list");
         } else {
             findings.not_judged(1, "account list", "no other voter returned it");
         }
         let alike = |listed: &[String]| {
-            let same = answers.values().filter(|(other, _)| *other == listed);
+            let same = responses.values().filter(|(other, _)| *other == listed);
             same.count()
         };
-        let most = answers.values().max_by_key(|(listed, _)| alike(listed));
+        let most = responses.values().max_by_key(|(listed, _)| alike(listed));
         let Some((usual, _)) = most else { continue };
-        let (right, odd): (Vec<_>, Vec<_>) =
-            answers.iter().partition(|(_, (listed, _))| listed == usual);
+        let (right, odd): (Vec<_>, Vec<_>) = responses
+            .iter()
+            .partition(|(_, (listed, _))| listed == usual);
         let right: Vec<_> = right
             .iter()
             .map(|(member, (_, asked))| (**member, *asked))
@@ -341,38 +341,38 @@ fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
         let others: Vec<_> = right.iter().map(|(member, _)| *member).collect();
         for (member, (_, asked)) in odd {
             let words = |asked: &Asked| answer(Some(&asked.outcome), Detail::SHORT);
-            let title = format!("{member} lists other {question} than {}", and(&others));
+            let title = format!("{member} lists different {question} than {}", and(&others));
             let mut explanation = vec![format!("{member} lists: {}.", words(asked))];
             explanation.extend(
                 right
                     .first()
                     .map(|(other, asked)| format!("{other} lists: {}.", words(asked))),
             );
-            let found = cited(Finding::new(title, explanation), member, asked, &right);
+            let found = cite_requests(Finding::new(title, explanation), member, asked, &right);
             match catch_up(run, member) {
-                CatchUp::Reached { .. } => findings.broken(FindingKind::Accounts, found),
-                _ => findings.undecided(found),
+                CatchUp::Reached { .. } => findings.add_violation(FindingKind::Accounts, found),
+                _ => findings.inconclusive(found),
             }
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
-    /// A log-in, which must succeed.
+enum ProbeKind {
+    /// A login, which must succeed.
     Login,
     /// A request that the user may make.
     Allowed,
-    /// A request that the user may not make, or a log-in with a wrong password.
+    /// A request that the user may not make, or a login with a wrong password.
     Denied,
     /// A request with a token from before the user's password was changed, or with a forged one.
     Outdated,
 }
 
-/// The same question to several voters.
+/// A request that is sent to several voters, whose responses are compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Probe<'a> {
-    kind: Kind,
+    kind: ProbeKind,
     user: &'a str,
     request: &'static str,
     key: &'a [u8],
@@ -382,10 +382,10 @@ struct Probe<'a> {
 impl<'a> Probe<'a> {
     fn of(asked: &'a Asked) -> Option<Self> {
         let kind = match asked.purpose {
-            Purpose::AuthLogin => Kind::Login,
-            Purpose::AuthAllowed => Kind::Allowed,
-            Purpose::AuthDenied => Kind::Denied,
-            Purpose::AuthOutdated => Kind::Outdated,
+            Purpose::AuthLogin => ProbeKind::Login,
+            Purpose::AuthAllowed => ProbeKind::Allowed,
+            Purpose::AuthDenied => ProbeKind::Denied,
+            Purpose::AuthOutdated => ProbeKind::Outdated,
             _ => return None,
         };
         let mut user = asked.user.as_deref().unwrap_or("nobody");
@@ -410,25 +410,25 @@ impl<'a> Probe<'a> {
 
     fn is_expected(&self, asked: &Asked) -> bool {
         match (self.kind, &asked.outcome) {
-            (Kind::Login | Kind::Allowed, outcome) => outcome.response().is_some(),
-            (Kind::Denied, Outcome::Error { code, message, .. }) => match asked.request {
+            (ProbeKind::Login | ProbeKind::Allowed, outcome) => outcome.response().is_some(),
+            (ProbeKind::Denied, Outcome::Error { code, message, .. }) => match asked.request {
                 Request::Authenticate { .. } => is_auth_failed(*code, message),
                 _ => is_permission_denied(*code, message),
             },
-            (Kind::Outdated, Outcome::Error { code, message, .. }) => {
+            (ProbeKind::Outdated, Outcome::Error { code, message, .. }) => {
                 is_invalid_auth_token(*code, message) || is_auth_old_revision(*code, message)
             }
-            (Kind::Denied | Kind::Outdated, Outcome::Ok { .. }) => false,
+            (ProbeKind::Denied | ProbeKind::Outdated, Outcome::Ok { .. }) => false,
         }
     }
 
-    /// The answer of a sound member.
+    /// The response of a correct member.
     fn expectation(&self) -> &'static str {
         match self.kind {
-            Kind::Login | Kind::Allowed => "success",
-            Kind::Denied if self.request == "authenticate" => "no such user or password",
-            Kind::Denied => "permission denied",
-            Kind::Outdated => "invalid auth token",
+            ProbeKind::Login | ProbeKind::Allowed => "success",
+            ProbeKind::Denied if self.request == "authenticate" => "no such user or password",
+            ProbeKind::Denied => "permission denied",
+            ProbeKind::Outdated => "invalid auth token",
         }
     }
 }
@@ -444,14 +444,14 @@ impl fmt::Display for Probe<'_> {
         } = self;
         let key = Bytes::from(*key);
         match kind {
-            Kind::Login => write!(f, "the log-in of {user}"),
-            Kind::Denied if *request == "authenticate" => {
-                write!(f, "the log-in of {user} with a wrong password")
+            ProbeKind::Login => write!(f, "the login of {user}"),
+            ProbeKind::Denied if *request == "authenticate" => {
+                write!(f, "the login of {user} with a wrong password")
             }
-            Kind::Allowed | Kind::Denied | Kind::Outdated => {
+            ProbeKind::Allowed | ProbeKind::Denied | ProbeKind::Outdated => {
                 let which = match kind {
-                    Kind::Allowed => "permitted ",
-                    Kind::Denied => "forbidden ",
+                    ProbeKind::Allowed => "permitted ",
+                    ProbeKind::Denied => "forbidden ",
                     _ => "",
                 };
                 write!(f, "{user}'s {which}{request} of {key}")?;
@@ -459,7 +459,7 @@ impl fmt::Display for Probe<'_> {
                     write!(f, " to {}", Bytes::from(*end))?;
                 }
                 match kind {
-                    Kind::Outdated => f.write_str(" with a worthless token"),
+                    ProbeKind::Outdated => f.write_str(" with an invalid token"),
                     _ => Ok(()),
                 }
             }
@@ -467,20 +467,20 @@ impl fmt::Display for Probe<'_> {
     }
 }
 
-/// The answers of one voter to a probe.
+/// One voter's responses to a probe.
 #[derive(Clone, Copy, Debug)]
-struct Answer<'a> {
-    /// The last success or refusal by the auth layer.
+struct ProbeResponses<'a> {
+    /// The last success or rejection by the auth layer.
     conclusive: Option<&'a Asked>,
     last: &'a Asked,
     tries: usize,
 }
 
-fn last_answers<'a>(
+fn last_responses<'a>(
     run: &Run<'a>,
     roster: &Roster<'a>,
-) -> BTreeMap<Probe<'a>, BTreeMap<&'a str, Answer<'a>>> {
-    let mut probes: BTreeMap<Probe<'a>, BTreeMap<&'a str, Answer<'a>>> = BTreeMap::new();
+) -> BTreeMap<Probe<'a>, BTreeMap<&'a str, ProbeResponses<'a>>> {
+    let mut probes: BTreeMap<Probe<'a>, BTreeMap<&'a str, ProbeResponses<'a>>> = BTreeMap::new();
     for asked in run
         .asked()
         .filter(|asked| roster.voters.contains(asked.member.as_str()))
@@ -488,13 +488,13 @@ fn last_answers<'a>(
         let Some(probe) = Probe::of(asked) else {
             continue;
         };
-        let answers = probes.entry(probe).or_default();
-        let fresh = Answer {
+        let responses = probes.entry(probe).or_default();
+        let fresh = ProbeResponses {
             conclusive: None,
             last: asked,
             tries: 0,
         };
-        let answer = answers.entry(&asked.member).or_insert(fresh);
+        let answer = responses.entry(&asked.member).or_insert(fresh);
         answer.last = asked;
         answer.tries += 1;
         if is_conclusive(asked) {

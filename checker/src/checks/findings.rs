@@ -8,19 +8,24 @@ use crate::verdict::{
 #[derive(Default)]
 pub(super) struct Findings {
     broken: Vec<Finding>,
-    undecided: Vec<Finding>,
+    inconclusive: Vec<Finding>,
     remarks: Vec<Finding>,
     coverage: Coverage,
 }
 
 impl Findings {
     /// Adds a violation of the guarantee.
-    pub(super) fn broken(&mut self, kind: FindingKind, finding: Finding) {
-        self.broken_in(kind, "", finding);
+    pub(super) fn add_violation(&mut self, kind: FindingKind, finding: Finding) {
+        self.add_field_violation(kind, "", finding);
     }
 
     /// Adds a violation that concerns one field of a response.
-    pub(super) fn broken_in(&mut self, kind: FindingKind, field: &str, mut finding: Finding) {
+    pub(super) fn add_field_violation(
+        &mut self,
+        kind: FindingKind,
+        field: &str,
+        mut finding: Finding,
+    ) {
         finding.kind = Some(Kind {
             field: field.to_owned(),
             ..Kind::new(kind)
@@ -28,14 +33,13 @@ impl Findings {
         self.broken.push(finding);
     }
 
-    /// Whether there is a proof.
-    pub(super) fn is_broken(&self) -> bool {
+    pub(super) fn has_violation(&self) -> bool {
         !self.broken.is_empty()
     }
 
     /// Adds a reason why the guarantee, or a part of it, could not be judged.
-    pub(super) fn undecided(&mut self, finding: Finding) {
-        self.undecided.push(finding);
+    pub(super) fn inconclusive(&mut self, finding: Finding) {
+        self.inconclusive.push(finding);
     }
 
     /// Adds a remark, which changes no verdict.
@@ -56,9 +60,9 @@ impl Findings {
 
     /// Returns the verdict and the summary. `holds` is the summary if the guarantee holds.
     fn verdict(&self, holds: String) -> (Verdict, String) {
-        let (verdict, decisive) = match (self.broken.as_slice(), self.undecided.as_slice()) {
+        let (verdict, decisive) = match (self.broken.as_slice(), self.inconclusive.as_slice()) {
             ([], []) => return self.coverage.verdict(holds),
-            ([], undecided) => (Verdict::Inconclusive, undecided),
+            ([], inconclusive) => (Verdict::Inconclusive, inconclusive),
             (broken, _) => (Verdict::Violated, broken),
         };
         let first = &decisive[0].title;
@@ -70,9 +74,9 @@ impl Findings {
     }
 
     /// Finishes the check. `holds` is its summary if the guarantee holds.
-    pub(super) fn found(self, holds: String, figures: &[(&str, u64)]) -> Found {
+    pub(super) fn finish(self, holds: String, figures: &[(&str, u64)]) -> CheckResult {
         let figures = figures.iter();
-        Found::Judged {
+        CheckResult::Judged {
             findings: self,
             holds,
             figures: figures
@@ -82,7 +86,7 @@ impl Findings {
     }
 }
 
-pub(super) enum Found {
+pub(super) enum CheckResult {
     /// The check does not apply to the run, for this reason.
     NotRun(&'static str),
     Judged {
@@ -93,7 +97,7 @@ pub(super) enum Found {
     },
 }
 
-impl Found {
+impl CheckResult {
     pub(super) fn report(self, guarantee: Guarantee, engine: &str) -> CheckReport {
         let mut report = CheckReport {
             guarantee,
@@ -114,13 +118,14 @@ impl Found {
                 figures,
             } => {
                 (report.verdict, report.summary) = findings.verdict(holds);
-                let rest = if findings.undecided.is_empty() {
+                let rest = if findings.inconclusive.is_empty() {
                     Verdict::Holds
                 } else {
                     Verdict::Inconclusive
                 };
                 report.rest = (report.verdict == Verdict::Violated).then_some(rest);
-                report.findings = [findings.broken, findings.undecided, findings.remarks].concat();
+                report.findings =
+                    [findings.broken, findings.inconclusive, findings.remarks].concat();
                 report.figures = figures;
                 report.coverage = findings.coverage;
             }
@@ -147,7 +152,7 @@ mod tests {
             findings.not_judged(1, "read", "no response");
             findings.not_judged(2, "read", "no response");
             findings.not_judged(0, "write", "no response");
-            let found = findings.found("reads are correct".to_owned(), &[]);
+            let found = findings.finish("reads are correct".to_owned(), &[]);
             found.report(Guarantee::Serializable, "test")
         };
         let holds = report(4);
@@ -167,9 +172,9 @@ mod tests {
         for _ in 0..FINDINGS_MAX + 7 {
             findings.remark(Finding::new("remark", vec![]));
         }
-        findings.broken(FindingKind::Late, Finding::new("proof", vec![]));
+        findings.add_violation(FindingKind::Late, Finding::new("proof", vec![]));
         let report = findings
-            .found(String::new(), &[])
+            .finish(String::new(), &[])
             .report(Guarantee::Live, "test");
         assert_eq!(report.verdict, Verdict::Violated);
         assert_eq!(report.findings[0].title, "proof");

@@ -1,21 +1,19 @@
 //! Live: after healing, every voter serves again and every member catches up.
 //!
-//! Evidence: [`Purpose::LivenessWrite`] and [`Purpose::LivenessRead`] of each voter and
-//! [`Purpose::LivenessCatchUp`] of each member, within [`LIMIT_NS`] of the begin of
-//! [`Phase::Liveness`].
+//! Evidence: [`Purpose::LivenessWrite`] and [`Purpose::LivenessRead`] on each voter and [`Purpose::LivenessCatchUp`] on
+//! each member, within [`LIMIT_NS`] of the start of [`Phase::Liveness`].
 //!
-//! A member that answers with a refusal of the auth layer serves: it is alive and decides. Whether
-//! it decides rightly is [`auth_consistent`](super::auth_consistent)'s to say, which reads the same
-//! answers. Catching up is shown by Status, or by an answered write, linearizable read or
-//! log-in, which a member can only give once it has applied its log up to there.
+//! A rejection by the auth layer counts as serving; [`auth_consistent`](super::auth_consistent) judges whether it is
+//! correct. A member has caught up if Status shows that, or if it served a write, linearizable read or login, for which
+//! it must first apply all earlier entries.
 //!
-//! A member that refuses by order of the plan ([`refusal`]) is not judged, nor is one that was never started
-//! again. While any member is starved of processor time, being late proves nothing.
+//! A member is not judged if the plan causes it to reject requests ([`refusal`]) or never restarted it. While any
+//! member is starved of CPU time, a missed deadline proves nothing.
 
 use api::errors::{is_corrupt, is_no_space};
 
 use super::at_rest::{CatchUp, catch_up};
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{and, count, ms};
 use crate::history::{
     Asked, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind, Purpose,
@@ -26,22 +24,21 @@ use crate::verdict::{Finding, FindingKind};
 
 /// The time that a cluster has to serve again after healing.
 const LIMIT_NS: u64 = 30_000_000_000;
-/// Trying that ended this little before the limit counts as trying until the limit: the next try
-/// would have ended after it.
+/// Retries that stop this close to the limit count as reaching it, since the next attempt would end after it.
 const SLACK_NS: u64 = 2_000_000_000;
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut findings = Findings::default();
     let roster = run.roster();
     let Some(began) = run.phase_at(Phase::Liveness) else {
-        findings.undecided(Finding::new(
-            "the run ended before liveness was judged: its faults were never all healed, or nobody asked after that",
+        findings.inconclusive(Finding::new(
+            "the run ended before liveness was judged: its faults were never all healed, or no request was sent after that",
             vec![],
         ));
-        return findings.found(String::new(), &[]);
+        return findings.finish(String::new(), &[]);
     };
     if roster.voters.is_empty() {
-        findings.undecided(Finding::new(
+        findings.inconclusive(Finding::new(
             "no voter is known, so none could be asked to serve",
             vec![],
         ));
@@ -62,7 +59,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             }
         }
     }
-    // A voter that is gone is reported as serving nothing.
+    // A voter that crashed has already been reported as not serving.
     let is_known_gone =
         |member: &str| roster.voters.contains(member) && gone(run, member).is_some();
     for member in roster
@@ -83,14 +80,14 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         and(&roster.voters),
         ms(slowest),
     );
-    findings.found(holds, &figures)
+    findings.finish(holds, &figures)
 }
 
 fn is_serializable(asked: &Asked) -> bool {
     matches!(&asked.request, Request::Range(range) if range.serializable)
 }
 
-/// Judges one kind of request on one voter. Gives the time at which the first was served.
+/// Judges one kind of request on one voter. Returns the time of the first success.
 fn serves(
     run: &Run<'_>,
     voter: &str,
@@ -109,22 +106,23 @@ fn serves(
     });
     if let Some(refused) = refused {
         let title = format!(
-            "{voter} answered a {what} after healing with a refusal of the auth layer, which counts as serving here: {}",
+            "{voter}'s auth layer rejected a {what} after healing, which counts as serving here: {}",
             error_text(&refused.outcome)
         );
-        let why = "Whether it refuses rightly is judged as auth-consistent.";
+        let why = "The auth-consistent check judges whether the rejection is correct.";
         let note = Finding::new(title, vec![why.into()]).about(&[voter]);
         findings.remark(note.observed([refused.id]));
         return Some(refused.until);
     }
     let Some(last) = asks.last() else {
-        let title = format!("whether {voter} serves a {what} was not asked");
-        findings.undecided(Finding::new(title, vec![]).about(&[voter]));
+        let title = format!("whether {voter} serves a {what} was not tested");
+        findings.inconclusive(Finding::new(title, vec![]).about(&[voter]));
         return None;
     };
-    let after = match run.about.undisturbed {
-        true => "after traffic",
-        false => "of healing",
+    let after = if run.about.undisturbed {
+        "after traffic"
+    } else {
+        "of healing"
     };
     let tried_until = watched_until(run, last.until);
     let gone = gone(run, voter);
@@ -135,19 +133,20 @@ fn serves(
     };
     let answer = error_text(&last.outcome);
     let asked = format!(
-        "was asked {} between {} and {}; the last answer was {answer}.",
+        "was asked {} between {} and {}; the last result was {answer}.",
         count(asks.len(), "time"),
         ms(began),
         ms(last.until)
     );
     let limit = LIMIT_NS / 1_000_000_000;
-    let ordered = match is_left_down(run, voter) {
-        true => Some("nobody started it again after the plan had ended it".to_owned()),
-        false => refusal(run, voter, &last.outcome),
+    let ordered = if is_left_down(run, voter) {
+        Some("the plan stopped it and never restarted it".to_owned())
+    } else {
+        refusal(run, voter, &last.outcome)
     };
     if let (None, Some(why)) = (served, ordered) {
         let title = format!("{voter} serves no {what}: {why}");
-        findings.undecided(found(title, vec![format!("It {asked}")]));
+        findings.inconclusive(found(title, vec![format!("It {asked}")]));
         return None;
     }
     if gone.is_none() && !lost && tried_until + SLACK_NS < deadline {
@@ -155,7 +154,7 @@ fn serves(
             "whether {voter} serves a {what} within {limit} s {after} could not be judged: trying ended after {}",
             ms(tried_until.saturating_sub(began)),
         );
-        findings.undecided(found(title, vec![format!("It {asked}")]));
+        findings.inconclusive(found(title, vec![format!("It {asked}")]));
         return None;
     }
     let why = match (served, gone) {
@@ -163,14 +162,15 @@ fn serves(
             "the first arrived after {}",
             ms(late.until.saturating_sub(began))
         ),
-        (None, Some(at)) => format!("its process ended by itself at {}", ms(at)),
-        (None, None) if lost => "most voters had ended by themselves".into(),
-        (None, None) => format!("the last answer was {answer}"),
+        (None, Some(at)) => format!("its process exited unexpectedly at {}", ms(at)),
+        (None, None) if lost => "most voters had exited unexpectedly".into(),
+        (None, None) => format!("the last result was {answer}"),
     };
     let title = format!("{voter} served no {what} within {limit} s {after}: {why}");
-    let healed = match run.about.undisturbed {
-        true => "There was no fault to heal; traffic had ended",
-        false => "Every fault was healed",
+    let healed = if run.about.undisturbed {
+        "There was no fault to heal; traffic had ended"
+    } else {
+        "Every fault was healed"
     };
     let explanation = vec![
         format!("{healed} by {}.", ms(began)),
@@ -179,14 +179,16 @@ fn serves(
     let unserved = found(title, explanation);
     let is_alarm = matches!(&last.outcome, Outcome::Error { code, message, .. }
         if is_no_space(*code, message) || is_corrupt(*code, message));
-    match gone.is_some() || lost || is_alarm {
-        true => findings.broken(FindingKind::Unserved, unserved),
-        false => too_slow(run, FindingKind::Unserved, unserved, findings),
+    if gone.is_some() || lost || is_alarm {
+        findings.add_violation(FindingKind::Unserved, unserved);
+    } else {
+        too_slow(run, FindingKind::Unserved, unserved, findings);
     }
     served.map(|late| late.until)
 }
 
-/// Adds a finding that the time ran out. Every member needs the others, so one that was starved excuses all.
+/// Adds a finding for a missed deadline. Members depend on each other, so it is inconclusive if any was starved of CPU
+/// time.
 fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &mut Findings) {
     let mut observations = run.recorded.observations.list.iter();
     let starved = observations.find_map(|record| match record {
@@ -194,24 +196,23 @@ fn too_slow(run: &Run<'_>, kind: FindingKind, mut finding: Finding, findings: &m
         _ => None,
     });
     let Some(starved) = starved else {
-        return findings.broken(kind, finding);
+        return findings.add_violation(kind, finding);
     };
     finding.title = format!(
         "the machine gave {} too little processor time to judge liveness: {}",
         and(starved),
         finding.title
     );
-    findings.undecided(finding);
+    findings.inconclusive(finding);
 }
 
-/// The time until which the harness kept trying: its last try, or the next phase, which begins when
-/// it gives up.
+/// The time until which the harness kept retrying: its last attempt, or the start of the next phase if that is later.
 fn watched_until(run: &Run<'_>, last: u64) -> u64 {
     let next = run.phase_at(Phase::Final).or(run.phase_at(Phase::Stop));
     last.max(next.unwrap_or(0))
 }
 
-/// Whether the plan ended the member's process, and nothing started it again.
+/// Whether the plan stopped the member and did not restart it.
 fn is_left_down(run: &Run<'_>, member: &str) -> bool {
     let began = run.phase_at(Phase::Liveness).unwrap_or(u64::MAX);
     let events = run.processes();
@@ -220,7 +221,7 @@ fn is_left_down(run: &Run<'_>, member: &str) -> bool {
     last.is_some_and(|event| event.event != ProcessEventKind::Started && event.is_planned())
 }
 
-/// When the member's process ended by itself, if nothing started it again: nobody waits for it then.
+/// The time of the member's unplanned exit, if it was not restarted. The harness does not wait for such a member.
 fn gone(run: &Run<'_>, member: &str) -> Option<u64> {
     let last = run
         .processes()
@@ -230,7 +231,7 @@ fn gone(run: &Run<'_>, member: &str) -> Option<u64> {
     ended.then_some(last.at)
 }
 
-/// Whether too few voters are left to agree on anything.
+/// Whether too few voters are left for a quorum.
 fn is_quorum_gone(run: &Run<'_>) -> bool {
     let voters = run.roster().voters;
     let left = voters.iter().filter(|voter| gone(run, voter).is_none());
@@ -249,7 +250,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
                     format!("{member} caught up only {after} after healing, later than {limit} s");
                 too_slow(run, FindingKind::Late, late(title), findings);
             } else {
-                findings.undecided(late(format!(
+                findings.inconclusive(late(format!(
                     "{member} was seen to have caught up only {after} after healing, and not watched before"
                 )));
             }
@@ -261,9 +262,10 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             observation,
         } => {
             let unwatched = watched_until(run, at) + SLACK_NS < deadline;
-            let watched = match unwatched {
-                true => format!(", and it was not watched for {limit} s"),
-                false => format!(", {limit} s after healing"),
+            let watched = if unwatched {
+                format!(", and it was not watched for {limit} s")
+            } else {
+                format!(", {limit} s after healing")
             };
             let title = format!(
                 "{member} had not caught up at {}: it had applied up to {applied}, the leader up to {target}{watched}",
@@ -271,46 +273,50 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
             );
             let behind = Finding::new(title, vec![]).accusing(&[member]);
             let behind = behind.observed([observation]).seen(at);
-            match unwatched {
-                true => findings.undecided(behind),
-                false => too_slow(run, FindingKind::Behind, behind, findings),
+            if unwatched {
+                findings.inconclusive(behind);
+            } else {
+                too_slow(run, FindingKind::Behind, behind, findings);
             }
         }
         CatchUp::Unseen => {
             let title = format!(
-                "whether {member} caught up after healing could not be judged: no Status of it was answered"
+                "whether {member} caught up after healing could not be judged: it responded to no Status request"
             );
-            findings.undecided(Finding::new(title, vec![]).about(&[member]));
+            findings.inconclusive(Finding::new(title, vec![]).about(&[member]));
         }
     }
 }
 
-/// What one write may add to a database: a page.
+/// The amount by which one write can grow a database: one page.
 const PAGE: i64 = 4096;
 
-/// Why a member has to refuse, if its last answer is such a refusal.
+/// The reason why the member must reject requests, if its last response is such a rejection.
 fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
     let Outcome::Error { code, message, .. } = last else {
         return None;
     };
     let (full, corrupt) = (is_no_space(*code, message), is_corrupt(*code, message));
     if (full || corrupt) && may_be_raised(run, corrupt) {
-        return Some("an alarm that the plan raised was not taken back".into());
+        return Some("an alarm that the plan raised was not cleared".into());
     }
     let quota = run.about.quota.filter(|_| full)?;
-    let sizes = run.ops.iter().filter(|op| op.member == member);
-    let sizes = sizes.filter_map(|op| match op.response() {
-        Some(Response::Status(status)) => Some((op.ret, status.db_size)),
-        _ => None,
-    });
+    let sizes = run
+        .ops
+        .iter()
+        .filter(|op| op.member == member)
+        .filter_map(|op| match op.response() {
+            Some(Response::Status(status)) => Some((op.ret, status.db_size)),
+            _ => None,
+        });
     let (_, size) = sizes.max_by_key(|(at, _)| *at)?;
     (size + PAGE > quota).then(|| {
         format!("the store is full, since its database has {size} bytes and its quota is {quota}")
     })
 }
 
-/// Whether an alarm may be there that the harness raised: it was not taken back, or a request without an
-/// answer may have raised it again.
+/// Whether an alarm that the harness raised may still be active: it was not cleared, or a request with an unknown
+/// outcome may have raised it again.
 fn may_be_raised(run: &Run<'_>, wanted: bool) -> bool {
     let mut raised = false;
     for op in run.ops.iter().filter(|op| op.client.is_none()) {

@@ -1,13 +1,13 @@
-//! Membership: all members list the same members, as learners and voters as they are.
+//! Membership: all members list the same members, with the correct learners and voters.
 //!
-//! Source: etcd's runtime reconfiguration guide: a change of members is agreed on like any write. Evidence:
-//! the list that each voter gives in the end, after a barrier, so that none is behind; and what the cluster
-//! had acknowledged to the harness: who was added, promoted and removed. Where such a request failed or its
-//! result is not known, the lists are only held against each other.
+//! Source: etcd's runtime reconfiguration guide. A membership change goes through Raft like a write. Evidence: each
+//! voter's final member list, read after a barrier so that none is stale, and the additions, promotions and removals
+//! that the cluster acknowledged. If such a change failed or has an unknown outcome, the lists are only compared with
+//! each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, verb};
 use crate::history::{
     Asked, FaultPhase, FaultRecord, Member, MemberInfo, ObservationRecord, Purpose, Response,
@@ -20,18 +20,18 @@ struct Listed<'a> {
     members: BTreeMap<u64, &'a Member>,
 }
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut lists: BTreeMap<&str, Listed<'_>> = BTreeMap::new();
     for asked in run.asked_for(Purpose::MemberLists) {
         if let Some(Response::Cluster { members, .. }) = asked.outcome.response() {
-            let members = members.iter().map(|one| (one.id, one)).collect();
+            let members = members.iter().map(|member| (member.id, member)).collect();
             lists.insert(&asked.member, Listed { asked, members });
         }
     }
     let asked = run.asked_for(Purpose::MemberLists);
     let asked: BTreeSet<_> = asked.map(|asked| asked.member.as_str()).collect();
     if asked.is_empty() {
-        return Found::NotRun("no member listed the members in the end");
+        return CheckResult::NotRun("no member listed the members in the end");
     }
     let mut findings = Findings::default();
     findings.not_judged(
@@ -40,12 +40,12 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         "the request failed",
     );
     let Some((first, reference)) = lists.first_key_value() else {
-        return findings.found(String::new(), &[]);
+        return findings.finish(String::new(), &[]);
     };
     for (member, list) in lists.iter().skip(1) {
         if let Some(how) = difference([first, member], [&reference.members, &list.members]) {
             let title = format!("{first} and {member} list different members: {how}");
-            findings.broken(FindingKind::Differs, finding(title, &[reference, list]));
+            findings.add_violation(FindingKind::Differs, finding(title, &[reference, list]));
         }
     }
     match known(run) {
@@ -59,7 +59,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             for (member, list) in &lists {
                 if let Some((kind, how)) = wrong(&list.members, now, &before) {
                     let title = format!("{member} {how}");
-                    findings.broken(kind, finding(title, &[list]));
+                    findings.add_violation(kind, finding(title, &[list]));
                 }
             }
             let is_known =
@@ -82,11 +82,10 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         verb(lists.len(), "lists", "list"),
         count(reference.members.len(), "member")
     );
-    findings.found(holds, &[("lists", lists.len() as u64)])
+    findings.finish(holds, &[("lists", lists.len() as u64)])
 }
 
-/// The members as the harness knows them, and the ids of those that were members before; nothing where a
-/// change of them failed.
+/// The current members according to the harness, and the IDs of former members. `None` if a membership change failed.
 fn known<'a>(run: &Run<'a>) -> Option<(&'a [MemberInfo], BTreeSet<u64>)> {
     let mut faults = run.recorded.faults.list.iter();
     let failed = faults.any(|fault| {
@@ -100,13 +99,13 @@ fn known<'a>(run: &Run<'a>) -> Option<(&'a [MemberInfo], BTreeSet<u64>)> {
     let mut before = BTreeSet::new();
     for record in &run.recorded.observations.list {
         if let ObservationRecord::Membership { members, .. } = record {
-            before.extend(members.iter().map(|one| one.id));
+            before.extend(members.iter().map(|member| member.id));
             now = Some(members);
         }
     }
     let now = now?;
-    for one in now {
-        before.remove(&one.id);
+    for member in now {
+        before.remove(&member.id);
     }
     Some((now, before))
 }
@@ -115,30 +114,30 @@ fn role(learner: bool) -> &'static str {
     if learner { "a learner" } else { "a voter" }
 }
 
-/// How the lists of two members differ.
+/// Describes the first difference between two members' lists.
 fn difference(by: [&str; 2], lists: [&BTreeMap<u64, &Member>; 2]) -> Option<String> {
-    let [one, other] = lists;
-    let ids: BTreeSet<_> = one.keys().chain(other.keys()).collect();
+    let [member, other] = lists;
+    let ids: BTreeSet<_> = member.keys().chain(other.keys()).collect();
     ids.into_iter()
-        .find_map(|id| match (one.get(id), other.get(id)) {
-            (Some(one), Some(other)) if one.learner != other.learner => Some(format!(
+        .find_map(|id| match (member.get(id), other.get(id)) {
+            (Some(member), Some(other)) if member.learner != other.learner => Some(format!(
                 "{} is {} for {} and {} for {}",
-                name(one),
-                role(one.learner),
+                name(member),
+                role(member.learner),
                 by[0],
                 role(other.learner),
                 by[1]
             )),
-            (Some(one), Some(other)) if one.peer_urls != other.peer_urls => {
-                Some(format!("{} has other peer addresses", name(one)))
+            (Some(member), Some(other)) if member.peer_urls != other.peer_urls => {
+                Some(format!("{} has different peer addresses", name(member)))
             }
-            (Some(one), Some(other)) if one.name != other.name => Some(
-                match [one, other]
+            (Some(member), Some(other)) if member.name != other.name => Some(
+                match [member, other]
                     .iter()
                     .position(|listed| listed.name.is_empty())
                 {
-                    Some(at) => format!("{} has no name for {}", by[at], name([other, one][at])),
-                    None => format!("{} is called {} by {}", name(one), name(other), by[1]),
+                    Some(at) => format!("{} has no name for {}", by[at], name([other, member][at])),
+                    None => format!("{} is called {} by {}", name(member), name(other), by[1]),
                 },
             ),
             (Some(only), None) => Some(format!("{} lacks {}", by[1], name(only))),
@@ -176,7 +175,7 @@ fn wrong(
             Some(_) => {}
         }
     }
-    let gone = list.values().find(|one| before.contains(&one.id))?;
+    let gone = list.values().find(|member| before.contains(&member.id))?;
     Some((
         FindingKind::Removed,
         format!("lists {}, which was removed", name(gone)),
@@ -192,9 +191,11 @@ fn name(member: &Member) -> String {
 
 fn finding(title: String, lists: &[&Listed<'_>]) -> Finding {
     let explanation = lists.iter().map(|list| {
-        let members = list.members.values();
-        let members = members.map(|one| format!("{} ({})", name(one), role(one.learner)));
-        let members: Vec<_> = members.collect();
+        let members: Vec<_> = list
+            .members
+            .values()
+            .map(|member| format!("{} ({})", name(member), role(member.learner)))
+            .collect();
         format!("{} lists {}.", list.asked.member, members.join(", "))
     });
     let members: Vec<_> = lists.iter().map(|list| &list.asked.member).collect();

@@ -1,8 +1,7 @@
-//! The guarantees of a store, and the checks that hold a run to them: one module per guarantee, each a
-//! pure function of the run.
+//! The checks of a store's guarantees: one module per guarantee, each a pure function of the run.
 //!
-//! Every check reports all that it finds, and none hides what another finds. A check that cannot
-//! decide says so and why; a check that does not apply says [`NotRun`](crate::verdict::Verdict).
+//! Every check reports all of its findings, independently of the others. An inconclusive check states the reason; a
+//! check that does not apply reports [`NotRun`](crate::verdict::Verdict).
 
 mod auth_consistent;
 mod converges;
@@ -25,7 +24,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use self::findings::Found;
+use self::findings::CheckResult;
 use crate::run::Run;
 use crate::verdict::CheckReport;
 
@@ -67,7 +66,7 @@ macro_rules! checks {
 }
 
 checks! {
-    /// every answer fits one order of all operations that respects real time
+    /// every response fits one order of all operations that respects real time
     Linearizable "linearizable"; // by `crate::judge`, since three engines decide it
     /// every acknowledged write is still there, or was overwritten or deleted since
     Durable "durable" "last-writer-by-value 1" = durable::judge;
@@ -75,19 +74,19 @@ checks! {
     Converges "converges" "equal-at-rest 1" = converges::judge;
     /// watches deliver what was written, whole, in order and once
     Watch "watch" "events-by-revision 1" = watch::judge;
-    /// while a member runs, its answers to local reads never go back
+    /// while a member runs, its local reads never return an older revision
     Serializable "serializable" "revisions-by-process 1" = serializable::judge;
-    /// a lease lives as long as was granted, ends soon after, and stays gone
+    /// a lease lasts for its TTL, expires soon after, and stays gone
     Lease "lease" "leases-in-real-time 1" = lease::judge;
-    /// nobody sees or changes what their roles do not allow
+    /// no user reads or changes keys that their roles do not allow
     Permitted "permitted" "needs-by-role 1" = permitted::judge;
-    /// a request that was refused has no effect
+    /// a rejected request has no effect
     RefusedHasNoEffect "refused-has-no-effect" "traced-by-value 1" = refused_has_no_effect::judge;
     /// credentials and permissions that are valid on one member are valid on all
     AuthConsistent "auth-consistent" "auth-probes 1" = auth_consistent::judge;
-    /// all members list the same members, as learners and voters as they are
+    /// all members list the same members, with the correct learners and voters
     Membership "membership" "lists-at-rest 1" = membership::judge;
-    /// a store that is out of space takes no more data, and refuses nothing else
+    /// a store that is out of space accepts no more data, and rejects nothing else
     Quota "quota" "alarms-by-log 1" = quota::judge;
     /// a member exits only if the plan stops or removes it, and a removed member does exit
     ProcessStaysUp "process-stays-up" "process-exits 1" = process_stays_up::judge;
@@ -97,9 +96,9 @@ checks! {
 
 struct Check {
     guarantee: Guarantee,
-    /// The name of its method in reports.
+    /// The name of the algorithm, as reports show it.
     engine: &'static str,
-    judge: fn(&Run<'_>) -> Found,
+    judge: fn(&Run<'_>) -> CheckResult,
 }
 
 impl Check {
@@ -107,10 +106,10 @@ impl Check {
         (self.judge)(run).report(self.guarantee, self.engine)
     }
 
-    /// Whether a request that is missing from one stream would count against the store: a lease whose
-    /// revocation was lost seems to end early. The others look at what the run ended with, and know when that
-    /// is not enough.
-    fn puts_streams_together(&self) -> bool {
+    /// Whether a request missing from a truncated stream could cause a false violation. For example, a lease whose
+    /// revocation was not recorded seems to expire early. The other checks use the final state of the run and detect
+    /// missing data themselves.
+    fn needs_both_streams(&self) -> bool {
         use Guarantee as G;
         matches!(
             self.guarantee,
@@ -119,22 +118,22 @@ impl Check {
     }
 }
 
-/// Runs all checks but that of linearizability, in the order of [`Guarantee::ALL`].
+/// Runs all checks except linearizability, in the order of [`Guarantee::ALL`].
 pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
-    let whole_part = run.recorded.whole_part();
-    let whole_part = whole_part.as_ref().map(|recorded| {
+    let recorded = run.recorded.whole_part();
+    let whole_part = recorded.as_ref().map(|recorded| {
         let mut part = Run::of(recorded, run.about.clone());
         part.left_out = run.left_out.clone();
         part
     });
-    let looked_at = |check: &Check| match &whole_part {
-        Some(part) if check.puts_streams_together() => check.report(part),
+    let report = |check: &Check| match &whole_part {
+        Some(part) if check.needs_both_streams() => check.report(part),
         _ => check.report(run),
     };
-    CHECKS.iter().map(looked_at).collect()
+    CHECKS.iter().map(report).collect()
 }
 
-/// Runs the check of one guarantee; none for [`Guarantee::Linearizable`].
+/// Runs the check of one guarantee. Returns `None` for [`Guarantee::Linearizable`].
 pub fn one(run: &Run<'_>, guarantee: Guarantee) -> Option<CheckReport> {
     let check = CHECKS.iter().find(|check| check.guarantee == guarantee)?;
     Some(check.report(run))

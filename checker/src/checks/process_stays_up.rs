@@ -7,7 +7,7 @@
 //!
 //! Old records have no causes. In them, a fatal line is planned if the member was terminated shortly before or after it.
 
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms, quote};
 use crate::history::{
     Cause, ExitObstacle, How, LogLine, NoExit, ObservationRecord, Phase, ProcessEvent,
@@ -16,29 +16,29 @@ use crate::history::{
 use crate::run::{Roster, Run};
 use crate::verdict::{Finding, FindingKind};
 
-/// A fatal line so long before or after a planned termination belongs to it.
+/// A fatal line within this time of a planned termination is attributed to it.
 const SHUTDOWN_NS: u64 = 5_000_000_000;
-/// A member that learns of its removal can be gone before the harness has written the removal down.
+/// A removed member can exit this long before the harness records the removal.
 const REMOVAL_NS: u64 = 1_000_000_000;
-/// The clocks of a member's log and of the run agree to this.
+/// The maximum skew between a member's log timestamps and the run's clock.
 const CLOCKS_NS: u64 = 100_000_000;
 const LINES_MAX: usize = 10;
 const SIGKILL: i32 = 9;
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let roster = run.roster();
     let events: Vec<_> = run.processes().collect();
     let lines: Vec<_> = run.fatal_lines().collect();
     let stopped = run.phase_at(Phase::Stop).is_some();
     if stopped && events.is_empty() && lines.is_empty() {
-        return Found::NotRun("no process was observed in this run");
+        return CheckResult::NotRun("no process was observed in this run");
     }
 
     let mut findings = Findings::default();
     let exhaustion = run.exhaustion();
     let is_exhausted = |pid| exhaustion.iter().any(|exhaustion| exhaustion.pid == pid);
     if let Some(first) = exhaustion.first() {
-        findings.undecided(first.finding());
+        findings.inconclusive(first.finding());
     }
     let mut ends = 0;
     for event in events
@@ -56,10 +56,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 findings.remark(crashed_after_removal(event));
             }
         } else if !is_exhausted(event.pid) {
-            findings.broken(FindingKind::Exit, ended(event, &lines));
+            findings.add_violation(FindingKind::Exit, unplanned_exit(event, &lines));
         }
     }
-    // The processes whose logger has announced a panic: Go's runtime repeats its words, in a line without a stack.
+    // Processes whose logger has reported a panic. Go's runtime then repeats the message in a line without a stack
+    // trace.
     let mut panicking = Vec::new();
     for line in &lines {
         if was_removed(&roster, &line.member, line.at)
@@ -69,20 +70,23 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             continue;
         }
         if in_planned_end(line, &events) {
-            let title = format!("{} logged a fatal line as the plan ended it", line.member);
+            let title = format!(
+                "{} logged a fatal line while the plan was stopping it",
+                line.member
+            );
             let crash = Finding::new(title, vec![line.line.clone()]);
             findings.remark(crash.about(&[&line.member]).seen(line.at));
         } else if !(line.line.starts_with("panic:") && panicking.contains(&line.pid)) {
             if line.pid.is_some() && line.line.contains(r#""level":"panic""#) {
                 panicking.push(line.pid);
             }
-            findings.broken(FindingKind::FatalLine, logged(line));
+            findings.add_violation(FindingKind::FatalLine, logged(line));
         }
     }
     let excused = judge_removals(run, &mut findings);
     if !stopped {
-        findings.undecided(Finding::new(
-            "the run's records end before its members were stopped, so a process may have ended unseen",
+        findings.inconclusive(Finding::new(
+            "the run's records end before its members were stopped, so an exit may have gone unrecorded",
             vec![],
         ));
     }
@@ -91,12 +95,9 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ("process_ends", ends as u64),
         ("fatal_lines", lines.len() as u64),
     ];
-    let mut holds = vec![format!(
-        "{} of processes, all by the plan",
-        count(ends, "end")
-    )];
+    let mut holds = vec![format!("{}, all planned", count(ends, "process exit"))];
     holds.extend(excused);
-    findings.found(holds.join("; "), &figures)
+    findings.finish(holds.join("; "), &figures)
 }
 
 /// Reports the removed members that did not exit. Returns the titles of the cases that are not violations.
@@ -115,11 +116,11 @@ fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
             Some(ExitObstacle::Machine) => "the machine was too slow",
             Some(ExitObstacle::SlowFsync) => {
                 let finding = did_not_exit(no_exit).because("The plan delayed its fsync calls.");
-                findings.broken_in(FindingKind::NoExit, "slow-fsync", finding);
+                findings.add_field_violation(FindingKind::NoExit, "slow-fsync", finding);
                 continue;
             }
             None => {
-                findings.broken(FindingKind::NoExit, did_not_exit(no_exit));
+                findings.add_violation(FindingKind::NoExit, did_not_exit(no_exit));
                 continue;
             }
         };
@@ -162,7 +163,7 @@ fn near(one: u64, other: u64) -> bool {
     one.abs_diff(other) <= SHUTDOWN_NS
 }
 
-/// The end of the process that wrote a line.
+/// The exit of the process that logged a line.
 fn end_of<'a>(line: &LogLine, events: &[&'a ProcessEvent]) -> Option<&'a ProcessEvent> {
     let mut ends = events.iter().filter(|event| {
         event.event != ProcessEventKind::Started
@@ -172,11 +173,11 @@ fn end_of<'a>(line: &LogLine, events: &[&'a ProcessEvent]) -> Option<&'a Process
     ends.next().copied()
 }
 
-/// True if the line is part of an unplanned end, which is reported with it.
+/// Whether the line belongs to an unplanned exit, and is reported with that exit.
 fn reported_with_an_exit(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     let announces =
         |end: &ProcessEvent| !end.is_planned() && (near(end.at, line.at) || end.logged(&line.line));
-    // A member that ends by itself at each start may be stopped while it does so again.
+    // A member that crashes at every start may be stopped in the middle of another such crash.
     let again = |end: &&ProcessEvent| {
         end.member == line.member
             && !end.is_planned()
@@ -196,7 +197,7 @@ fn reported_with_an_exit(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     }
 }
 
-/// True if the line is explained by what the plan had done to the process by then.
+/// Whether a fault that the plan had injected into the process explains the line.
 fn in_planned_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     if line.pid.is_none() {
         return in_shutdown(line, events);
@@ -208,7 +209,7 @@ fn in_planned_end(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     })
 }
 
-/// True if the plan was terminating the member when it logged the line.
+/// Whether the plan was terminating the member when it logged the line.
 fn in_shutdown(line: &LogLine, events: &[&ProcessEvent]) -> bool {
     events.iter().any(|event| {
         let terminated = match event.event {
@@ -233,11 +234,11 @@ fn how_it_ended(event: &ProcessEvent) -> String {
     match event.event {
         ProcessEventKind::Started => "started".to_owned(),
         ProcessEventKind::Exited { code } => format!("exited with status {code}"),
-        ProcessEventKind::Signalled { signal } => format!("was ended by signal {signal}"),
+        ProcessEventKind::Signalled { signal } => format!("was killed by signal {signal}"),
     }
 }
 
-/// What the plan did to a process, in words; nothing where it ended it outright.
+/// Describes what the plan did to a process; `None` if it killed, stopped or removed the member.
 fn describe(cause: &Cause) -> Option<String> {
     let by = &cause.by;
     let what = match cause.how {
@@ -250,7 +251,7 @@ fn describe(cause: &Cause) -> Option<String> {
     Some(what)
 }
 
-/// Why an end by itself is no accusation.
+/// A remark that explains why a crash is not a violation.
 fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
     let title = format!(
         "{} {} at {}, as the plan {}",
@@ -264,7 +265,7 @@ fn excused(event: &ProcessEvent, cause: &Cause) -> Option<Finding> {
     Some(crash.about(&[&event.member]).seen(event.at))
 }
 
-fn ended(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
+fn unplanned_exit(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     let how = how_it_ended(event);
     let fatal: Vec<_> = lines
         .iter()
@@ -282,16 +283,16 @@ fn ended(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
         ms(event.at)
     );
     if let Some(cause) = cause {
-        title = format!("{title}: {}", quote(&last_words(cause)));
+        title = format!("{title}: {}", quote(&fatal_message(cause)));
     }
     let mut explanation = vec![format!(
-        "Process {} of {} ended by itself: the plan neither killed nor terminated it then.",
+        "Process {} of {} exited unexpectedly: the plan neither killed nor terminated it then.",
         event.pid, event.member
     )];
     explanation.extend(event.causes.iter().filter_map(|cause| {
         let cause_text = describe(cause)?;
         Some(format!(
-            "By then the plan {cause_text}, at {}. That does not explain how it ended.",
+            "By then the plan {cause_text}, at {}. That does not explain the exit.",
             ms(cause.at)
         ))
     }));
@@ -305,7 +306,7 @@ fn ended(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
         .accusing(&[&event.member])
         .seen(event.at);
     broken.facts.data_race = broken.explanation.iter().any(races);
-    broken.says = cause.map(last_words).unwrap_or_default();
+    broken.says = cause.map(fatal_message).unwrap_or_default();
     let lines = fatal
         .iter()
         .copied()
@@ -314,7 +315,7 @@ fn ended(event: &ProcessEvent, lines: &[&LogLine]) -> Finding {
     broken
 }
 
-/// The innermost functions of etcd's that a crash was in, by the first stack in these lines.
+/// The two innermost etcd functions of the first stack trace in these lines.
 fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     let mut frames = Vec::new();
     let mut in_stack = false;
@@ -336,16 +337,16 @@ fn site<'a>(lines: impl Iterator<Item = &'a str>) -> String {
             .filter(|(_, rest)| !rest.starts_with('*'));
         let name = name.map_or(frame.as_str(), |(name, _)| name);
         let name = name.rsplit('/').next().unwrap_or(name);
-        // The one that hands panics on.
+        // The scheduler only re-raises panics.
         (!name.starts_with("schedule.")).then_some(name)
     });
     own.take(2).collect::<Vec<_>>().join(" < ")
 }
 
 fn logged(line: &LogLine) -> Finding {
-    let says = last_words(&line.line);
+    let says = fatal_message(&line.line);
     let title = format!(
-        "{} logged a fatal line at {}, and no end by the plan explains it: {}",
+        "{} logged a fatal line at {}, and no planned exit explains it: {}",
         line.member,
         ms(line.at),
         quote(&says)
@@ -358,8 +359,8 @@ fn logged(line: &LogLine) -> Finding {
     }
 }
 
-/// What a line of a log says: of one that is JSON, its message, error and panic alone.
-fn last_words(line: &str) -> String {
+/// The message of a log line. For a JSON line, only the `msg`, `error` and `panic` fields.
+fn fatal_message(line: &str) -> String {
     let Ok(fields) = serde_json::from_str::<serde_json::Value>(line) else {
         return line.to_owned();
     };
@@ -392,7 +393,10 @@ mod tests {
         let line = serde_json::json!({"msg": "execute job failed", "panic": "index out of range", "stacktrace": stack});
         let line = line.to_string();
         assert_eq!(site([line.as_str()].into_iter()), expected);
-        assert_eq!(last_words(&line), "execute job failed: index out of range");
+        assert_eq!(
+            fatal_message(&line),
+            "execute job failed: index out of range"
+        );
         assert_eq!(site(std::iter::empty()), "");
     }
 }

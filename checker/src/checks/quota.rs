@@ -1,17 +1,16 @@
-//! Quota: a store that is out of space takes nothing more, and lets everything else through.
+//! Quota: a store that is out of space accepts no more data, and rejects nothing else.
 //!
-//! Source: etcd's maintenance guide, "Space quota": once a member is over its quota it raises an alarm
-//! for the whole cluster, which then serves reads and deletes alone until there is room and the alarm is
-//! taken back. Evidence: acknowledged alarms, and lists of alarms that show one; both go through the log. From
-//! then until somebody asks to take an alarm back, whatever is sent comes after it in the log. A member whose
-//! database is over the quota, by its own account, takes nothing more either: before there is an alarm, too.
-//! That writes work again afterwards, `live` covers.
+//! Source: etcd's maintenance guide, "Space quota". A member that exceeds its quota raises a cluster-wide alarm. The
+//! cluster then serves only reads and deletes until space is freed and the alarm is cleared. Evidence: acknowledged
+//! alarms, and alarm lists that contain one. Both go through Raft, so the alarm applies to every later request until a
+//! request to clear it is sent. A member that reports a database size over the quota must also reject writes, even
+//! before the alarm. The `live` check verifies that writes work again afterwards.
 
 use std::collections::HashMap;
 
 use api::errors::is_no_space;
 
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms};
 use crate::history::{
     MaintenanceRequest, Outcome, Request, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
@@ -19,23 +18,23 @@ use crate::history::{
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let alarms = Alarms::of(run);
     let sizes = Sizes::of(run);
     let is_rejected = |op: &Op<'_>| matches!(op.outcome, Some(Outcome::Error { code, message, .. }) if is_no_space(*code, message));
-    if alarms.are_none() && sizes.are_none() && !run.ops.iter().any(is_rejected) {
-        return Found::NotRun("the store was not out of space in this run");
+    if alarms.is_empty() && sizes.is_empty() && !run.ops.iter().any(is_rejected) {
+        return CheckResult::NotRun("the store was not out of space in this run");
     }
     let mut findings = Findings::default();
     let mut judged = 0;
-    let mut wrong: Vec<(FindingKind, Full<'_>, &Op<'_>, usize)> = Vec::new();
+    let mut wrong: Vec<(FindingKind, OutOfSpaceProof<'_>, &Op<'_>, usize)> = Vec::new();
     for op in &run.ops {
         let what = match &op.outcome {
             Some(Outcome::Ok { response }) => match adds(op.request, response) {
                 None => continue,
                 Some(what) => Some(what),
             },
-            _ if is_rejected(op) => frees(op.request).then_some(FindingKind::Refused),
+            _ if is_rejected(op) => adds_no_data(op.request).then_some(FindingKind::Refused),
             _ => continue,
         };
         let Some(full) = alarms.during(op).or_else(|| sizes.during(op)) else {
@@ -48,8 +47,11 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             match wrong.iter_mut().find(|(known, ..)| *known == what) {
                 Some((_, shown, first, times)) => {
                     *times += 1;
-                    // An alarm is what everybody knows.
-                    if matches!((&*shown, &full), (Full::Size(..), Full::Alarm(_))) {
+                    // Prefer an alarm as evidence, because it applies to the whole cluster.
+                    if matches!(
+                        (&*shown, &full),
+                        (OutOfSpaceProof::Size(..), OutOfSpaceProof::Alarm(_))
+                    ) {
                         (*shown, *first) = (full, op);
                     }
                 }
@@ -58,22 +60,22 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     for (what, full, op, times) in wrong {
-        findings.broken(what, describe(&full, op, times - 1));
+        findings.add_violation(what, describe(&full, op, times - 1));
     }
     findings.judged(judged, "request");
     let holds = format!(
-        "{} refused while the store was out of space, and nothing else was",
+        "{} rejected while the store was out of space, and nothing else was",
         count(judged, "write")
     );
-    findings.found(holds, &[("judged", judged as u64)])
+    findings.finish(holds, &[("judged", judged as u64)])
 }
 
-/// Whether a request that was answered so put data into the store, and by which way.
+/// The kind of violation that a successful request is if the store was full; `None` if it added no data.
 fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
     match (request, response) {
         (Request::Put(_), _) => Some(FindingKind::Added),
         (Request::LeaseGrant { .. }, _) => Some(FindingKind::LeaseGranted),
-        (Request::Txn(txn), Response::Txn(answer)) => match puts(txn, answer, 0)? {
+        (Request::Txn(txn), Response::Txn(response)) => match puts(txn, response, 0)? {
             0 => Some(FindingKind::Added),
             _ => Some(FindingKind::AddedByNestedTxn),
         },
@@ -81,22 +83,22 @@ fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
     }
 }
 
-/// How deep in a transaction the least deep put is, of the branches that were taken.
-fn puts(txn: &TxnRequest, answer: &TxnResponse, depth: usize) -> Option<usize> {
+/// The nesting depth of the outermost put in the executed branches.
+fn puts(txn: &TxnRequest, response: &TxnResponse, depth: usize) -> Option<usize> {
     let depths = txn
-        .taken(answer)
+        .taken(response)
         .iter()
-        .zip(&answer.responses)
+        .zip(&response.responses)
         .map(|each| match each {
             (TxnOp::Put(_), _) => Some(depth),
-            (TxnOp::Txn(inner), TxnOpResponse::Txn(answer)) => puts(inner, answer, depth + 1),
+            (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => puts(inner, response, depth + 1),
             _ => None,
         });
     depths.flatten().min()
 }
 
-/// Whether a request can put nothing into the store.
-fn frees(request: &Request) -> bool {
+/// Whether a request cannot add data to the store.
+fn adds_no_data(request: &Request) -> bool {
     match request {
         Request::Range(_) | Request::Delete(_) | Request::Compact { .. } => true,
         Request::LeaseRevoke { .. } => true,
@@ -105,17 +107,17 @@ fn frees(request: &Request) -> bool {
     }
 }
 
-fn describe(full: &Full<'_>, op: &Op<'_>, more: usize) -> Finding {
+fn describe(full: &OutOfSpaceProof<'_>, op: &Op<'_>, more: usize) -> Finding {
     let (did, how, why) = match op.class {
         Class::Ok => (
-            "took",
+            "accepted",
             "acknowledged",
-            "It goes on growing until its disk is full, or it is too large to be compacted in time.",
+            "The database keeps growing until its disk is full, or it is too large to be compacted in time.",
         ),
         _ => (
-            "refused",
-            "refused for want of space",
-            "It adds nothing. Whoever wants to read, or to make room, is locked out.",
+            "rejected",
+            "rejected for lack of space",
+            "The request adds no data. Clients that want to read or to free space are locked out.",
         ),
     };
     let (member, kind, shown) = (op.member, op.request.kind(), full.shown());
@@ -137,15 +139,15 @@ fn describe(full: &Full<'_>, op: &Op<'_>, more: usize) -> Finding {
     }
 }
 
-enum Full<'a> {
-    /// This answer shows an alarm.
+enum OutOfSpaceProof<'a> {
+    /// A response that shows an alarm.
     Alarm(&'a Op<'a>),
-    /// By this answer the member's database had so many bytes, and may have so many.
+    /// A Status response, the database size that it reports, and the quota.
     Size(&'a Op<'a>, i64, i64),
 }
 
-impl<'a> Full<'a> {
-    /// The answer that shows it.
+impl<'a> OutOfSpaceProof<'a> {
+    /// The response that proves it.
     fn shown(&self) -> &'a Op<'a> {
         match self {
             Self::Alarm(shown) | Self::Size(shown, ..) => shown,
@@ -159,29 +161,28 @@ impl<'a> Full<'a> {
         }
     }
 
-    /// The sentence that proves it.
+    /// The evidence, as a sentence.
     fn describe(&self) -> String {
         let shown = self.shown();
         let why = match self {
             Self::Alarm(_) => {
-                "there was an alarm for want of space, and nobody had asked to take it back"
-                    .to_owned()
+                "the NOSPACE alarm was raised, and no request had cleared it".to_owned()
             }
             Self::Size(_, size, quota) => {
                 format!("its database had {size} bytes, and the quota is {quota}")
             }
         };
         let (name, member, at) = (shown.name(), shown.member, ms(shown.latest()));
-        format!("The {name} was answered by {member} at {at}: {why}.")
+        format!("The {name} got a response from {member} at {at}: {why}.")
     }
 }
 
-/// When there was an alarm for certain.
+/// The times at which a NOSPACE alarm was certainly active.
 #[derive(Default)]
 struct Alarms<'a> {
-    /// Answers that show it, by their time.
+    /// Responses that show the alarm, in order of time.
     shown: Vec<&'a Op<'a>>,
-    /// Requests to take one back that can have been done.
+    /// Requests to clear an alarm that may have taken effect.
     cleared: Vec<&'a Op<'a>>,
 }
 
@@ -211,18 +212,18 @@ impl<'a> Alarms<'a> {
         alarms
     }
 
-    fn are_none(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.shown.is_empty()
     }
 
-    /// What shows that there was one all the time from a request to its answer.
-    fn during(&self, op: &Op<'_>) -> Option<Full<'a>> {
+    /// Evidence that the alarm was active throughout a request.
+    fn during(&self, op: &Op<'_>) -> Option<OutOfSpaceProof<'a>> {
         let before = self.shown.partition_point(|shown| shown.latest() < op.call);
         let shown = self.shown[..before].last()?;
         let answered = op.ret.unwrap_or(u64::MAX);
         let mut cleared = self.cleared.iter();
         (!cleared.any(|clear| clear.call <= answered && clear.latest() >= shown.call))
-            .then_some(Full::Alarm(shown))
+            .then_some(OutOfSpaceProof::Alarm(shown))
     }
 }
 
@@ -230,14 +231,14 @@ impl<'a> Alarms<'a> {
 #[derive(Default)]
 struct Sizes<'a> {
     quota: i64,
-    /// Answers with each member's size, by their time.
+    /// Each member's Status responses and database sizes, in order of time.
     by_member: HashMap<&'a str, Vec<(&'a Op<'a>, i64)>>,
-    /// From when to when each member's database can have become smaller.
+    /// The time spans in which each member's database can have shrunk.
     smaller: HashMap<&'a str, Vec<(u64, u64)>>,
 }
 
 impl<'a> Sizes<'a> {
-    /// Of a run with a quota in which one was over it.
+    /// Keeps only the members that reached the quota.
     fn of(run: &'a Run<'a>) -> Self {
         let Some(quota) = run.about.quota else {
             return Self::default();
@@ -271,21 +272,22 @@ impl<'a> Sizes<'a> {
         sizes
     }
 
-    fn are_none(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.by_member.is_empty()
     }
 
-    /// What shows that the member asked was over its quota from the request to the answer: it was before
-    /// and after, and nothing made its database smaller in between.
-    fn during(&self, op: &Op<'_>) -> Option<Full<'a>> {
+    /// Evidence that the member was over its quota throughout a request: it was before and after, and nothing shrank
+    /// its database in between.
+    fn during(&self, op: &Op<'_>) -> Option<OutOfSpaceProof<'a>> {
         let by_member = self.by_member.get(op.member)?;
         let answered = op.ret?;
         let (before, after) =
-            by_member.split_at(by_member.partition_point(|(one, _)| one.latest() < op.call));
+            by_member.split_at(by_member.partition_point(|(status, _)| status.latest() < op.call));
         let (shown, size) = before.last()?;
-        let (next, then) = after.iter().find(|(one, _)| one.call > answered)?;
+        let (next, then) = after.iter().find(|(status, _)| status.call > answered)?;
         let mut smaller = self.smaller.get(op.member).into_iter().flatten();
         let whole = !smaller.any(|(from, to)| *from <= next.latest() && *to >= shown.call);
-        (whole && (*size).min(*then) >= self.quota).then_some(Full::Size(shown, *size, self.quota))
+        (whole && (*size).min(*then) >= self.quota)
+            .then_some(OutOfSpaceProof::Size(shown, *size, self.quota))
     }
 }

@@ -1,15 +1,15 @@
-//! Refused has no effect: a request that was refused leaves no trace.
+//! Refused has no effect: a rejected request does not change the store.
 //!
-//! Evidence: all records. A put is traced by its value. Only values that one request alone
-//! carried are judged: an answer that shows the value shows that request's effect. Deletes carry
-//! nothing to trace and are only counted: where nothing else was refused, there is nothing to judge.
+//! Evidence: all records. A put is traced by its value. Only values that are unique to one request are judged, so a
+//! response that contains the value proves that the request took effect. Deletes have no value to trace and are only
+//! counted; if nothing else was rejected, there is nothing to judge.
 //!
-//! Most refusals are the auth layer's. The other kind is a transaction that reads at a compacted or
-//! future revision, which fails on the member asked only.
+//! Most rejections come from the auth layer. The others are transactions that read at a compacted or future revision,
+//! which fail only on the member that received them.
 
 use std::collections::HashMap;
 
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{and, count, ms, quote};
 use crate::history::{Bytes, KeyValue, Response, TxnOpResponse, TxnResponse};
 use crate::run::{Class, Op, OperationId, Run, error_text, rule_of};
@@ -17,8 +17,8 @@ use crate::verdict::{Finding, FindingKind};
 
 const SHOWN_MAX: usize = 5;
 
-/// The places where a value was seen, one per member.
-struct Seen<'a> {
+/// The first response or event in which a member returned a value.
+struct Sighting<'a> {
     member: &'a str,
     source: OperationId,
     how: &'static str,
@@ -26,27 +26,27 @@ struct Seen<'a> {
     kv: &'a KeyValue,
 }
 
-/// A refused request, and the value by which it is traced.
-struct Traced<'a> {
+/// A rejected request, and the sightings of its value.
+struct RejectedWrite<'a> {
     op: Op<'a>,
-    seen: Vec<Seen<'a>>,
+    seen: Vec<Sighting<'a>>,
 }
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let refused: Vec<_> = run
         .ops
         .iter()
         .filter(|op| op.class == Class::Refused && op.request.writes())
         .collect();
     if refused.is_empty() {
-        return Found::NotRun(if run.recorded.history.is_whole() {
-            "no write was refused in this run"
+        return CheckResult::NotRun(if run.recorded.history.is_whole() {
+            "no write was rejected in this run"
         } else {
-            "no write was refused in what there is of this run"
+            "no write was rejected in the recorded part of this run"
         });
     }
     let mut traced = traced(&run.ops);
-    look(run, &mut traced);
+    find_sightings(run, &mut traced);
 
     let mut values: Vec<_> = traced.into_iter().collect();
     values.sort_by_key(|(value, traced)| (traced.op.call, traced.op.id, *value));
@@ -59,7 +59,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     values.retain(|(_, traced)| !traced.seen.is_empty());
     for of_one in values.chunk_by(|(_, one), (_, other)| one.op.id == other.op.id) {
         if let Some((value, traced)) = of_one.first() {
-            findings.broken(
+            findings.add_violation(
                 FindingKind::TookEffect,
                 took_effect(value, traced, of_one.len()),
             );
@@ -70,15 +70,15 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ("traceable_values", traceable as u64),
     ];
     let holds = format!(
-        "{} refused; none of their {} was ever seen",
+        "{} rejected; none of their {} was ever seen",
         count(traced_writes, "write"),
         count(traceable, "value"),
     );
-    findings.found(holds, &figures)
+    findings.finish(holds, &figures)
 }
 
-/// Values that one request alone carried, which was refused.
-fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, Traced<'a>> {
+/// The values that are unique to one rejected request.
+fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
     let mut carried: HashMap<&'a Bytes, Option<OperationId>> = HashMap::new();
     for op in ops {
         for put in op.request.puts() {
@@ -94,16 +94,16 @@ fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, Traced<'a>> {
             let alone = carried.get(&put.value) == Some(&Some(op.id));
             if alone && !put.value.is_empty() && !put.ignore_value {
                 let (op, seen) = (*op, Vec::new());
-                traced.insert(&put.value, Traced { op, seen });
+                traced.insert(&put.value, RejectedWrite { op, seen });
             }
         }
     }
     traced
 }
 
-/// Looks for the values in all answers and watch messages.
-fn look<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, Traced<'a>>) {
-    let mut see = |seen: Seen<'a>| {
+/// Searches all responses and watch messages for the values.
+fn find_sightings<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, RejectedWrite<'a>>) {
+    let mut see = |seen: Sighting<'a>| {
         if let Some(traced) = traced.get_mut(&seen.kv.value)
             && !traced
                 .seen
@@ -117,7 +117,7 @@ fn look<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, Traced<'a>>) {
         for message in &watch.messages {
             let events = message.response.events.iter();
             for kv in events.flat_map(|event| [&event.kv].into_iter().chain(&event.prev_kv)) {
-                see(Seen {
+                see(Sighting {
                     member: watch.op.member,
                     source: watch.op.id,
                     how: "an event of watch",
@@ -128,7 +128,7 @@ fn look<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, Traced<'a>>) {
         }
     }
     for op in &run.ops {
-        // Without the whole history another request may have carried the value, unrecorded.
+        // If the history is truncated, an unrecorded request may have written the value.
         if matches!(op.id, OperationId::Observation(_)) && !run.recorded.history.is_whole() {
             continue;
         }
@@ -137,10 +137,10 @@ fn look<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, Traced<'a>>) {
         };
         let at = op.ret.unwrap_or(op.call);
         each_kv(response, &mut |kv| {
-            see(Seen {
+            see(Sighting {
                 member: op.member,
                 source: op.id,
-                how: "the answer to",
+                how: "the response to",
                 at,
                 kv,
             });
@@ -148,11 +148,11 @@ fn look<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, Traced<'a>>) {
     }
 }
 
-/// Calls `visit` with every key-value that an answer shows.
+/// Calls `visit` with every key-value in a response.
 fn each_kv<'a>(response: &'a Response, visit: &mut impl FnMut(&'a KeyValue)) {
     fn of_txn<'a>(txn: &'a TxnResponse, visit: &mut impl FnMut(&'a KeyValue)) {
-        for answer in &txn.responses {
-            match answer {
+        for response in &txn.responses {
+            match response {
                 TxnOpResponse::Range(range) => range.kvs.iter().for_each(&mut *visit),
                 TxnOpResponse::Put(put) => put.prev_kv.iter().for_each(&mut *visit),
                 TxnOpResponse::Delete(delete) => delete.prev_kvs.iter().for_each(&mut *visit),
@@ -169,8 +169,8 @@ fn each_kv<'a>(response: &'a Response, visit: &mut impl FnMut(&'a KeyValue)) {
     }
 }
 
-fn took_effect(value: &Bytes, traced: &Traced<'_>, values: usize) -> Finding {
-    let Traced { op, seen } = traced;
+fn took_effect(value: &Bytes, traced: &RejectedWrite<'_>, values: usize) -> Finding {
+    let RejectedWrite { op, seen } = traced;
     let error = op.outcome.map_or_else(String::new, error_text);
     let members: Vec<_> = seen.iter().map(|seen| seen.member).collect();
     let as_user = op
@@ -179,7 +179,7 @@ fn took_effect(value: &Bytes, traced: &Traced<'_>, values: usize) -> Finding {
     let puts = op.request.puts().filter(|put| put.value == *value);
     let keys: Vec<_> = puts.map(|put| put.key.to_string()).collect();
     let mut explanation = vec![format!(
-        "The {}{as_user} was sent to {} at {} and refused at {} with {error}.",
+        "The {}{as_user} was sent to {} at {} and rejected at {} with {error}.",
         op.name(),
         op.member,
         ms(op.call),
@@ -205,18 +205,18 @@ fn took_effect(value: &Bytes, traced: &Traced<'_>, values: usize) -> Finding {
     }
     if let Some(rule) = op.outcome.and_then(|outcome| rule_of(op.request, outcome)) {
         explanation.push(format!(
-            "The refusal is row {} of the error table.",
+            "The rejection is row {} of the error table.",
             rule.id
         ));
         if rule.id.starts_with("txn-") {
             explanation.push("The transaction failed on one member for its read, while the others applied its writes.".to_owned());
         } else if op.request.reads_in_txn() {
-            explanation.push("The request is a transaction with reads. Members other than the one that answers drop the reads before they judge and apply it, so that they may allow what the one that answers refuses for a read.".to_owned());
+            explanation.push("The request is a transaction with reads. Only the responding member evaluates the reads, so the other members may apply a transaction that it rejects because of a read.".to_owned());
         }
     }
     let revision = seen.first().map_or(0, |seen| seen.kv.mod_revision);
     let title = format!(
-        "a refused write took effect: {} answered {error} to the {} on {}, and {} showed its value at revision {revision}",
+        "a rejected write took effect: {} returned {error} to the {} on {}, and {} showed its value at revision {revision}",
         op.member,
         op.name(),
         and(&keys),

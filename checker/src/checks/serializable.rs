@@ -1,27 +1,26 @@
-//! Serializable: a member's answers to local reads never go back.
+//! Serializable: a member's local reads never return an older revision.
 //!
-//! Evidence: every answered range, put, delete and transaction, and the starts and ends of
-//! processes. While its process runs, a member only applies more: a local read sent after an answer
-//! of this member is at that answer's revision at least. A process that starts anew may know less for
-//! a while, so nothing is asked across that. The linearizability check compares the content of local
-//! reads with the state at their revision.
+//! Evidence: every successful range, put, delete and transaction, and process starts and exits. A running member's
+//! revision never decreases, so a local read sent after one of its responses must have at least that response's
+//! revision. A restarted member may be behind for a while, so responses are not compared across restarts. The
+//! linearizability check compares the content of local reads with the state at their revision.
 
 use std::collections::BTreeMap;
 
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms};
 use crate::history::{Request, Response};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut changes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for event in run.processes() {
         changes.entry(&event.member).or_default().push(event.at);
     }
-    // By member and process: its answers, each with the time it arrived and its revision.
-    let mut lives: BTreeMap<(&str, usize), Vec<Answer<'_>>> = BTreeMap::new();
+    // The responses of each process of each member.
+    let mut by_process: BTreeMap<(&str, usize), Vec<TimedResponse<'_>>> = BTreeMap::new();
     let mut findings = Findings::default();
     let mut has_local_reads = false;
     for op in &run.ops {
@@ -41,30 +40,30 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             Some(changes) => changes.iter().filter(|change| **change <= at).count(),
             None => 0,
         };
-        // An answer that arrived around the end of its process may be of either.
+        // A request that overlaps a restart may have been served by either process.
         if process(op.call) == process(ret) {
-            let life = lives.entry((op.member, process(ret))).or_default();
-            life.push(Answer { op, ret, revision });
+            let life = by_process.entry((op.member, process(ret))).or_default();
+            life.push(TimedResponse { op, ret, revision });
         } else {
             findings.not_judged(local, "local read", "concurrent with a restart");
         }
     }
     if !has_local_reads {
-        return Found::NotRun("no member was asked for a local read in this run");
+        return CheckResult::NotRun("no member was asked for a local read in this run");
     }
 
     let mut reads = 0;
-    for answers in lives.values_mut() {
-        answers.sort_by_key(|answer| answer.ret);
-        let mut local: Vec<_> = answers.iter().filter(|a| is_local(a.op)).collect();
-        local.sort_by_key(|answer| answer.op.call);
-        let mut before = answers.iter().peekable();
-        let mut newest: Option<&Answer<'_>> = None;
+    for responses in by_process.values_mut() {
+        responses.sort_by_key(|response| response.ret);
+        let mut local: Vec<_> = responses.iter().filter(|a| is_local(a.op)).collect();
+        local.sort_by_key(|response| response.op.call);
+        let mut before = responses.iter().peekable();
+        let mut newest: Option<&TimedResponse<'_>> = None;
         let mut back = Vec::new();
         for read in local {
-            while let Some(answer) = before.next_if(|answer| answer.ret < read.op.call) {
-                if newest.is_none_or(|newest| answer.revision > newest.revision) {
-                    newest = Some(answer);
+            while let Some(response) = before.next_if(|response| response.ret < read.op.call) {
+                if newest.is_none_or(|newest| response.revision > newest.revision) {
+                    newest = Some(response);
                 }
             }
             if newest.is_some() {
@@ -79,7 +78,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             );
         }
         if let Some((newest, read)) = back.first() {
-            findings.broken(
+            findings.add_violation(
                 FindingKind::WentBack,
                 went_back(newest, read, back.len() - 1),
             );
@@ -87,16 +86,16 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
     findings.judged(reads, "local read");
     let holds = format!("{} never went back on a member", count(reads, "local read"));
-    findings.found(holds, &[("local_reads", reads as u64)])
+    findings.finish(holds, &[("local_reads", reads as u64)])
 }
 
-struct Answer<'a> {
+struct TimedResponse<'a> {
     op: &'a Op<'a>,
     ret: u64,
     revision: i64,
 }
 
-/// True for answers that state the member's own revision.
+/// Whether the response's header has the member's own revision.
 fn is_of_keys(op: &Op<'_>) -> bool {
     matches!(
         op.response(),
@@ -112,7 +111,7 @@ fn is_local(op: &Op<'_>) -> bool {
     }
 }
 
-fn went_back(newest: &Answer<'_>, read: &Answer<'_>, more: usize) -> Finding {
+fn went_back(newest: &TimedResponse<'_>, read: &TimedResponse<'_>, more: usize) -> Finding {
     let member = read.op.member;
     let (before, after) = (newest.revision, read.revision);
     let title =
@@ -120,14 +119,14 @@ fn went_back(newest: &Answer<'_>, read: &Answer<'_>, more: usize) -> Finding {
     let (name, at) = (newest.op.name(), ms(newest.ret));
     Finding::new(title, Vec::new())
         .because(format!(
-            "{member} had answered the {name} at {at} with revision {before}."
+            "{member} had responded to the {name} at {at} with revision {before}."
         ))
         .because(format!(
-            "The local read {} was sent to it later, at {}, and was answered at revision {after}.",
+            "The local read {} was sent to it later, at {}, and returned revision {after}.",
             read.op.name(),
             ms(read.op.call),
         ))
-        .by_rule("A member that runs only applies more.")
+        .by_rule("The revision of a running member never decreases.")
         .citing([newest.op.id, read.op.id])
         .accusing(&[member])
         .of_revisions(&[before, after])

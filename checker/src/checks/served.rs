@@ -1,4 +1,4 @@
-//! Counts the seconds in which the store answered. Time limits run only then.
+//! Counts the seconds in which the store served requests. Only these count towards time limits.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use crate::run::{Class, Op, Run};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// How many seconds of the run, up to each, had an answer. Bounds are counted in them: a store without a
-/// quorum, or on a machine that has no time for it, has none.
+/// For each second of the run, the number of seconds so far with a successful response. Time limits are measured in
+/// such seconds, so they pause while the store has no quorum or no CPU time.
 #[derive(Default)]
-pub(super) struct Served(Vec<u64>);
+pub(super) struct ServedSeconds(Vec<u64>);
 
-impl Served {
+impl ServedSeconds {
     /// Counts the seconds in which one of `ops` succeeded. Seconds in which an armed fault held a thread of `member`
     /// (or of any member, if `None`) do not count: the time limit may be waiting for that thread.
     pub(super) fn of<'a>(
@@ -32,7 +32,7 @@ impl Served {
             let seconds = served.iter_mut().take((last / SECOND) as usize + 1);
             seconds
                 .skip((first / SECOND) as usize)
-                .for_each(|one| *one = 0);
+                .for_each(|count| *count = 0);
         }
         let mut so_far = 0;
         for second in &mut served {
@@ -42,7 +42,7 @@ impl Served {
         Self(served)
     }
 
-    /// The seconds with an answer that lie between two moments as a whole.
+    /// The number of whole seconds between two times that have a successful response.
     pub(super) fn between(&self, from: u64, until: u64) -> u64 {
         let before = |second: u64| match (second as usize).min(self.0.len()) {
             0 => 0,
@@ -70,7 +70,7 @@ fn hits(run: &Run<'_>, member: Option<&str>) -> impl Iterator<Item = (u64, u64)>
         } = record
             && action == "hit"
             && !run.about.undelaying.contains(step)
-            && member.is_none_or(|member| targets.iter().any(|one| one == member))
+            && member.is_none_or(|member| targets.iter().any(|target| target == member))
         {
             spans.entry(*step).or_insert((*at, *at)).1 = *at;
         }

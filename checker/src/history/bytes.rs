@@ -1,4 +1,4 @@
-//! Keys and values: text where they are text, base64 where they are not, and long padding by its length.
+//! Serializes keys and values: UTF-8 as text, other bytes as base64, and long padding by its length.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,12 +12,11 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Texts longer than this that end in one character over and over are written without it.
+/// Trailing padding is abbreviated only in strings longer than this.
 const PADDED_MIN: usize = 4_096;
 
-/// A byte string that is written as a JSON string when it is UTF-8, else as `{"base64": "…"}`. Of a long text
-/// that ends in padding the rest is written: `{"text": "p7", "pad": "x", "length": 8192}`. Clones share their
-/// bytes.
+/// A byte string, serialized as a JSON string if it is UTF-8 and as `{"base64": "…"}` otherwise. A long string that
+/// ends in a repeated character is abbreviated: `{"text": "p7", "pad": "x", "length": 8192}`. Clones share their bytes.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bytes(Option<Arc<[u8]>>);
 
@@ -28,7 +27,6 @@ impl Bytes {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// The bytes, as they go into requests.
     pub fn to_vec(&self) -> Vec<u8> {
         self.as_slice().to_vec()
     }
@@ -37,8 +35,8 @@ impl Bytes {
         self.0.is_none()
     }
 
-    /// The end of the range of all keys that start with these bytes, as etcd clients compute it:
-    /// the last byte below 0xff grows by one; `\0` (no upper end) where there is none.
+    /// The range end for all keys with this prefix, as etcd clients compute it: the last byte below 0xff is
+    /// incremented. If there is no such byte, the result is `\0` (unbounded).
     pub fn prefix_end(&self) -> Self {
         let mut end = self.to_vec();
         while let Some(last) = end.pop() {
@@ -81,20 +79,20 @@ impl From<Vec<u8>> for Bytes {
     }
 }
 
-/// Byte strings that were read last. Answers show the same keys and values over and over, and a run has
-/// hundreds of thousands of answers.
-struct Known {
-    places: Vec<Bytes>,
+/// Recently deserialized byte strings. A run has hundreds of thousands of responses, which repeat the same keys and
+/// values.
+struct InternCache {
+    slots: Vec<Bytes>,
     hasher: DefaultHashBuilder,
 }
 
-impl Known {
-    const PLACES: usize = 4_096;
+impl InternCache {
+    const SLOTS: usize = 4_096;
 
-    /// These bytes, shared with those that were read before.
+    /// Returns these bytes, sharing the cached allocation if there is one.
     fn share(&mut self, bytes: &[u8]) -> Bytes {
-        let place = self.hasher.hash_one(bytes) as usize % Self::PLACES;
-        let known = &mut self.places[place];
+        let slot = self.hasher.hash_one(bytes) as usize % Self::SLOTS;
+        let known = &mut self.slots[slot];
         if known.as_slice() != bytes {
             *known = Bytes::from(bytes);
         }
@@ -103,8 +101,8 @@ impl Known {
 }
 
 thread_local! {
-    static KNOWN: RefCell<Known> = RefCell::new(Known {
-        places: vec![Bytes::EMPTY; Known::PLACES],
+    static INTERN_CACHE: RefCell<InternCache> = RefCell::new(InternCache {
+        slots: vec![Bytes::EMPTY; InternCache::SLOTS],
         hasher: DefaultHashBuilder::default(),
     });
 }
@@ -124,7 +122,7 @@ impl fmt::Debug for Bytes {
     }
 }
 
-/// A long text without the ASCII character that it ends in over and over, and that character.
+/// Splits a long string into its text and the ASCII character that pads its end.
 fn without_padding(text: &str) -> Option<(&str, &str)> {
     if text.len() <= PADDED_MIN {
         return None;
@@ -154,7 +152,7 @@ impl Serialize for Bytes {
 
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
-enum Marked {
+enum TaggedBytes {
     Binary {
         base64: String,
     },
@@ -165,8 +163,8 @@ enum Marked {
     },
 }
 
-impl Marked {
-    /// A padded text may have this length at most: gRPC messages of etcd are smaller.
+impl TaggedBytes {
+    /// The maximum length of a padded string. etcd's gRPC messages are smaller.
     const LENGTH_MAX: usize = 64 << 20;
 
     fn bytes(self) -> Result<Bytes, String> {
@@ -181,7 +179,7 @@ impl Marked {
                     Some(missing) => {
                         let padding = String::from(pad).repeat(missing);
                         let text = text + &padding;
-                        Ok(KNOWN.with_borrow_mut(|known| known.share(text.as_bytes())))
+                        Ok(INTERN_CACHE.with_borrow_mut(|known| known.share(text.as_bytes())))
                     }
                     None => Err(format!(
                         "a text cannot be padded by {pad:?} to {length} bytes"
@@ -204,11 +202,11 @@ impl<'de> Deserialize<'de> for Bytes {
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Bytes, E> {
-                Ok(KNOWN.with_borrow_mut(|known| known.share(text.as_bytes())))
+                Ok(INTERN_CACHE.with_borrow_mut(|known| known.share(text.as_bytes())))
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Bytes, A::Error> {
-                let marked = Marked::deserialize(de::value::MapAccessDeserializer::new(map))?;
+                let marked = TaggedBytes::deserialize(de::value::MapAccessDeserializer::new(map))?;
                 marked.bytes().map_err(de::Error::custom)
             }
         }

@@ -1,41 +1,41 @@
-//! Events of a member's process, and whether the plan explains its end.
+//! Starts and exits of member processes, and whether the plan explains an exit.
 
 use serde::{Deserialize, Serialize};
 
 const SIGKILL: i32 = 9;
 
-/// Something that the plan or the harness did to a process, and that can end one.
+/// An action of the plan or the harness that can cause a process to exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
-    /// When it took effect first.
+    /// When it first took effect.
     pub at: u64,
     pub how: How,
     /// The fault's name, or the action.
     pub by: String,
 }
 
-/// In what way something can end a process.
+/// The way in which an action can cause a process to exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
     Killed,
-    /// It was asked to stop: SIGTERM.
+    /// The process was sent SIGTERM.
     Stopped,
-    /// It was taken out of the cluster.
+    /// The member was removed from the cluster.
     Removed,
-    /// Reading, writing, syncing or another system call failed, or was cut short.
+    /// A read, write, sync or other system call failed or was incomplete.
     Failed,
-    /// What it read was not what had been written: bits were flipped.
+    /// Bits were flipped in data that the process read.
     Damaged,
-    /// It joined while a member that it may have asked did not know it yet.
+    /// The member joined before every peer that it may have contacted knew about it.
     Unheard,
     /// A failpoint made it panic.
     Panicked,
 }
 
-/// Ends of programs that are nothing but mistakes in them, as Go's runtime and Rust's say them. (An error of a disk
-/// that is read through memory is a fault there, too, and no mistake: that one is `SIGBUS`.)
-const MISTAKES: [&str; 21] = [
+/// Messages with which the Go and Rust runtimes report a programming error. A disk error on a memory-mapped file causes
+/// a similar crash, but with `SIGBUS`, and is not a programming error.
+const PROGRAMMING_ERRORS: [&str; 21] = [
     "panic: runtime error: ",
     "panic: interface conversion: ",
     "panic: assignment to entry in nil map",
@@ -62,13 +62,13 @@ const MISTAKES: [&str; 21] = [
 /// The fatal line of etcd's assertions on its data directory.
 const VERIFICATION_FAILED: &str = r#""msg":"Verification failed""#;
 
-/// Whether these words are of a mistake in the program: a nil pointer, an index out of range.
-fn is_mistake(says: impl Fn(&str) -> bool) -> bool {
-    !says("[signal SIGBUS") && MISTAKES.into_iter().any(says)
+/// Whether the log shows a programming error, such as a nil pointer or an index out of range.
+fn is_programming_error(says: impl Fn(&str) -> bool) -> bool {
+    !says("[signal SIGBUS") && PROGRAMMING_ERRORS.into_iter().any(says)
 }
 
 impl How {
-    /// Whether a process that ends by itself may say this because of it.
+    /// Whether this cause can make a process log this message and exit.
     pub fn explains(self, words: &str) -> bool {
         self.fits(|some| words.contains(some))
     }
@@ -78,9 +78,9 @@ impl How {
             Self::Killed => false,
             // etcd verifies its files during a graceful shutdown if its assertions are enabled.
             Self::Stopped => !says(VERIFICATION_FAILED),
-            Self::Removed | Self::Failed | Self::Damaged => !is_mistake(says),
-            // What etcd's `ValidateClusterAndAssignIDs` says, and who calls it.
-            // With assertions enabled, etcd exits before it logs that, because it has no WAL to verify yet.
+            Self::Removed | Self::Failed | Self::Damaged => !is_programming_error(says),
+            // The messages of etcd's `ValidateClusterAndAssignIDs` and its caller. With assertions enabled, etcd exits
+            // before it logs them, because it has no WAL to verify yet.
             Self::Unheard => {
                 says("member count is unequal")
                     || says("validating peerURLs")
@@ -92,16 +92,16 @@ impl How {
 }
 
 impl ProcessEvent {
-    /// Whether the plan or the harness brought this about.
+    /// Whether the plan or the harness caused this event.
     pub fn is_planned(&self) -> bool {
         match self.causes.as_slice() {
-            // Written before causes were, or by another tool.
+            // Old records and those from other tools have no causes.
             [] => self.planned,
             _ => self.excuse().is_some(),
         }
     }
 
-    /// What the plan did that explains this end: the last such thing.
+    /// The last planned action that explains this exit.
     pub fn excuse(&self) -> Option<&Cause> {
         let killed = self.event == ProcessEventKind::Signalled { signal: SIGKILL };
         let says = |words: &str| self.last_lines.iter().any(|line| line.contains(words));
@@ -120,10 +120,10 @@ impl ProcessEvent {
         let logged = |text: &str| self.last_lines.iter().any(|line| line.contains(text));
         !self.is_planned()
             && self.causes.iter().all(|cause| cause.how != How::Failed)
-            && !is_mistake(logged)
+            && !is_programming_error(logged)
     }
 
-    /// Whether this line is among its last words.
+    /// Whether this line is among the process's last log lines.
     pub fn logged(&self, line: &str) -> bool {
         self.last_lines.iter().any(|last| last == line)
     }
@@ -135,13 +135,13 @@ pub struct ProcessEvent {
     pub member: String,
     pub pid: u32,
     pub event: ProcessEventKind,
-    /// Whether the plan or the harness caused it, as was found when this was written; see
+    /// Whether the plan or the harness caused it, as determined at recording time; see
     /// [`is_planned`](ProcessEvent::is_planned).
     pub planned: bool,
-    /// Of an end: what the plan had done to the process by then that can end one.
+    /// For an exit: the earlier planned actions that can have caused it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
-    /// The last lines of its log, from its last fatal one on if there is one, for an end that no signal explains.
+    /// For an exit that no signal explains: the last log lines, starting at the last fatal line if there is one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_lines: Vec<String>,
 }
@@ -150,7 +150,7 @@ pub struct ProcessEvent {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum ProcessEventKind {
     Started,
-    /// Ended by itself, with this status.
+    /// The process exited with this status.
     Exited {
         code: i32,
     },
@@ -167,12 +167,12 @@ pub struct NoExit {
     pub member: String,
     /// When the cluster acknowledged the removal.
     pub removed_at: u64,
-    /// What kept it from exiting, if the harness knows.
+    /// The reason why it could not exit, if the harness knows one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<ExitObstacle>,
 }
 
-/// What keeps a removed member from exiting.
+/// The reason why a removed member could not exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExitObstacle {

@@ -8,33 +8,31 @@ use std::path::{Path, PathBuf};
 use super::plain::plain;
 use super::reader::LINE_BYTES_MAX;
 
-/// Opens a file.
-/// Fails as [`File::open`], and of kind [`InvalidInput`](ErrorKind::InvalidInput) for what is no file: a pipe
-/// may be waited for without end, and a device has none.
+/// Opens a regular file. Fails like [`File::open`], and with [`InvalidInput`](ErrorKind::InvalidInput) for anything
+/// else: a pipe can block forever, and a device can be endless.
 pub fn open(path: &Path) -> io::Result<File> {
     if fs::metadata(path)?.is_file() {
         return File::open(path);
     }
-    let what = "it is no regular file";
+    let what = "it is not a regular file";
     Err(io::Error::new(ErrorKind::InvalidInput, what))
 }
 
-/// Opens a file as [`plain`] text.
-/// Fails as [`open`] and [`plain`].
+/// Opens a file as [`plain`] text. Fails like [`open`] and [`plain`].
 pub fn open_lines(path: &Path) -> io::Result<Box<dyn BufRead>> {
     plain(BufReader::with_capacity(1 << 16, open(path)?))
 }
 
-/// Where the files of a run are.
+/// The location of a run's files.
 #[derive(Clone, Copy, Debug)]
 pub enum Folder<'a> {
     Dir(&'a Path),
-    /// In memory, by name, as they were in an archive.
+    /// The files of an archive, in memory, by name.
     Files(&'a BTreeMap<String, Vec<u8>>),
 }
 
 impl Folder<'_> {
-    /// Opens a file as [`plain`] text, be it compressed or not.
+    /// Opens a compressed or uncompressed file as [`plain`] text.
     pub fn open(&self, name: &str) -> io::Result<Box<dyn BufRead + '_>> {
         match self {
             Self::Dir(dir) => open_lines(&in_either_form(dir, name)),
@@ -47,23 +45,24 @@ impl Folder<'_> {
     }
 }
 
-/// The file of this name in a directory: compressed, as they are written, or plain, as they were.
+/// The path of a file in a directory: `NAME.gz` if it exists, otherwise the uncompressed name that older versions
+/// wrote.
 pub fn in_either_form(dir: &Path, name: &str) -> PathBuf {
     let compressed = dir.join(format!("{name}.gz"));
-    match compressed.exists() {
-        true => compressed,
-        false => dir.join(name),
+    if compressed.exists() {
+        compressed
+    } else {
+        dir.join(name)
     }
 }
 
-/// Reads a file as [`plain`] text, if it is not longer than a line of a stream may be.
-/// Fails as [`open_lines`]; when it is longer, or not UTF-8.
+/// Reads a file as [`plain`] text. Fails like [`open_lines`], or if the text is not UTF-8 or exceeds the size limit for
+/// one line of a stream.
 pub fn read_text(path: &Path) -> io::Result<String> {
     text_of(open_lines(path)?)
 }
 
-/// Reads text to its end, within the same limit.
-/// Fails when it is longer, not UTF-8, or cannot be read.
+/// Reads all of `input`. Fails if it cannot be read, is not UTF-8, or exceeds the limit of [`read_text`].
 pub fn text_of(input: impl Read) -> io::Result<String> {
     let refuse = |what: String| Err(io::Error::new(ErrorKind::InvalidData, what));
     let mut bytes = Vec::new();

@@ -1,12 +1,11 @@
-//! The recorded run, as data: what clients asked and were answered, what was broken and when, and what the
-//! harness itself observed.
+//! The records of a run: client requests and responses, injected faults, and the harness's own observations.
 //!
 //! Three streams share one monotonic clock (nanoseconds since the run's start):
 //!
 //! * [`Record`] in `history.jsonl.gz`, compressed by gzip: every client invocation and response, and watch deliveries;
-//! * [`FaultRecord`] in `faults.jsonl`: what the nemesis did, and what it refused to do;
-//! * [`ObservationRecord`] in `observations.jsonl`: every request that is not traffic (status,
-//!   hashes, final reads, log-ins), process exits, membership and phases.
+//! * [`FaultRecord`] in `faults.jsonl`: the steps that the nemesis performed or skipped;
+//! * [`ObservationRecord`] in `observations.jsonl`: every request that is not traffic (status, hashes, final reads,
+//!   logins), process exits, membership and phases.
 //!
 //! An invocation is queued for the file before its request is sent, so every prefix of a file is a
 //! legal history: a response can only be in it after its invocation.
@@ -44,13 +43,13 @@ pub use response::{
 
 use serde::{Deserialize, Serialize};
 
-/// The major version of the three file formats. A reader refuses a newer major; within a major,
-/// unknown fields are ignored.
+/// The major version of the three file formats. A reader rejects a newer major version; within a major version, it
+/// ignores unknown fields.
 pub const SCHEMA_MAJOR: u32 = 1;
 /// The minor version: grows when fields are added.
 pub const SCHEMA_MINOR: u32 = 8;
 
-/// Whether a field can be left out of a record.
+/// Whether a field can be omitted from a record.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -76,7 +75,7 @@ pub struct ClockPair {
     pub wall_unix_ns: u64,
 }
 
-/// The first line of each stream. History and observations repeat it now and then, with a [`Mark`].
+/// The first line of each stream. The history and the observations repeat it periodically, with a [`Mark`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Header {
     pub stream: Stream,
@@ -85,28 +84,28 @@ pub struct Header {
     /// The build that wrote the file, for example `gauntlet 0.1.0`.
     pub build: String,
     pub clock: ClockPair,
-    /// Where it is repeated: what stands above it.
+    /// Set in repeated headers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mark: Option<Mark>,
 }
 
-/// What a stream has of a run by some time. A run that is cut short is judged up to its last mark.
+/// A checkpoint in a stream. An interrupted run is judged up to its last checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The time: nothing that was known by then is missing from what stands above.
+    /// Everything that was known at this time is in the preceding lines.
     pub at: u64,
-    /// How many lines stand between the first and this one.
+    /// The number of lines between the first line and this one.
     pub records: u64,
-    /// In the observations: what the harness had asked by then, and had no answer to.
+    /// In the observations: the harness's requests that had no response yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub in_flight: Vec<Asked>,
 }
 
-/// The last line of each stream of a run that ended in order. A file without it is a prefix.
+/// The last line of each stream of a run that ended normally. A file without it is truncated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Footer {
     pub clock: ClockPair,
-    /// How many lines stand between the first and this one.
+    /// The number of lines between the first line and this one.
     pub records: u64,
 }
 
@@ -117,7 +116,7 @@ pub enum Record {
     Header(Header),
     /// A client is about to send a request.
     Invoke(Invoke),
-    /// A client got its answer, or gave up.
+    /// A client got its response, or gave up.
     Return(Return),
     /// A message arrived on a watch stream.
     Watch(WatchDelivery),
@@ -129,9 +128,9 @@ pub enum Record {
 pub struct Invoke {
     /// Number of the operation, unique in the run.
     pub id: u64,
-    /// When, in nanoseconds since the run's start, taken before the request is sent.
+    /// Nanoseconds since the run's start, taken before the request is sent.
     pub at: u64,
-    /// Which client. A client has at most one unary request in flight; watches are separate.
+    /// The client's number. A client has at most one unary request in flight; watches are separate.
     pub client: u32,
     /// The member that the client is pinned to, for example `m1`.
     pub member: String,
@@ -144,7 +143,7 @@ pub struct Invoke {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Return {
     pub id: u64,
-    /// When, in nanoseconds since the run's start, taken after the response arrived.
+    /// Nanoseconds since the run's start, taken after the response arrived.
     pub at: u64,
     pub outcome: Outcome,
 }
@@ -164,8 +163,8 @@ pub enum Outcome {
     Ok {
         response: Response,
     },
-    /// An error, as raw as it came. Whether it is definite is decided from `api::errors` by the
-    /// checker, not by the recorder, so that a fixed table judges old histories anew.
+    /// An error, exactly as received. The checker, not the recorder, classifies it with `api::errors`, so corrections
+    /// to that table also apply to old histories.
     Error {
         /// The gRPC status code, 0 to 16.
         code: i32,
@@ -179,9 +178,9 @@ pub enum Outcome {
 pub enum ErrorOrigin {
     /// A status that came over the wire, as far as is known.
     Server,
-    /// Made by the gRPC client library: broken connection, decode limit.
+    /// Generated by the gRPC client library, for example for a broken connection or an oversized message.
     Client,
-    /// The harness's own time limit ran out.
+    /// The harness's own timeout expired.
     Deadline,
     /// The connection was refused before any byte of the request was sent: the request certainly
     /// never reached a member.
@@ -189,7 +188,7 @@ pub enum ErrorOrigin {
 }
 
 impl Outcome {
-    /// The response, where there is one.
+    /// The response, if the request succeeded.
     pub fn response(&self) -> Option<&Response> {
         match self {
             Self::Ok { response } => Some(response),

@@ -1,4 +1,4 @@
-//! Faults and observations: what the harness did and saw, on the clients' clock.
+//! Records of the harness's faults and observations, on the same clock as the clients.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ pub enum FaultRecord {
         action: String,
         targets: Vec<String>,
         phase: FaultPhase,
-        /// For example the drawn time, the pid, the error.
+        /// For example the sampled time, the pid, or the error.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         detail: String,
     },
@@ -32,11 +32,11 @@ pub enum FaultRecord {
 #[serde(rename_all = "snake_case")]
 pub enum FaultPhase {
     Begin,
-    /// It is over: the fault is healed, or the call has returned.
+    /// The fault is healed, or the call has returned.
     End,
-    /// It was not done, and `detail` says why.
+    /// The step was not performed; `detail` says why.
     Skipped,
-    /// It was tried and failed, and `detail` says how.
+    /// The step was attempted and failed; `detail` says how.
     Failed,
 }
 
@@ -45,7 +45,7 @@ pub enum FaultPhase {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ObservationRecord {
     Header(Header),
-    /// A request of the harness's own, and its answer.
+    /// One of the harness's own requests, with its outcome.
     Asked(Asked),
     /// A phase of the run began.
     Phase {
@@ -53,14 +53,14 @@ pub enum ObservationRecord {
         phase: Phase,
     },
     Process(ProcessEvent),
-    /// Who is in the cluster, as the harness keeps it.
+    /// The cluster's members according to the harness.
     Membership {
         at: u64,
         members: Vec<MemberInfo>,
     },
-    /// A line in a member's log that says fatal or panic.
+    /// A fatal or panic line in a member's log.
     FatalLog(LogLine),
-    /// These members waited for a processor most of the time in which they had to serve again.
+    /// These members were waiting for a CPU during most of the liveness phase.
     Starved {
         at: u64,
         members: Vec<String>,
@@ -69,7 +69,7 @@ pub enum ObservationRecord {
     NoExit(NoExit),
     /// A member failed while the machine lacked a resource.
     Exhausted(Exhaustion),
-    /// Something the harness has to say, for example why a judgement could not be made.
+    /// A remark by the harness, for example why something could not be judged.
     Note {
         at: u64,
         text: String,
@@ -77,27 +77,27 @@ pub enum ObservationRecord {
     Footer(Footer),
 }
 
-/// A request of the harness's own. It is not traffic, but the store cannot know that: a put here
-/// takes a revision like any other.
+/// One of the harness's own requests. It is not part of the traffic, but the store treats it the same: a put creates a
+/// revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Asked {
     pub id: u64,
     pub at: u64,
-    /// When it was answered, or given up.
+    /// When the response arrived or the harness gave up.
     pub until: u64,
     pub purpose: Purpose,
-    /// Round among those of the same purpose, from 0: of retried log-ins, or of status sweeps.
+    /// The round among requests of the same purpose, from 0, for retried logins and Status polls.
     #[serde(default)]
     pub round: u32,
     pub member: String,
-    /// The user whose token went with it.
+    /// The user whose token was sent with the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     pub request: Request,
     pub outcome: Outcome,
 }
 
-/// What an observation is for: this, not the request, decides which check reads it.
+/// The purpose of an observation. It determines which check reads the observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
@@ -107,7 +107,7 @@ pub enum Purpose {
     Ready,
     /// Finding the leader, or following indexes, during the run.
     Watchdog,
-    /// Asked by a step of the plan (defragment, membership, auth changes, bursts of puts).
+    /// Sent by a step of the plan (defragment, membership, auth changes, bursts of puts).
     Nemesis,
     /// Liveness: a write through one voter after healing.
     LivenessWrite,
@@ -115,24 +115,24 @@ pub enum Purpose {
     LivenessRead,
     /// Liveness: has every member caught up?
     LivenessCatchUp,
-    /// Auth: a fresh log-in through one voter; must succeed.
+    /// Auth: a new login through one voter; must succeed.
     AuthLogin,
     /// Auth: a request that the user's permissions allow; must succeed on each voter.
     AuthAllowed,
-    /// Auth: a request that they do not allow; must be refused by each voter.
+    /// Auth: a request that the user's permissions do not allow; each voter must reject it.
     AuthDenied,
-    /// Auth: a request with a token from before the user's password was changed, or with a forged one; must be
-    /// refused by each voter.
+    /// Auth: a request with a forged token, or one issued before the user's password changed; each voter must reject
+    /// it.
     AuthOutdated,
     /// Auth: users and roles, as each voter lists them.
     Accounts,
-    /// Membership: the list that each voter gives, after a barrier.
+    /// Membership: each voter's member list, after a barrier.
     MemberLists,
     /// Ending the run: leases revoked, auth switched off, the last put.
     WindDown,
     /// Convergence: Status rounds; the last two rounds must be equal.
     ConvergenceStatus,
-    /// Convergence: HashKV at the one revision.
+    /// Convergence: HashKV at the same revision on every member.
     ConvergenceHash,
     /// Convergence and durability: the whole key space, serializably, from each member.
     ConvergenceContent,
@@ -141,7 +141,7 @@ pub enum Purpose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Members start, keys and users are made.
+    /// Members start; keys and users are created.
     Setup,
     /// Clients run, the nemesis acts.
     Traffic,
@@ -159,17 +159,16 @@ pub struct MemberInfo {
     pub name: String,
     #[serde(with = "id_string")]
     pub id: u64,
-    /// Whether it is a learner: it does not vote, refuses HashKV and log-in, and is exempt from
-    /// what these would show.
+    /// A learner does not vote and rejects HashKV and logins, so the checks that use these skip it.
     pub learner: bool,
     pub version: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LogLine {
-    /// When it was written, as the line itself says. Where it does not: the latest time that can be.
+    /// The line's own timestamp or, if it has none, the latest time at which it can have been written.
     pub at: u64,
-    /// The earliest time that can be, where the line itself says none.
+    /// For a line without a timestamp, the earliest time at which it can have been written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
     /// The process that wrote it.

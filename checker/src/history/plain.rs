@@ -7,15 +7,15 @@ use std::rc::Rc;
 use flate2::bufread::MultiGzDecoder;
 use lzma_rust2::XzReader;
 
-/// What is unpacked may be this large whatever it is unpacked from.
+/// Decompressed data up to this size is accepted at any compression ratio.
 const FREE_BYTES: u64 = 256 << 20;
-/// Beyond that, it is refused at more than this many times its packed size: records have some 50.
+/// The maximum compression ratio beyond that size. Real records have a ratio of about 50.
 const RATIO_MAX: u64 = 400;
-/// What a file compressed by xz may ask for to be unpacked, in KiB.
+/// The memory limit of the xz decoder, in KiB.
 const XZ_MEMORY_KIB: u32 = 256 << 10;
 
-/// How files of other kinds begin.
-const OTHERS: [(&[u8], &str); 9] = [
+/// The magic numbers of unsupported file formats.
+const UNSUPPORTED_FORMATS: [(&[u8], &str); 9] = [
     (b"\x28\xb5\x2f\xfd", "compressed by zstd"),
     (b"BZh", "compressed by bzip2"),
     (b"\x04\x22\x4d\x18", "compressed by lz4"),
@@ -32,13 +32,12 @@ pub fn is_tar(start: &[u8]) -> bool {
     start.get(257..262) == Some(b"ustar")
 }
 
-/// The text of an input. One that is compressed by gzip or xz is read as if it were not, as far as it
-/// goes where its end is missing.
-/// Fails when it cannot be read, or is of a kind that is not read here: the message names it.
+/// Returns an input as UTF-8 text, decompressing gzip and xz. A truncated archive is read as far as possible. Fails if
+/// the input cannot be read or has an unsupported format, which the error names.
 pub fn plain<'a>(input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let (start, input) = peek(input)?;
     let bytes = Rc::new(Cell::new(0));
-    let packed = Counted(input, bytes.clone());
+    let packed = CountingReader(input, bytes.clone());
     let unpacked: Box<dyn Read + 'a> = match &*start {
         [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(BufReader::new(packed))),
         [0xfd, b'7', b'z', b'X', b'Z', 0] => {
@@ -53,18 +52,21 @@ pub fn plain<'a>(input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> 
             content: unpacked,
             packed: bytes,
             bytes: 0,
-            is_over: false,
+            is_finished: false,
         },
     ))?;
     in_utf8(&start, input)
 }
 
 fn in_utf8<'a>(start: &[u8], mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
-    if let Some((_, kind)) = OTHERS.iter().find(|(magic, _)| start.starts_with(magic)) {
+    if let Some((_, kind)) = UNSUPPORTED_FORMATS
+        .iter()
+        .find(|(magic, _)| start.starts_with(magic))
+    {
         let what = format!("it is {kind}: unpack it first, or save it as text");
         return Err(io::Error::new(ErrorKind::InvalidData, what));
     }
-    let is_big = match start {
+    let is_big_endian = match start {
         [0xef, 0xbb, 0xbf, ..] => {
             input.read_exact(&mut [0; 3])?;
             return Ok(Box::new(input));
@@ -75,14 +77,14 @@ fn in_utf8<'a>(start: &[u8], mut input: impl BufRead + 'a) -> io::Result<Box<dyn
     };
     let content = Utf16 {
         input,
-        is_big,
+        is_big_endian,
         text: Cursor::default(),
         is_begun: false,
     };
     Ok(Box::new(BufReader::with_capacity(1 << 16, content)))
 }
 
-/// The first bytes of an input, six at most, and the input with them.
+/// Returns the first six bytes of an input (fewer if it is shorter), and the whole input.
 fn peek<'a>(mut input: impl BufRead + 'a) -> io::Result<(Vec<u8>, impl BufRead + 'a)> {
     let mut start = Vec::new();
     input.by_ref().take(6).read_to_end(&mut start)?;
@@ -90,9 +92,9 @@ fn peek<'a>(mut input: impl BufRead + 'a) -> io::Result<(Vec<u8>, impl BufRead +
 }
 
 /// Counts the bytes that are read.
-struct Counted<R>(R, Rc<Cell<u64>>);
+struct CountingReader<R>(R, Rc<Cell<u64>>);
 
-impl<R: Read> Read for Counted<R> {
+impl<R: Read> Read for CountingReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.0.read(into)?;
         self.1.set(self.1.get() + read as u64);
@@ -100,37 +102,38 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// What was compressed. It may lack its end, as after a crash of the writer.
+/// A decompressing reader that tolerates truncation, as after a crash of the writer.
 struct Unpacked<R> {
     content: R,
     packed: Rc<Cell<u64>>,
     bytes: u64,
-    /// A decoder must not be asked again after an error: one may never answer.
-    is_over: bool,
+    /// Set after an error, since another read from the decoder may hang.
+    is_finished: bool,
 }
 
 impl<R: Read> Read for Unpacked<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.is_over {
+        if self.is_finished {
             return Ok(0);
         }
         let read = match self.content.read(into) {
             Ok(read) => read,
             Err(error) if error.kind() == ErrorKind::Interrupted => return Err(error),
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                self.is_over = true;
+                self.is_finished = true;
                 0
             }
             Err(error) => {
-                self.is_over = true;
-                let what = format!("it cannot be unpacked, being damaged or cut short: {error}");
+                self.is_finished = true;
+                let what =
+                    format!("it cannot be unpacked because it is damaged or truncated: {error}");
                 return Err(io::Error::new(error.kind(), what));
             }
         };
         self.bytes += read as u64;
         if self.bytes > FREE_BYTES && self.bytes / RATIO_MAX > self.packed.get() {
             let what = format!(
-                "it unpacks to more than {} MiB and {RATIO_MAX} times its size: no record does",
+                "it unpacks to more than {} MiB and {RATIO_MAX} times its size, which no real record does",
                 FREE_BYTES >> 20
             );
             return Err(io::Error::new(ErrorKind::InvalidData, what));
@@ -139,23 +142,26 @@ impl<R: Read> Read for Unpacked<R> {
     }
 }
 
-/// UTF-16, read as UTF-8.
+/// Converts UTF-16 to UTF-8.
 struct Utf16<R> {
     input: R,
-    is_big: bool,
+    is_big_endian: bool,
     text: Cursor<Vec<u8>>,
     is_begun: bool,
 }
 
 impl<R: BufRead> Utf16<R> {
-    /// The next units, this many at most.
+    /// Reads up to `count` code units.
     fn units(&mut self, count: u64) -> io::Result<Vec<u16>> {
         let mut bytes = Vec::new();
         let mut limited = (&mut self.input).take(2 * count);
         limited.read_to_end(&mut bytes)?;
-        let of = |unit: &[u8; 2]| match self.is_big {
-            true => u16::from_be_bytes(*unit),
-            false => u16::from_le_bytes(*unit),
+        let of = |unit: &[u8; 2]| {
+            if self.is_big_endian {
+                u16::from_be_bytes(*unit)
+            } else {
+                u16::from_le_bytes(*unit)
+            }
         };
         Ok(bytes.as_chunks().0.iter().map(of).collect())
     }
@@ -175,10 +181,11 @@ impl<R: BufRead> Read for Utf16<R> {
                 return Ok(0);
             }
             let text = String::from_utf16_lossy(&units);
-            // There may be two: one of the text, and one of its conversion.
-            let text = match std::mem::replace(&mut self.is_begun, true) {
-                false => text.trim_start_matches('\u{feff}').to_owned(),
-                true => text,
+            // There may be two byte order marks: one from the original text and one from its conversion.
+            let text = if std::mem::replace(&mut self.is_begun, true) {
+                text
+            } else {
+                text.trim_start_matches('\u{feff}').to_owned()
             };
             self.text = Cursor::new(text.into_bytes());
         }
@@ -213,7 +220,7 @@ mod tests {
 
     #[test]
     fn however_it_was_saved() {
-        // A surrogate pair stands at every place around the end of a block.
+        // Puts a surrogate pair at every offset around the end of a block.
         let long = |at: usize| format!("{}🦀é\r\n", "x".repeat(at));
         let texts = ["", "a", "{}", "name = \"é🦀\"\n"].map(str::to_owned);
         let long = (8188..8195).map(long);

@@ -1,4 +1,4 @@
-//! Reads a stream back, line by line, from a whole file or from the prefix a crash left.
+//! Reads a stream line by line, from a complete file or one that a crash truncated.
 
 use std::io::{BufRead, ErrorKind, Read as _};
 
@@ -6,8 +6,8 @@ use thiserror::Error;
 
 use super::{FaultRecord, Footer, Header, ObservationRecord, Record, SCHEMA_MAJOR, Stream};
 
-/// Longest line accepted, in bytes. etcd's own request limit is 1.5 MiB; a range of everything can
-/// be larger, and JSON grows it.
+/// The maximum line length in bytes. etcd's request limit is 1.5 MiB, but a range over all keys can be larger, and JSON
+/// adds overhead.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Why a stream could not be read to its footer.
@@ -20,10 +20,10 @@ pub enum ReadError {
         kind: ErrorKind,
         message: String,
     },
-    /// The file ends early: what there is of it is a prefix.
+    /// The file is truncated; the records read so far are valid.
     #[error("{why}")]
     Early { why: &'static str },
-    /// A line that is not a record; the last line of a file without a footer is forgiven.
+    /// A line is not a valid record. A truncated last line in a file without a footer is not reported this way.
     #[error("{what} line {line}, column {column}: {message}")]
     Malformed {
         what: &'static str,
@@ -52,7 +52,7 @@ impl ReadError {
         }
     }
 
-    /// Whether what was read is a prefix of a run, be it an empty one.
+    /// Whether the records read so far are a valid, possibly empty, prefix of the run.
     pub(crate) fn leaves_a_prefix(&self) -> bool {
         match self {
             Self::Early { .. } => true,
@@ -67,9 +67,9 @@ pub trait StreamRecord: Sized {
     const STREAM: Stream;
     /// The stream's name in errors.
     const NAME: &'static str;
-    /// Reads one from its line. Here and not where it is called: each crate would build it again.
+    /// Parses a record from a line. It is not generic, so that other crates do not compile the parser again.
     fn read(line: &[u8]) -> serde_json::Result<Self>;
-    /// Writes it as a line, without the end of it. Here for the same reason.
+    /// Serializes the record without a line ending. Not generic, like `read`.
     fn write(&self) -> serde_json::Result<Vec<u8>>;
     fn as_header(&self) -> Option<&Header>;
     fn as_footer(&self) -> Option<&Footer>;
@@ -109,7 +109,7 @@ stream_record!(
     "observations.jsonl"
 );
 
-/// An iterator over a stream's records; header, marks and footer are left out.
+/// An iterator over a stream's records, without the header, checkpoints and footer.
 ///
 /// ```
 /// use checker::history::{Reader, Record};
@@ -133,8 +133,8 @@ pub struct Reader<R, T> {
 }
 
 impl<R: BufRead, T: StreamRecord> Reader<R, T> {
-    /// Reads the header.
-    /// Fails when the first line is missing, is no header of this stream, or is of a newer major version.
+    /// Reads the header. Fails if the first line is missing, is not a header of this stream, or has a newer major
+    /// version.
     pub fn new(input: R) -> Result<Self, ReadError> {
         let mut reader = Self {
             input,
@@ -165,11 +165,12 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
             return Err(no_header("a blank line".into()));
         }
         let value: serde_json::Value = serde_json::from_slice(&reader.buffer).map_err(|error| {
-            match reader.buffer.ends_with(b"\n") {
-                true => no_header(format!("no JSON ({error})")),
-                false => ReadError::Early {
+            if reader.buffer.ends_with(b"\n") {
+                no_header(format!("no JSON ({error})"))
+            } else {
+                ReadError::Early {
                     why: "it ends within its first line",
-                },
+                }
             }
         })?;
         let found = value.get("major").and_then(serde_json::Value::as_u64);
@@ -190,17 +191,17 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         Ok(reader)
     }
 
-    /// The header, with the last mark that was read.
+    /// The header, with the last checkpoint that was read.
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// The line that was read last, from 1.
+    /// The 1-based number of the last line that was read.
     pub fn line(&self) -> u64 {
         self.line as u64
     }
 
-    /// Whether the footer was reached: the run ended in order.
+    /// Whether the footer was reached, which means that the run ended normally.
     pub fn is_complete(&self) -> bool {
         self.complete
     }
@@ -213,8 +214,9 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
     fn fill(&mut self) -> Result<bool, ReadError> {
         self.buffer.clear();
         let mut limited = self.input.by_ref().take(LINE_BYTES_MAX as u64 + 1);
-        let read = limited.read_until(b'\n', &mut self.buffer);
-        let read = read.map_err(|error| ReadError::io(T::NAME, &error))?;
+        let read = limited
+            .read_until(b'\n', &mut self.buffer)
+            .map_err(|error| ReadError::io(T::NAME, &error))?;
         self.line += 1;
         if read > LINE_BYTES_MAX {
             let message = format!("a line longer than {LINE_BYTES_MAX} bytes");
@@ -223,7 +225,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         Ok(read > 0)
     }
 
-    /// Reads on to the first line that is not blank, and returns whether there is none.
+    /// Skips blank lines, and returns whether that reached the end of the file.
     fn is_blank_to_the_end(&mut self) -> Result<bool, ReadError> {
         while self.fill()? {
             if !self.buffer.trim_ascii().is_empty() {
@@ -276,7 +278,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         Ok(None)
     }
 
-    /// Compares how many lines stood above this one when it was written.
+    /// Checks the recorded line count against the current line number.
     fn counted(&self, records: u64) -> Result<(), ReadError> {
         let written = records.saturating_add(2);
         if written == self.line as u64 {

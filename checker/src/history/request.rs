@@ -1,4 +1,4 @@
-//! Requests as recorded: etcd's v3 requests, every field that can change an answer.
+//! Recorded v3 API requests, with every field that can affect the response.
 
 use std::cmp::Ordering;
 
@@ -18,22 +18,22 @@ pub enum Request {
     Compact {
         /// Revisions below this one may be discarded.
         revision: i64,
-        /// Wait until the discarding is done on disk.
+        /// Wait until the compacted revisions are removed from the backend.
         #[serde(default, skip_serializing_if = "is_default")]
         physical: bool,
     },
     LeaseGrant {
-        /// The id asked for; 0 lets the store choose.
+        /// The requested ID; 0 lets the store choose.
         #[serde(with = "id_string")]
         id: i64,
-        /// Time to live asked for, in seconds.
+        /// The requested TTL, in seconds.
         ttl: i64,
     },
     LeaseRevoke {
         #[serde(with = "id_string")]
         id: i64,
     },
-    /// Lease.LeaseKeepAlive: one request and its one answer.
+    /// Lease.LeaseKeepAlive: one request and one response.
     LeaseKeepAlive {
         #[serde(with = "id_string")]
         id: i64,
@@ -47,7 +47,7 @@ pub enum Request {
     /// Watch.Watch: the creation of one watcher. Its messages are watch records; the return of
     /// this invocation is the end of the watch.
     Watch(WatchRequest),
-    /// Auth.Authenticate: a log-in. The password is replaced by the user's name.
+    /// Auth.Authenticate: a login. The record has a name for the password, not the password itself.
     Authenticate {
         user: String,
         /// Name of the password used, never the password.
@@ -92,7 +92,7 @@ pub enum SortOrder {
     Descend,
 }
 
-/// What a range's answer is sorted by.
+/// The field by which a range's result is sorted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SortTarget {
@@ -120,20 +120,20 @@ pub struct RangeRequest {
     pub sort_order: SortOrder,
     #[serde(default, skip_serializing_if = "is_default")]
     pub sort_target: SortTarget,
-    /// Answered from the member's own state, possibly stale.
+    /// Served from the member's local state, which may be stale.
     #[serde(default, skip_serializing_if = "is_default")]
     pub serializable: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub keys_only: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub count_only: bool,
-    /// Asked by KV.RangeStream: the answer came in parts, which are joined here.
+    /// Sent as KV.RangeStream. The recorded response joins the streamed parts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stream: bool,
-    /// Values were asked for and came, but are not in the record, which is judged as one of keys alone.
+    /// Values were requested and returned, but not recorded. The response is checked like a keys-only one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub values_dropped: bool,
-    /// Leave out lower mod revisions; 0 means no bound. Likewise the next three.
+    /// Omit keys with a lower mod revision; 0 means no bound. The next three fields work the same way.
     #[serde(default, skip_serializing_if = "is_default")]
     pub min_mod_revision: i64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -145,7 +145,7 @@ pub struct RangeRequest {
 }
 
 impl Request {
-    /// Every put, those in both branches of transactions too.
+    /// Every put, including those in both branches of transactions.
     pub fn puts(&self) -> impl Iterator<Item = &PutRequest> {
         let (own, txn) = match self {
             Self::Put(put) => (Some(put), None),
@@ -174,22 +174,23 @@ impl Request {
 }
 
 impl TxnRequest {
-    /// Every operation of both branches, those of transactions within it too.
+    /// Every operation in both branches, including those of nested transactions.
     pub fn ops(&self) -> impl Iterator<Item = &TxnOp> {
         TxnOp::all_of(&self.success).chain(TxnOp::all_of(&self.failure))
     }
 
-    /// The branch that was taken, by the answer.
+    /// The branch that was executed, according to the response.
     pub fn taken(&self, answer: &TxnResponse) -> &[TxnOp] {
-        match answer.succeeded {
-            true => &self.success,
-            false => &self.failure,
+        if answer.succeeded {
+            &self.success
+        } else {
+            &self.failure
         }
     }
 }
 
 impl TxnOp {
-    /// The operations of a branch, with both branches of transactions within it.
+    /// The operations of a branch, including both branches of nested transactions.
     pub fn all_of(branch: &[Self]) -> impl Iterator<Item = &Self> {
         let mut open: Vec<_> = branch.iter().rev().collect();
         std::iter::from_fn(move || {
@@ -201,24 +202,24 @@ impl TxnOp {
         })
     }
 
-    /// The key that it is about, or the first of them; none of a transaction.
+    /// The operation's key or range start; `None` for a nested transaction.
     pub fn key(&self) -> Option<&Bytes> {
         match self {
-            Self::Range(one) => Some(&one.key),
-            Self::Put(one) => Some(&one.key),
-            Self::Delete(one) => Some(&one.key),
+            Self::Range(request) => Some(&request.key),
+            Self::Put(request) => Some(&request.key),
+            Self::Delete(request) => Some(&request.key),
             Self::Txn(_) => None,
         }
     }
 
-    /// Whether it changes keys itself.
+    /// Whether it is a put or a delete.
     pub fn writes(&self) -> bool {
         matches!(self, Self::Put(_) | Self::Delete(_))
     }
 }
 
 impl RangeRequest {
-    /// Whether nothing but the newest of the keys is asked for.
+    /// Whether it reads the current revision without limit, sorting, filters, `keys_only` or `count_only`.
     pub(crate) fn is_plain(&self) -> bool {
         let Self {
             key: _,
@@ -256,7 +257,7 @@ impl RangeRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PutRequest {
     pub key: Bytes,
-    /// The value, unique in the run where the harness drew it.
+    /// The value. Values that the harness generates are unique in the run.
     pub value: Bytes,
     /// Lease to attach; 0 means none.
     #[serde(
@@ -267,10 +268,10 @@ pub struct PutRequest {
     pub lease: i64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub prev_kv: bool,
-    /// Keep the value that is there; an error where there is no key.
+    /// Keep the current value. Fails if the key does not exist.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ignore_value: bool,
-    /// Keep the lease that is there; an error where there is no key.
+    /// Keep the current lease. Fails if the key does not exist.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ignore_lease: bool,
 }
@@ -293,23 +294,23 @@ pub struct DeleteRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TxnRequest {
     pub compare: Vec<Compare>,
-    /// Branch when all guards hold.
+    /// The branch to execute if all comparisons hold.
     pub success: Vec<TxnOp>,
     pub failure: Vec<TxnOp>,
-    /// The service that was asked for it.
+    /// The service that received the request.
     #[serde(default, skip_serializing_if = "is_default")]
     pub by: Service,
 }
 
-/// A service by which a transaction can be asked for.
+/// A gRPC service whose calls are recorded as transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Service {
     #[default]
     Kv,
-    /// Lock.Lock of a name that nobody else locks: it puts a key of the name and the lease, if there is none.
+    /// Lock.Lock of an uncontended name. It creates a key from the name and the lease, unless that key exists.
     Lock,
-    /// Election.Campaign: the same.
+    /// Election.Campaign, which has the same effect.
     Election,
 }
 
@@ -322,7 +323,7 @@ pub enum TxnOp {
     Txn(TxnRequest),
 }
 
-/// One guard. A range guard (`range_end` set) must hold for every key in the range.
+/// One comparison. If `range_end` is set, it must hold for every key in the range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Compare {
     pub key: Bytes,
@@ -348,7 +349,7 @@ pub enum CompareResult {
 }
 
 impl CompareResult {
-    /// Whether a guard holds where the stored side compares so to the given one.
+    /// Whether the comparison holds, given the ordering of the stored value relative to the target.
     pub fn admits(self, stored: Ordering) -> bool {
         match self {
             Self::Equal => stored.is_eq(),
@@ -359,8 +360,8 @@ impl CompareResult {
     }
 }
 
-/// What a guard compares with. A missing key has version, create and mod revision and lease 0; a
-/// value guard on a missing key is false.
+/// The target of a comparison. A missing key has version, create revision, mod revision and lease 0; a value comparison
+/// on a missing key is false.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CompareTarget {
@@ -382,7 +383,7 @@ pub struct WatchRequest {
     /// First revision wanted; 0 means from now.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start_revision: i64,
-    /// Ask for the key-value before each event.
+    /// Request the previous key-value with each event.
     #[serde(default, skip_serializing_if = "is_default")]
     pub prev_kv: bool,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -391,32 +392,33 @@ pub struct WatchRequest {
     pub filter_put: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub filter_delete: bool,
-    /// Large messages may come in parts.
+    /// Allow large messages to be split into fragments.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fragment: bool,
-    /// The invocation whose stream this watcher is on too; none where it has opened one.
+    /// The invocation whose stream this watcher shares; `None` if it opened its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stream: Option<u64>,
 }
 
 impl WatchRequest {
-    /// The key that it begins with: the smallest where none is given (`watch.go` of etcd's `v3rpc`).
+    /// The first key of the range: `\0` if the key is empty, as in `watch.go` of etcd's `v3rpc`.
     pub fn first_key(&self) -> Bytes {
-        match self.key.is_empty() {
-            true => Bytes::from([0]),
-            false => self.key.clone(),
+        if self.key.is_empty() {
+            Bytes::from([0])
+        } else {
+            self.key.clone()
         }
     }
 }
 
-/// What a permission lets a role do with its keys.
+/// The access that a permission grants to its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Access {
     #[default]
     ReadWrite,
     Read,
-    /// Write them, without a look at what was there.
+    /// Write access without read access.
     Write,
 }
 
@@ -428,8 +430,8 @@ pub enum AuthRequest {
     Disable,
     UserAdd {
         user: String,
-        /// Name of the password, never the password; empty for a user without one, who cannot log in by it, and
-        /// where a hash was given.
+        /// A name for the password, never the password. Empty if it was passed as a hash, or if the user has none and
+        /// cannot log in with one.
         password: String,
     },
     UserDelete {
@@ -437,7 +439,7 @@ pub enum AuthRequest {
     },
     UserChangePassword {
         user: String,
-        /// Name of the password, never the password; empty where a hash was given.
+        /// A name for the password, never the password. Empty if it was passed as a hash.
         password: String,
     },
     UserGrantRole {
@@ -501,7 +503,7 @@ pub enum ClusterRequest {
     Update {
         #[serde(with = "id_string")]
         id: u64,
-        /// Its peer addresses from now on.
+        /// The member's new peer URLs.
         peer_urls: Vec<String>,
     },
 }
@@ -514,7 +516,7 @@ pub enum MaintenanceRequest {
     HashKv {
         revision: i64,
     },
-    /// Hash: of everything that the member holds, which is its own.
+    /// Hash: the hash of the member's whole backend, which may differ between members.
     Hash,
     Defragment,
     MoveLeader {
@@ -530,7 +532,7 @@ pub enum MaintenanceRequest {
         #[serde(default, skip_serializing_if = "is_default")]
         corrupt: bool,
     },
-    /// Alarm: take a member's back.
+    /// Alarm: clear a member's alarm.
     AlarmClear {
         #[serde(with = "id_string")]
         member: u64,
@@ -540,16 +542,16 @@ pub enum MaintenanceRequest {
     },
     /// Snapshot, read to its end.
     Snapshot,
-    /// Downgrade: whether it is possible.
+    /// Downgrade: check whether it is possible.
     DowngradeValidate {
         /// The minor release to go back to, for example `3.6`.
         version: String,
     },
-    /// Downgrade: that it begins.
+    /// Downgrade: start it.
     DowngradeEnable {
-        /// As before.
+        /// The minor release to go back to.
         version: String,
     },
-    /// Downgrade: that it does not go on.
+    /// Downgrade: cancel it.
     DowngradeCancel,
 }

@@ -23,20 +23,19 @@ pub struct ResponseHeader {
 }
 
 impl ResponseHeader {
-    /// The revision of a compaction's answer where it was not recorded, as etcd's own robustness
-    /// test writes it.
+    /// The header revision of a compaction response that was not recorded, as etcd's robustness test writes it.
     pub const UNRECORDED: i64 = -1;
 }
 
-/// A key with its value and bookkeeping.
+/// A key with its value and metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyValue {
     pub key: Bytes,
-    /// Revision of the put that made the key.
+    /// Revision of the put that created the key.
     pub create_revision: i64,
     /// Revision of the last put.
     pub mod_revision: i64,
-    /// Puts since the key was made, that one included.
+    /// The number of puts since the key was created, including the first.
     pub version: i64,
     pub value: Bytes,
     /// The lease it is attached to; 0 means none.
@@ -90,14 +89,13 @@ pub enum Response {
     /// says why).
     WatchEnd {
         messages: u64,
-        /// What the client did since the last.
+        /// The client's actions since the last message.
         #[serde(default, skip_serializing_if = "is_default")]
         meanwhile: Meanwhile,
     },
-    /// To a log-in. The token is replaced by its number in the run.
+    /// The response to a login. The token is replaced by its number in the run.
     Authenticate {
         header: ResponseHeader,
-        /// Which token of the run this is.
         token: u64,
     },
     Auth {
@@ -107,7 +105,7 @@ pub enum Response {
         header: ResponseHeader,
         members: Vec<Member>,
     },
-    /// To Status. Boxed, since it alone would make each record larger.
+    /// Boxed, because it would otherwise increase the size of every record.
     Status(Box<StatusResponse>),
     HashKv(HashKvResponse),
     Defragment {
@@ -178,10 +176,10 @@ pub struct RangeResponse {
     #[serde(default)]
     pub header: ResponseHeader,
     pub kvs: Vec<KeyValue>,
-    /// There are more than the limit let through.
+    /// Whether the limit left out keys.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more: bool,
-    /// Keys in the range, whatever the limit.
+    /// The number of keys in the range, regardless of the limit.
     pub count: i64,
 }
 
@@ -189,7 +187,7 @@ pub struct RangeResponse {
 pub struct PutResponse {
     #[serde(default)]
     pub header: ResponseHeader,
-    /// The key-value before, where asked for and there was one.
+    /// The previous key-value, if it was requested and the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prev_kv: Option<KeyValue>,
 }
@@ -199,7 +197,7 @@ pub struct DeleteResponse {
     #[serde(default)]
     pub header: ResponseHeader,
     pub deleted: i64,
-    /// What they were, where asked for.
+    /// The deleted key-values, if requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prev_kvs: Vec<KeyValue>,
 }
@@ -209,7 +207,7 @@ pub struct TxnResponse {
     #[serde(default)]
     pub header: ResponseHeader,
     pub succeeded: bool,
-    /// An answer for each operation of the branch taken.
+    /// One response for each operation of the executed branch.
     pub responses: Vec<TxnOpResponse>,
 }
 
@@ -226,14 +224,14 @@ pub enum TxnOpResponse {
 pub struct WatchResponse {
     #[serde(default)]
     pub header: ResponseHeader,
-    /// The watcher's number on its stream; -1 where the message is for all of them. Each has a record of it then.
+    /// The watcher's ID on its stream, or -1 for a broadcast, which is recorded once for each watcher.
     #[serde(default, skip_serializing_if = "is_default")]
     pub watch_id: i64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub created: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub canceled: bool,
-    /// Canceled because revisions below this one are gone; 0 otherwise.
+    /// If the watch was canceled because of a compaction, the compact revision; otherwise 0.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compact_revision: i64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -243,25 +241,26 @@ pub struct WatchResponse {
     pub fragment: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Event>,
-    /// What the client did since the message before.
+    /// The client's actions since the previous message.
     #[serde(default, skip_serializing_if = "is_default")]
     pub meanwhile: Meanwhile,
 }
 
-/// What a client did on its stream between two messages of a watch: when, or 0 where it did not.
+/// The times of a client's actions on its stream between two messages of a watch. 0 means that the action did not
+/// occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Meanwhile {
-    /// It read nothing up to then, or what came first for others.
+    /// Until this time the client was not reading, or was reading earlier messages for other watches.
     #[serde(skip_serializing_if = "is_default")]
     pub read_from: u64,
-    /// It asked for progress for the first time.
+    /// The first progress request.
     #[serde(skip_serializing_if = "is_default")]
     pub asked_first: u64,
-    /// It asked for progress for the last time.
+    /// The last progress request.
     #[serde(skip_serializing_if = "is_default")]
     pub asked_last: u64,
-    /// It took the watch back.
+    /// The request to cancel the watch.
     #[serde(skip_serializing_if = "is_default")]
     pub taken_back: u64,
 }
@@ -270,7 +269,7 @@ pub struct Meanwhile {
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
     Put,
-    /// A delete, an expiry among them.
+    /// A delete, including one caused by lease expiry.
     Delete,
 }
 
@@ -279,7 +278,7 @@ pub struct Event {
     pub kind: EventKind,
     /// The key-value; for a delete only key and mod revision are set.
     pub kv: KeyValue,
-    /// The key-value before, where asked for and still there.
+    /// The previous key-value, if it was requested and is not compacted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prev_kv: Option<KeyValue>,
 }
@@ -299,15 +298,15 @@ pub struct StatusResponse {
     pub raft_index: u64,
     #[serde(with = "id_string")]
     pub raft_applied_index: u64,
-    /// Errors the member reports of itself.
+    /// Errors that the member reports about itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub learner: bool,
-    /// The release whose form its data have; empty before 3.6.
+    /// The version of the storage schema; empty before 3.6.
     #[serde(default, skip_serializing_if = "is_default")]
     pub storage_version: String,
-    /// The release that a downgrade under way leads to; empty where none is.
+    /// The target version of a downgrade in progress; empty if there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub downgrade_to: String,
 }
@@ -319,7 +318,7 @@ pub struct HashKvResponse {
     pub header: ResponseHeader,
     pub hash: u32,
     pub compact_revision: i64,
-    /// The revision hashed, where the store says it; 0 where it does not (before 3.5.10).
+    /// The revision that was hashed; 0 if the store does not report it (before 3.5.10).
     #[serde(default, skip_serializing_if = "is_default")]
     pub hash_revision: i64,
 }

@@ -1,8 +1,7 @@
-//! Detects runs that did not complete their plan. A guarantee that was not put to the test was not
-//! shown to hold.
+//! Detects runs that did not complete their plan. A guarantee that was not tested cannot be said to hold.
 //!
-//! Runs in which the plan made disks lie. A store that keeps no checksum of its values, as etcd, cannot notice, so
-//! that what its members say from then on proves nothing against it.
+//! Also discounts violations that follow planned bit flips. A store without value checksums, such as etcd, cannot
+//! detect them, so its later responses prove nothing against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,7 +11,7 @@ use crate::history::{FaultPhase, FaultRecord, How, ProcessEventKind, Request};
 use crate::run::{About, Class, Run};
 use crate::verdict::{CheckReport, Finding, Guarantee, Verdict};
 
-/// What the plan counts on and did not happen.
+/// Findings for everything that the plan requires and that did not happen.
 pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     let mut missing = Vec::new();
     let mut noted = BTreeSet::new();
@@ -40,7 +39,7 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
         }
         noted.insert(*step);
     }
-    let rounds = begun(&run.about, &noted);
+    let rounds = started_rounds(&run.about, &noted);
     let steps = rounds.last().map_or(0, |round| round.end);
     let mut silent = BTreeSet::new();
     if faults.is_whole() {
@@ -75,9 +74,8 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     }
     let mut idle = run.swaps().into_iter().filter(|(_, ran)| !ran);
     if let (true, Some((step, _))) = (run.recorded.observations.is_whole(), idle.next()) {
-        let title = format!(
-            "no member was started after step {step} (swap), so that none ever ran what it was given"
-        );
+        let title =
+            format!("no member was started after step {step} (swap), so the new binary never ran");
         missing.push(Finding::new(title, vec![]));
     }
     let answered =
@@ -87,14 +85,14 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
         && run.recorded.history.is_whole()
         && !traffic.any(|op| answered(op.request, op.class))
     {
-        let title = "no request of any client was answered";
+        let title = "no client request succeeded";
         missing.push(Finding::new(title, vec![]));
     }
     missing
 }
 
-/// The steps of each round that began. The first always has to.
-fn begun(about: &About, noted: &BTreeSet<usize>) -> Vec<Range<usize>> {
+/// The step range of each round that started. The first round is always required.
+fn started_rounds(about: &About, noted: &BTreeSet<usize>) -> Vec<Range<usize>> {
     let last = noted.range(..about.steps).next_back().copied().unwrap_or(0);
     let mut rounds = Vec::new();
     let mut start = 0;
@@ -108,9 +106,9 @@ fn begun(about: &About, noted: &BTreeSet<usize>) -> Vec<Range<usize>> {
     rounds
 }
 
-/// Takes back every proof that flipped bits may account for: all that was seen after a member read the first of
-/// them, but for ends of other members. What a known bug explains stays. Says whether there was any.
-pub(super) fn distrust(checks: &mut [CheckReport], run: &Run<'_>) -> bool {
+/// Withdraws the violations that flipped bits may explain: everything seen after a member first read one, except exits
+/// of other members. Violations attributed to a known bug remain. Returns whether any was withdrawn.
+pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> bool {
     let damaged = damaged(run);
     let Some(since) = damaged.values().min().copied() else {
         return false;
@@ -135,7 +133,7 @@ pub(super) fn distrust(checks: &mut [CheckReport], run: &Run<'_>) -> bool {
         if doubted && !check.findings.iter().any(is_proof) {
             check.verdict = Verdict::Inconclusive;
             check.rest = None;
-            let title = format!("{why}, this is no accusation: {}", check.summary);
+            let title = format!("{why}, this is not a violation: {}", check.summary);
             check.findings.insert(0, Finding::new(&title, vec![]));
             check.summary = title;
         }
@@ -143,8 +141,8 @@ pub(super) fn distrust(checks: &mut [CheckReport], run: &Run<'_>) -> bool {
     any
 }
 
-/// The members that read flipped bits, and since when. A process's end says whether it did; where there is none, as
-/// in a run that was cut short, or it says nothing of causes, the plan's word is taken for it.
+/// The members that read flipped bits, each with the time of the first such read. The causes of a process's exit record
+/// that. If there is no exit, as in an interrupted run, or it has no causes, the time of the step is used.
 fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     let mut damaged = BTreeMap::new();
     for record in &run.recorded.faults.list {
@@ -168,9 +166,10 @@ fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
             });
             let causes = own().flat_map(|event| &event.causes);
             let read = causes.filter(|cause| cause.how == How::Damaged);
-            let since = match noted {
-                true => read.map(|cause| cause.at).min(),
-                false => Some(*at),
+            let since = if noted {
+                read.map(|cause| cause.at).min()
+            } else {
+                Some(*at)
             };
             if let Some(since) = since {
                 let first = damaged.entry(member.as_str()).or_insert(since);
@@ -181,7 +180,7 @@ fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     damaged
 }
 
-/// Whether any of what a finding rests on was seen after this moment.
+/// Whether any evidence for a finding was seen at or after `since`.
 fn seen_after(run: &Run<'_>, finding: &Finding, since: u64) -> bool {
     let answered = |id| run.op(id).and_then(|op| op.ret);
     finding.at.is_none_or(|at| at >= since)

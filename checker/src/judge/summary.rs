@@ -1,23 +1,23 @@
-//! Sums up a run in which something is broken: exit code, sentence, and the guarantee to name.
+//! Summarizes a run with violations: exit code, sentence, and the guarantee to name.
 
 use std::collections::BTreeSet;
 
 use crate::history::words::{and, count};
 use crate::verdict::{CheckReport, Exit, Guarantee, Judgement, Known, Verdict};
 
-/// Whether a check has a proof that is no known bug by its kind.
-fn is_unnamed(check: &CheckReport) -> bool {
+/// Whether a check has a violation that is not attributed to a known bug.
+fn has_new_violation(check: &CheckReport) -> bool {
     let mut findings = check.findings.iter();
     check.verdict == Verdict::Violated && findings.any(|f| f.kind.is_some() && f.issue.is_none())
 }
 
-/// Whether a check is undecided, or what is left of it without the answers of known bugs.
-fn is_undecided(check: &CheckReport, tainted: &BTreeSet<Guarantee>) -> bool {
+/// Whether a check is inconclusive once the violations of known bugs are set aside.
+fn is_inconclusive(check: &CheckReport, tainted: &BTreeSet<Guarantee>) -> bool {
     let rest = check.rest.filter(|_| !tainted.contains(&check.guarantee));
-    !is_unnamed(check) && rest.unwrap_or(check.verdict) == Verdict::Inconclusive
+    !has_new_violation(check) && rest.unwrap_or(check.verdict) == Verdict::Inconclusive
 }
 
-/// The exit code where known bugs explain all that is broken: what else there is decides.
+/// The exit code of a run in which known bugs explain all violations. It depends on the remaining checks.
 pub(crate) fn exit(
     checks: &[CheckReport],
     tainted: &BTreeSet<Guarantee>,
@@ -25,13 +25,13 @@ pub(crate) fn exit(
     harness_fault: bool,
 ) -> Exit {
     let mut exit = Exit::Known;
-    // Members that a known bug ended, or keeps from serving, cannot be asked how they fare.
+    // Members that a known bug crashed or stalled cannot be queried, so inconclusive checks are expected.
     let down = checks.iter().any(|check| {
         matches!(check.guarantee, Guarantee::Live | Guarantee::ProcessStaysUp)
             && check.verdict == Verdict::Violated
     });
     let open = |check: &CheckReport| {
-        is_undecided(check, tainted) && !down && !tainted.contains(&check.guarantee)
+        is_inconclusive(check, tainted) && !down && !tainted.contains(&check.guarantee)
     };
     if !complete || checks.iter().any(open) {
         exit = exit.merge(Exit::Inconclusive);
@@ -63,7 +63,7 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     if !sure.is_empty() {
         let sentences = sure
             .iter()
-            .map(|one| format!("{} ({}, {})", one.title, one.issue, one.state));
+            .map(|bug| format!("{} ({}, {})", bug.title, bug.issue, bug.state));
         let (bugs, sentences) = (count(sure.len(), "known bug"), Vec::from_iter(sentences));
         parts.push(format!(" by {bugs}: {}", sentences.join("; ")));
     }
@@ -72,7 +72,7 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
         let ambiguous = likely.iter().all(|known| known.ambiguous);
         let sentences = likely
             .iter()
-            .map(|one| format!("{} ({})", one.title, one.state));
+            .map(|bug| format!("{} ({})", bug.title, bug.state));
         let sentences = Vec::from_iter(sentences);
         let who = match names.as_slice() {
             [only] => format!("{only} does"),
@@ -87,24 +87,24 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
         names.join(", ")
     };
     if judgement.new > 0 {
-        let new = named(&is_unnamed);
+        let new = named(&has_new_violation);
         parts.push(format!("; and by what is new: {new}{possible}"));
     }
-    let undecided = named(&|check| is_undecided(check, tainted));
-    let rest = match (undecided.is_empty(), judgement.new > 0) {
-        (false, _) => format!(" Undecided: {undecided}."),
+    let inconclusive = named(&|check| is_inconclusive(check, tainted));
+    let rest = match (inconclusive.is_empty(), judgement.new > 0) {
+        (false, _) => format!(" Inconclusive: {inconclusive}."),
         (true, true) => String::new(),
         (true, false) => " All else holds.".into(),
     };
     format!("{verdict}{}.{rest}", parts.concat())
 }
 
-/// The broken guarantee to name: one that no known bug breaks by its kind, if there is any.
+/// The violated guarantee to name, preferably one with a violation that is not a known bug.
 pub(crate) fn first_broken(checks: &[CheckReport]) -> Option<Guarantee> {
     let broken = checks.iter().filter(|c| c.verdict == Verdict::Violated);
     let first = broken.min_by_key(|check| {
         let live_last = check.guarantee == Guarantee::Live;
-        (live_last, !is_unnamed(check), check.guarantee)
+        (live_last, !has_new_violation(check), check.guarantee)
     });
     first.map(|check| check.guarantee)
 }

@@ -424,7 +424,7 @@ mod tests {
         }
     }
 
-    /// The sentence, the exit code where all is explained, and the checks.
+    /// Returns the summary, the exit code if known bugs explain everything, and the checks.
     fn describe(
         mut checks: Vec<CheckReport>,
         bugs: &[KnownBug],
@@ -472,12 +472,12 @@ mod tests {
             &bugs,
         );
         assert!(
-            text.ends_with("(etcd #1, open). Undecided: linearizable."),
+            text.ends_with("(etcd #1, open). Inconclusive: linearizable."),
             "{text}"
         );
         assert_eq!(exit, Some(Exit::Inconclusive));
 
-        // What is new comes first, and is named.
+        // A new violation is listed first and named.
         let new = check(Durable, Holds, vec![known(), other()]);
         let both = vec![check(Linearizable, Holds, vec![known()]), new];
         let (text, exit, checks) = describe(both, &bugs);
@@ -548,7 +548,7 @@ mod tests {
         assert_eq!(exit, Some(Exit::Known));
         assert_eq!(checks[0].findings[0].issue, None, "it is not claimed");
 
-        // One guarantee more, and all of it is new.
+        // If one more guarantee is violated, all violations are new.
         let more = || [diverged(), vec![check(Watch, Holds, vec![other()])]].concat();
         let (text, exit, _) = describe(more(), std::slice::from_ref(&always));
         assert!(text.starts_with("violated (linearizable: "), "{text}");

@@ -40,8 +40,10 @@ impl Failure {
             0 => likely.map(|known| known.issue.clone()).collect(),
             _ => Vec::new(),
         };
-        let broken = judgement.checks.iter();
-        let broken = broken.filter(|check| check.verdict == Verdict::Violated);
+        let broken = judgement
+            .checks
+            .iter()
+            .filter(|check| check.verdict == Verdict::Violated);
         let proofs = broken.flat_map(|check| {
             let proofs = check.findings.iter();
             proofs.filter_map(|finding| Some((check.guarantee, finding, finding.kind.as_ref()?)))
@@ -108,8 +110,9 @@ impl Failure {
 
 /// Addresses, indexes and lengths differ from run to run.
 fn without_numbers(text: &str) -> String {
-    let words = text.split_whitespace();
-    let words = words.filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
+    let words = text
+        .split_whitespace()
+        .filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -135,10 +138,12 @@ fn role(run: &Run<'_>, finding: &Finding) -> Option<&'static str> {
     let (first, last) = (lists.clone().next()?, lists.next_back()?);
     let role = |name: &String| {
         let member = last.iter().find(|member| member.name == *name)?;
-        Some(match first.iter().any(|member| member.name == *name) {
-            _ if member.learner => "learner",
-            true => "voter",
-            false => "newcomer",
+        Some(if member.learner {
+            "learner"
+        } else if first.iter().any(|member| member.name == *name) {
+            "voter"
+        } else {
+            "newcomer"
         })
     };
     let mut roles = finding.odd.iter().map(role);

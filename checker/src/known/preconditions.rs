@@ -436,8 +436,9 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
         .operations
         .iter()
         .filter_map(|id| run.op(OperationId::History(*id)));
-    let written = cited.filter(|op| op.class == Class::Ok && op.request.writes());
-    let written: Vec<_> = written.collect();
+    let written: Vec<_> = cited
+        .filter(|op| op.class == Class::Ok && op.request.writes())
+        .collect();
     let forced = run
         .recorded
         .faults

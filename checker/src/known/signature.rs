@@ -254,7 +254,7 @@ mod tests {
     use super::*;
     use crate::run::{About, Recorded, Records};
 
-    /// A run with these client requests, answered at once, and these steps of the plan.
+    /// A run with these client requests, which return immediately, and these plan steps.
     fn run(requests: Vec<(&str, Value, Value)>, steps: &[(&str, &str, u64)]) -> Recorded {
         let mut history = Vec::new();
         for (id, (member, request, outcome)) in (0..).zip(requests) {
@@ -443,7 +443,7 @@ mod tests {
         let signature = json!({"what": "revision", "after": "refused-read-in-txn"});
         assert!(by(signature.clone(), "m3").is_some());
         assert_eq!(by(signature, "m1"), None);
-        // Steps of the plan count for the members that they were done to.
+        // A plan step is a precondition only for the members that it targeted.
         assert!(by(json!({"what": "revision", "after": ["kill"]}), "m2").is_some());
         assert_eq!(
             by(json!({"what": "revision", "after": ["kill"]}), "m3"),

@@ -1,4 +1,4 @@
-//! Computes the model's answer, and compares it with a recorded one.
+//! The model's responses, and their comparison with recorded ones.
 
 use std::cmp::Ordering;
 use std::rc::Rc;
@@ -8,30 +8,30 @@ use crate::history::{
     DeleteRequest, KeyValue, RangeResponse, Response, SortTarget, TxnOpResponse, TxnResponse,
 };
 
-/// The store's answer, without a header.
+/// The model's response, without a header.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     Range(RangeAnswer),
-    /// To a range at an older revision, where the past is not kept.
+    /// A range at an older revision, in a store that does not keep old versions.
     Elsewhen {
         revision: i64,
     },
     Put {
-        /// The key-value before, where asked for.
+        /// The previous key-value, if requested.
         previous: Option<Rc<KeyValue>>,
     },
     Delete {
         /// How many keys were deleted.
         deleted: i64,
-        /// What they were, by key, where asked for.
+        /// The deleted key-values in key order, if requested.
         previous: Vec<Rc<KeyValue>>,
     },
     Txn {
         succeeded: bool,
-        /// One for each operation of the branch taken.
+        /// One response for each operation of the executed branch.
         answers: Vec<Answer>,
     },
-    /// To a compaction, or a lease's grant or revocation.
+    /// A successful compaction, lease grant or lease revocation.
     Done,
 }
 
@@ -43,8 +43,7 @@ impl Answer {
         }
     }
 
-    /// Compares with a recorded answer. Headers are not looked at; an [`Answer::Elsewhen`] agrees
-    /// with every range.
+    /// Compares with a recorded response, ignoring headers. An [`Answer::Elsewhen`] matches every range response.
     pub fn agrees_with(&self, response: &Response) -> Result<(), Difference> {
         match (self, response) {
             (_, Response::Range(r)) => self.agrees_with_range(r),
@@ -101,11 +100,11 @@ fn differ<T>(kind: DifferenceKind, expected: Side, answered: Side) -> Result<T, 
 }
 
 fn shape() -> Difference {
-    let expected = Side::Words("an answer to the request");
+    let expected = Side::Words("a response to the request");
     Difference::of(
         DifferenceKind::Shape,
         expected,
-        Side::Words("one to another kind of request"),
+        Side::Words("a response to a different kind of request"),
     )
 }
 
@@ -169,7 +168,7 @@ fn txn_agrees(
 }
 
 impl RangeAnswer {
-    /// Compares with a recorded range answer.
+    /// Compares with a recorded range response.
     pub fn agrees_with(&self, response: &RangeResponse) -> Result<(), Difference> {
         if !self.agrees_one_by_one(response) {
             self.find_difference(response)
@@ -240,7 +239,7 @@ impl RangeAnswer {
                 answered,
             );
         }
-        // Group by group of equal sort values: within one, any order will do.
+        // Key-values with equal sort values may come in any order, so compare them as groups.
         let mut start = 0;
         while start < self.kept {
             let first = &self.kvs[start];
@@ -294,7 +293,7 @@ impl RangeAnswer {
     }
 }
 
-/// In a partial history 0 is not known; a key-value without its create revision lacks its lease too.
+/// In a partial history, 0 means unknown, and a key-value without a create revision also lacks its lease.
 pub(super) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
     let agrees = |own, answered| own == answered || partial && answered == 0;
     let lease_agrees = own.lease == answered.lease
@@ -305,30 +304,29 @@ pub(super) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) 
         && lease_agrees
 }
 
-/// What a range comes to.
+/// The model's result of a range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeAnswer {
-    /// Everything that passes the filters, sorted, before the limit cuts it.
+    /// All key-values that pass the filters, sorted, before the limit is applied.
     pub kvs: Vec<Rc<KeyValue>>,
-    /// How many of them the answer holds.
+    /// The number of key-values in the response.
     pub kept: usize,
-    /// Keys in the range, whatever filters and limit say.
+    /// The number of keys in the range, regardless of filters and limit.
     pub count: i64,
-    /// What the key-values are sorted by; equal ones may come in any order, etcd's sort is not
-    /// stable.
+    /// The sort target. Equal key-values may come in any order, because etcd's sort is not stable.
     pub sorted_by: SortTarget,
     pub keys_only: bool,
-    /// Versions and revisions may be left out.
+    /// Whether recorded responses may omit versions and revisions.
     pub partial: bool,
 }
 
 impl RangeAnswer {
-    /// Whether the limit cut something off.
+    /// Whether the limit left out keys.
     pub fn more(&self) -> bool {
         self.kept < self.kvs.len()
     }
 
-    /// How two key-values sort by this answer's target.
+    /// Compares two key-values by the sort target.
     pub fn compare(&self, a: &KeyValue, b: &KeyValue) -> Ordering {
         compare(self.sorted_by, a, b)
     }

@@ -5,28 +5,28 @@ use std::fmt;
 use crate::history::{Bytes, KeyValue};
 use crate::verdict::FindingKind;
 
-/// In what a recorded answer differs from the model's.
+/// The part of a recorded response that differs from the model's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DifferenceKind {
     /// The number of keys in a range.
     Count,
-    /// Whether a limit cut something off.
+    /// The `more` flag of a range.
     More,
-    /// A key is shown that is not there, or not shown though it is.
+    /// A key is returned that does not exist, or is missing although it exists.
     Presence,
-    /// A key is shown with another value, revision, version or lease.
+    /// A key has the wrong value, revision, version or lease.
     Content,
-    /// Key-values in another order than asked for.
+    /// Key-values are not in the requested order.
     Order,
-    /// The key-value before a put or delete.
+    /// The previous key-value of a put or delete.
     Previous,
     /// The number of keys deleted.
     Deleted,
-    /// An error was due, or a success.
+    /// The request succeeded when it had to fail, or the reverse.
     Refusal,
     /// The branch of a transaction.
     Branch,
-    /// An answer to another kind of request.
+    /// The response belongs to a different kind of request.
     Shape,
     /// The limit was applied before the sort, so the response has the wrong keys.
     LimitBeforeSort,
@@ -57,7 +57,7 @@ impl DifferenceKind {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// A key-value, or that there is none.
+    /// A key-value, or its absence.
     KeyValue(Option<Box<KeyValue>>),
     Number(i64),
     /// Anything else, in words.
@@ -73,11 +73,11 @@ impl Side {
     }
 }
 
-/// One difference between a recorded answer and the model's.
+/// One difference between a recorded response and the model's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     pub kind: DifferenceKind,
-    /// The key, where it is about one.
+    /// The key that differs, if the difference concerns one key.
     pub key: Option<Bytes>,
     pub expected: Side,
     pub answered: Side,
@@ -94,7 +94,7 @@ impl Difference {
         }
     }
 
-    /// The field of a key-value that differs; empty where it is not about one.
+    /// The name of the key-value field that differs; empty if the difference is not in a field.
     pub fn field(&self) -> &'static str {
         let (Side::KeyValue(Some(own)), Side::KeyValue(Some(answered))) =
             (&self.expected, &self.answered)
@@ -104,7 +104,7 @@ impl Difference {
         if own.key != answered.key {
             return "";
         }
-        // An answer without values does not show one.
+        // A keys-only response has empty values.
         let value = !answered.value.as_slice().is_empty() && own.value != answered.value;
         [
             ("mod_revision", own.mod_revision != answered.mod_revision),
@@ -171,7 +171,7 @@ pub(crate) fn describe(kv: Option<&KeyValue>) -> String {
     )
 }
 
-/// At most 60 characters of a text.
+/// Truncates a text to 60 characters.
 fn shorten(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     if text.chars().count() <= CHARS_MAX {

@@ -1,9 +1,9 @@
-//! etcd's key-value store as one sequential object: what each request does and answers when
-//! requests are applied one after the other.
+//! A sequential model of etcd's key-value store: the effect and response of each request when requests are applied one
+//! at a time.
 //!
-//! Read in etcd 3.4.23, 3.5.1 and 3.5.16 (`mvcc/kvstore_txn.go`, `etcdserver/apply.go`,
-//! `lease/lessor.go`); the three agree on everything modelled here. The revision starts at 1, and
-//! each request that changes at least one key adds exactly 1, however many keys it changes.
+//! Based on etcd 3.4.23, 3.5.1 and 3.5.16 (`mvcc/kvstore_txn.go`, `etcdserver/apply.go`, `lease/lessor.go`), which
+//! agree on everything modelled here. The revision starts at 1, and each request that changes any number of keys
+//! increments it by exactly 1.
 //!
 //! ```
 //! use checker::history::{PutRequest, Request};

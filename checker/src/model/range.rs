@@ -7,7 +7,7 @@ use super::answer::{RangeAnswer, compare, numbers_agree};
 use super::{Answer, Refusal, Store};
 use crate::history::{Bytes, KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
 
-/// A key range as etcd reads it: no end means the one key, `\0` means no end.
+/// The bounds of a key range, as in etcd: an empty `end` selects one key, and `\0` is unbounded.
 pub fn bounds<'a>(key: &'a Bytes, end: &'a Bytes) -> Option<(Bound<&'a Bytes>, Bound<&'a Bytes>)> {
     let start = Bound::Included(key);
     match end.as_slice() {
@@ -60,7 +60,7 @@ impl Store {
         Ok(self.range_at(request))
     }
 
-    /// A range whose revision has been judged, possibly inside a transaction that has written.
+    /// Evaluates a range whose revision is already validated, possibly after a write in the same transaction.
     pub(super) fn range_at(&self, request: &RangeRequest) -> Answer {
         let newest = request.revision <= 0 || (request.revision == self.revision && !self.dirty);
         if newest {
@@ -74,14 +74,14 @@ impl Store {
         }
     }
 
-    /// The answer to a range at the revision it is pinned to, whatever is compacted; none where the
-    /// past is not kept.
+    /// Evaluates a range at its requested revision, ignoring compaction. `None` if the store does not keep old
+    /// versions.
     pub fn read_past(&self, request: &RangeRequest) -> Option<RangeAnswer> {
         let kvs = self.select_at(&request.key, &request.range_end, request.revision)?;
         Some(self.finish(request, kvs))
     }
 
-    /// The answer to a range over the newest state, whatever revision it names.
+    /// Evaluates a range on the current state, ignoring its requested revision.
     pub fn range_now(&self, request: &RangeRequest) -> RangeAnswer {
         self.finish(request, self.select(&request.key, &request.range_end))
     }
@@ -134,8 +134,8 @@ fn finish(request: &RangeRequest, mut kvs: Vec<Rc<KeyValue>>) -> RangeAnswer {
 }
 
 impl Store {
-    /// Whether one key is asked for, and answered as it stands. No is no proof of the contrary: that takes
-    /// [`Store::apply`], which makes the whole answer.
+    /// A fast check that a single-key read returned the current key-value. `false` does not prove a mismatch; that
+    /// requires [`Store::apply`], which builds the whole response.
     pub(crate) fn plainly_shows(&self, request: &RangeRequest, response: &RangeResponse) -> bool {
         let one = request.range_end.is_empty() && request.is_plain() && !response.more;
         one && match (self.get(&request.key), &response.kvs[..]) {

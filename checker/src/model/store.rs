@@ -1,4 +1,4 @@
-//! The store's state, its changes and their undoing.
+//! The model's state, with an undo log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
@@ -7,21 +7,21 @@ use std::rc::Rc;
 use super::Answer;
 use crate::history::{Bytes, DeleteRequest, KeyValue, PutRequest, Request};
 
-/// Why the store answers with an error. An error has no effect.
+/// The reason why the model rejects a request. A rejected request has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// `ignore_value` or `ignore_lease` on a key that is not there.
+    /// `ignore_value` or `ignore_lease` on a key that does not exist.
     KeyNotFound,
-    /// A put with, or a revocation of, a lease that is not there.
+    /// A put or revocation names a lease that does not exist.
     LeaseNotFound,
-    /// A grant of a lease id that is there, or of id 0, which the store would have replaced.
+    /// A grant of an existing lease ID, or of ID 0, which the store would have replaced.
     LeaseExists,
-    /// A revision below the compacted one; for a compaction, not above it.
+    /// The revision is below the compact revision or, for a compaction, not above it.
     Compacted,
     /// A revision above the store's.
     FutureRevision,
-    /// Not a request of the key-value or lease API, or one that leaves no trace in the model
-    /// (keep-alive, time-to-live, watch).
+    /// The request is outside the key-value and lease APIs, or does not change the model (keep-alive, time-to-live,
+    /// watch).
     NotModelled,
 }
 
@@ -38,13 +38,13 @@ impl Refusal {
     }
 }
 
-/// A place in the store's history of changes, to return to.
+/// A position in the store's undo log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Checkpoint(usize);
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// What was written, and what was there before.
+    /// The new key-value and the previous one.
     Put(Rc<KeyValue>, Option<Rc<KeyValue>>),
     Deleted(Rc<KeyValue>),
     Granted(i64),
@@ -64,10 +64,10 @@ pub struct Store {
     pub(super) compacted: i64,
     pub(super) live: BTreeMap<Bytes, Rc<KeyValue>>,
     leases: BTreeMap<i64, BTreeSet<Bytes>>,
-    /// The leases' part of the fingerprint: a long run leaves thousands.
-    leases_print: u128,
+    /// The leases' part of the fingerprint, kept up to date incrementally because a long run has thousands.
+    leases_fingerprint: u128,
     pub(super) past: Option<BTreeMap<Bytes, Versions>>,
-    /// Keys were changed, and the revision does not count it yet.
+    /// Whether keys have changed since the revision was last incremented.
     pub(super) dirty: bool,
     /// See [`Store::told_in_part`].
     pub(super) partial: bool,
@@ -81,15 +81,15 @@ impl Default for Store {
 }
 
 impl Store {
-    /// An empty store at revision 1 that forgets the past: ranges at an older revision are answered
-    /// with [`Answer::Elsewhen`].
+    /// An empty store at revision 1 that does not keep old versions: ranges at an older revision return
+    /// [`Answer::Elsewhen`].
     pub fn new() -> Self {
         Self {
             revision: 1,
             compacted: -1,
             live: BTreeMap::new(),
             leases: BTreeMap::new(),
-            leases_print: 0,
+            leases_fingerprint: 0,
             past: None,
             dirty: false,
             partial: false,
@@ -97,8 +97,7 @@ impl Store {
         }
     }
 
-    /// An empty store that keeps every version, and so answers ranges at any revision. It cannot be
-    /// rolled back.
+    /// An empty store that keeps every version, and so serves ranges at any revision. It cannot be rolled back.
     pub fn with_past() -> Self {
         Self {
             past: Some(BTreeMap::new()),
@@ -106,7 +105,7 @@ impl Store {
         }
     }
 
-    /// A store that holds this: its newest revision, its keys, and its leases.
+    /// A store with this revision, these keys and these leases.
     pub fn holding(
         revision: i64,
         keys: Vec<KeyValue>,
@@ -115,7 +114,7 @@ impl Store {
         let mut store = Self::new();
         store.revision = revision;
         for id in leases {
-            // One that is there twice is one.
+            // Duplicate IDs are ignored.
             let _ = store.grant(id);
         }
         for kv in keys {
@@ -128,8 +127,7 @@ impl Store {
         store
     }
 
-    /// The same, for answers whose key-values may lack fields: where a version or revision is 0, nothing is known
-    /// of it.
+    /// Sets whether recorded key-values may lack fields. If so, a version or revision of 0 means unknown.
     pub fn told_in_part(mut self, partial: bool) -> Self {
         self.partial = partial;
         self
@@ -150,7 +148,7 @@ impl Store {
         self.live.get(key)
     }
 
-    /// The keys attached to a lease; none where there is no such lease.
+    /// The keys attached to a lease; `None` if the lease does not exist.
     pub fn lease_keys(&self, lease: i64) -> Option<&BTreeSet<Bytes>> {
         self.leases.get(&lease)
     }
@@ -160,7 +158,7 @@ impl Store {
         self.leases.iter().map(|(id, keys)| (*id, keys))
     }
 
-    /// The leases that have keys, with these, by id.
+    /// The leases that have keys, in ID order, each with its keys.
     pub(crate) fn leases_with_keys(&self) -> impl Iterator<Item = (i64, &BTreeSet<Bytes>)> {
         let ids: BTreeSet<i64> = self.live.values().map(|kv| kv.lease).collect();
         let keys = |id| Some((id, self.leases.get(&id)?));
@@ -171,8 +169,7 @@ impl Store {
         self.live.values()
     }
 
-    /// Applies a request as etcd would.
-    /// The error: what the store would refuse; nothing is changed then.
+    /// Applies a request as etcd would. If etcd would reject it, returns the reason and changes nothing.
     pub fn apply(&mut self, request: &Request) -> Result<Answer, Refusal> {
         match request {
             Request::Range(range) => self.range(range),
@@ -198,7 +195,7 @@ impl Store {
     }
 
     fn compact(&mut self, revision: i64) -> Result<Answer, Refusal> {
-        // There is nothing there, and whether it counts as done is not kept.
+        // A compaction at revision 0 removes nothing, and the model does not record it.
         if revision == 0 && self.compacted <= 0 {
             return Ok(Answer::Done);
         }
@@ -220,13 +217,12 @@ impl Store {
             return Err(Refusal::LeaseExists);
         }
         self.leases.insert(id, BTreeSet::new());
-        self.leases_print ^= print(&id);
+        self.leases_fingerprint ^= print(&id);
         self.log.push(Change::Granted(id));
         Ok(Answer::Done)
     }
 
-    /// Ends a lease, by revocation or expiry: every key attached to it goes at one revision.
-    /// Fails with [`Refusal::LeaseNotFound`].
+    /// Revokes or expires a lease, deleting all of its keys at one revision. Fails with [`Refusal::LeaseNotFound`].
     pub fn revoke(&mut self, id: i64) -> Result<Answer, Refusal> {
         let keys = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?.clone();
         let at = self.revision + 1;
@@ -234,7 +230,7 @@ impl Store {
             self.remove(key, at);
         }
         self.leases.remove(&id);
-        self.leases_print ^= print(&id);
+        self.leases_fingerprint ^= print(&id);
         self.log.push(Change::Revoked(id));
         self.settle();
         Ok(Answer::Done)
@@ -250,7 +246,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes at the next revision without adding to it; returns the key-value before.
+    /// Writes at the next revision without incrementing the revision. Returns the previous key-value.
     pub(super) fn put(&mut self, put: &PutRequest) -> Option<Rc<KeyValue>> {
         let at = self.revision + 1;
         let mut slot = self.live.get_mut(&put.key);
@@ -286,7 +282,7 @@ impl Store {
         old
     }
 
-    /// Deletes at the next revision without adding to it; returns what is gone.
+    /// Deletes at the next revision without incrementing the revision. Returns the deleted key-values.
     pub(super) fn delete(&mut self, delete: &DeleteRequest) -> Vec<Rc<KeyValue>> {
         let at = self.revision + 1;
         let gone = self.select(&delete.key, &delete.range_end);
@@ -321,7 +317,7 @@ impl Store {
         }
     }
 
-    /// Counts the changes, if there were any.
+    /// Increments the revision if any key has changed.
     pub(super) fn settle(&mut self) {
         if std::mem::take(&mut self.dirty) {
             self.log.push(Change::Revision(self.revision));
@@ -329,7 +325,7 @@ impl Store {
         }
     }
 
-    /// Where the history of changes stands.
+    /// The current position in the undo log.
     pub fn checkpoint(&self) -> Checkpoint {
         Checkpoint(self.log.len())
     }
@@ -339,10 +335,10 @@ impl Store {
         self.log.len()
     }
 
-    /// A number for the state of keys and leases; equal states have equal numbers.
+    /// A hash of the keys and leases. Equal states have equal fingerprints.
     pub(crate) fn fingerprint(&self) -> u128 {
         let key_values = self.live.values();
-        key_values.fold(self.leases_print, |sum, kv| {
+        key_values.fold(self.leases_fingerprint, |sum, kv| {
             let KeyValue {
                 key,
                 create_revision,
@@ -369,7 +365,7 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// If the store keeps the past, or has forgotten the changes since.
+    /// If the store keeps old versions, or [`Store::forget_changes`] has discarded the checkpoint.
     pub fn roll_back(&mut self, checkpoint: Checkpoint) {
         assert!(
             self.past.is_none(),
@@ -389,11 +385,11 @@ impl Store {
                 }
                 Change::Granted(id) => {
                     self.leases.remove(&id);
-                    self.leases_print ^= print(&id);
+                    self.leases_fingerprint ^= print(&id);
                 }
                 Change::Revoked(id) => {
                     self.leases.insert(id, BTreeSet::new());
-                    self.leases_print ^= print(&id);
+                    self.leases_fingerprint ^= print(&id);
                 }
                 Change::Attached(id, key) => {
                     self.leases.entry(id).or_default().remove(&key);
@@ -407,14 +403,13 @@ impl Store {
         }
     }
 
-    /// Forgets the changes so far: no older checkpoint may be rolled back to. Keeps memory bounded
-    /// where nothing is ever undone.
+    /// Clears the undo log, which invalidates older checkpoints. This bounds memory if nothing is rolled back.
     pub fn forget_changes(&mut self) {
         self.log.clear();
     }
 }
 
-/// What an item adds to the fingerprint, and takes away again.
+/// The hash of one item, which is XORed into the fingerprint to add or remove the item.
 fn print(item: &impl Hash) -> u128 {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let half = |seed: u8| u128::from(hasher.hash_one((seed, item)));

@@ -38,12 +38,12 @@ fn keys(answer: &RangeAnswer) -> Vec<String> {
 }
 
 /// Create revision, mod revision and version.
-fn books(store: &Store, key: &str) -> (i64, i64, i64) {
+fn metadata(store: &Store, key: &str) -> (i64, i64, i64) {
     let kv = store.get(&key.into()).expect("it is there");
     (kv.create_revision, kv.mod_revision, kv.version)
 }
 
-/// Keys a to e, made at revisions 2 to 6.
+/// Keys a to e, created at revisions 2 to 6.
 fn five() -> Store {
     let mut store = Store::with_past();
     for key in ["a", "b", "c", "d", "e"] {
@@ -58,7 +58,7 @@ fn puts_keep_the_books() {
     assert_eq!(store.revision(), 1);
     store.apply(&put("a", "1")).unwrap();
     store.apply(&put("a", "2")).unwrap();
-    assert_eq!(books(&store, "a"), (2, 3, 2));
+    assert_eq!(metadata(&store, "a"), (2, 3, 2));
     let gone = Request::Delete(DeleteRequest {
         key: "a".into(),
         ..Default::default()
@@ -79,7 +79,7 @@ fn puts_keep_the_books() {
     );
     assert_eq!(store.revision(), 4);
     store.apply(&put("a", "3")).unwrap();
-    assert_eq!(books(&store, "a"), (5, 5, 1));
+    assert_eq!(metadata(&store, "a"), (5, 5, 1));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn ranges_limits_counts_and_order() {
         ..range("a", "\0")
     };
     assert_eq!(keys(&read(&mut store, back)), ["e", "d"]);
-    // Another target than the key sorts even where no order is asked for.
+    // A sort target other than the key sorts even without a sort order.
     store.apply(&put("a", "z")).unwrap();
     let by_mod = RangeRequest {
         sort_target: SortTarget::Mod,
@@ -298,7 +298,7 @@ fn guards() {
 fn a_transaction_sees_its_own_writes_and_makes_one_revision() {
     let mut store = five();
     let inner = TxnRequest {
-        // Judged before the outer puts.
+        // Evaluated before the outer puts.
         compare: vec![guard(
             "f",
             "",
@@ -369,7 +369,7 @@ fn a_refused_branch_changes_nothing() {
         assert_eq!(store.apply(&Request::Txn(txn)), Err(refusal));
     }
     assert_eq!(store.revision(), 6);
-    assert_eq!(books(&store, "a"), (2, 2, 1));
+    assert_eq!(metadata(&store, "a"), (2, 2, 1));
 }
 
 #[test]

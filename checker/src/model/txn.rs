@@ -1,20 +1,19 @@
-//! Transactions: guards are judged before anything is written, those of nested transactions too;
-//! then the branch is checked, then it is run.
+//! Transactions. All comparisons, including nested ones, are evaluated before anything is written. The chosen branch is
+//! then validated and executed.
 
 use super::{Answer, Refusal, Store};
 use crate::history::{Compare, CompareTarget, KeyValue, RangeRequest, Request, TxnOp, TxnRequest};
 
 /// A transaction with its branches chosen.
-struct Chosen<'a> {
+struct ResolvedTxn<'a> {
     succeeded: bool,
     branch: &'a [TxnOp],
     /// One for each nested transaction of the branch, in order.
-    nested: Vec<Chosen<'a>>,
+    nested: Vec<ResolvedTxn<'a>>,
 }
 
-/// Whether etcd answers a transaction from the member's own state without asking the others: all
-/// operations of both branches are serializable ranges, or there are none (`isTxnReadonly` and
-/// `isTxnSerializable` in `etcdserver/v3_server.go`).
+/// Whether etcd serves a transaction from the member's local state: every operation in both branches, if any, is a
+/// serializable range (`isTxnReadonly` and `isTxnSerializable` in `etcdserver/v3_server.go`).
 pub fn is_serializable(txn: &TxnRequest) -> bool {
     let mut ops = txn.success.iter().chain(&txn.failure);
     ops.all(|op| {
@@ -36,8 +35,8 @@ impl Store {
         Ok(answer)
     }
 
-    /// Applies a request whose answer nobody has. A transaction's ranges are not read: a search tries an unknown
-    /// write many times, and they may cost far more than its writes.
+    /// Applies a request that has no recorded response. A transaction's ranges are skipped: the search tries such a
+    /// write many times, and its ranges may cost far more than its writes.
     pub(crate) fn apply_unanswered(&mut self, request: &Request) -> Result<(), Refusal> {
         let Request::Txn(txn) = request else {
             return self.apply(request).map(drop);
@@ -48,14 +47,14 @@ impl Store {
         Ok(())
     }
 
-    fn accept<'a>(&self, txn: &'a TxnRequest) -> Result<Chosen<'a>, Refusal> {
+    fn accept<'a>(&self, txn: &'a TxnRequest) -> Result<ResolvedTxn<'a>, Refusal> {
         let chosen = self.choose(txn);
         self.check_puts(&chosen)?;
         self.check_ranges(&chosen)?;
         Ok(chosen)
     }
 
-    fn choose<'a>(&self, txn: &'a TxnRequest) -> Chosen<'a> {
+    fn choose<'a>(&self, txn: &'a TxnRequest) -> ResolvedTxn<'a> {
         let succeeded = txn.compare.iter().all(|guard| self.holds(guard));
         let branch: &[TxnOp] = if succeeded {
             &txn.success
@@ -69,7 +68,7 @@ impl Store {
                 _ => None,
             })
             .collect();
-        Chosen {
+        ResolvedTxn {
             succeeded,
             branch,
             nested,
@@ -85,7 +84,7 @@ impl Store {
         kvs.iter().all(|kv| guard_holds(guard, kv))
     }
 
-    fn check_puts(&self, chosen: &Chosen) -> Result<(), Refusal> {
+    fn check_puts(&self, chosen: &ResolvedTxn) -> Result<(), Refusal> {
         let mut nested = chosen.nested.iter();
         for op in chosen.branch {
             match op {
@@ -97,7 +96,7 @@ impl Store {
         Ok(())
     }
 
-    fn check_ranges(&self, chosen: &Chosen) -> Result<(), Refusal> {
+    fn check_ranges(&self, chosen: &ResolvedTxn) -> Result<(), Refusal> {
         let mut nested = chosen.nested.iter();
         for op in chosen.branch {
             match op {
@@ -115,7 +114,7 @@ impl Store {
         Ok(())
     }
 
-    fn write(&mut self, chosen: &Chosen) {
+    fn write(&mut self, chosen: &ResolvedTxn) {
         let mut nested = chosen.nested.iter();
         for op in chosen.branch {
             match op {
@@ -127,7 +126,7 @@ impl Store {
         }
     }
 
-    fn run(&mut self, chosen: &Chosen) -> Answer {
+    fn run(&mut self, chosen: &ResolvedTxn) -> Answer {
         let mut nested = chosen.nested.iter();
         let answers = chosen
             .branch

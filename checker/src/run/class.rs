@@ -1,18 +1,18 @@
-//! Classifies an answer by what it says of the request's effect.
+//! Classifies a request's outcome by what it implies about the request's effect.
 
 use api::errors::{ErrorClass, RequestKind, Rule, classify, is_final};
 
 use crate::history::{ClusterRequest, ErrorOrigin, Outcome, Request};
 
-/// What an answer says about the effect of its request.
+/// Whether a request took effect, as far as its outcome shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     Ok,
-    /// It failed, and the error, or its never having been sent, proves that it had no effect.
+    /// The request certainly had no effect: the error proves that, or it was never sent.
     Definite,
-    /// It failed, and the member claims that it had no effect.
+    /// The member rejected the request and claims that it had no effect.
     Refused,
-    /// It may have taken effect, or may still.
+    /// The request may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -28,13 +28,13 @@ impl Class {
         }
     }
 
-    /// What it means, for legends.
+    /// A description for legends.
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::Ok => "answered",
+            Self::Ok => "succeeded",
             Self::Definite => "an error that rules out any effect",
-            Self::Refused => "refused: the member claims that it had no effect",
-            Self::Unknown => "no answer, or an error that leaves the effect open",
+            Self::Refused => "rejected: the member claims that it had no effect",
+            Self::Unknown => "no response, or an error that leaves the effect unknown",
         }
     }
 }
@@ -63,7 +63,7 @@ pub fn class_of(request: &Request, outcome: &Outcome) -> Class {
     }
 }
 
-/// Whether the store would answer the same request so again: it is no use to ask once more.
+/// Whether a retry of the request would get the same response.
 pub fn is_last_word(request: &Request, outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => true,
@@ -107,14 +107,14 @@ fn kind_of(request: &Request) -> RequestKind {
     }
 }
 
-/// An error as sentences quote it: `"etcdserver: permission denied" (code 7)`.
+/// Formats an error for a finding: `"etcdserver: permission denied" (code 7)`.
 pub fn error_text(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Ok { .. } => "no error".to_owned(),
         Outcome::Error {
             origin: ErrorOrigin::Deadline,
             ..
-        } => "no answer in time".to_owned(),
+        } => "no response in time".to_owned(),
         Outcome::Error {
             origin: ErrorOrigin::NotSent,
             message,

@@ -1,8 +1,8 @@
-//! A recorded run, as every check and report looks at it.
+//! The view of a recorded run that all checks and reports share.
 //!
-//! A run directory is [read once](Recorded::read), and its requests are [paired](Run::of) with their
-//! answers once. The replay that confirms an order pairs for itself, so that a mistake here shows:
-//! [`linearizable::verify`](crate::linearizable::verify).
+//! A run directory is [read](Recorded::read) once, and its requests are [paired](Run::of) with their responses once.
+//! [`linearizable::verify`](crate::linearizable::verify) does its own pairing when it replays an order, so that it
+//! would expose a mistake here.
 
 mod class;
 mod exhaustion;
@@ -31,54 +31,53 @@ use crate::history::{
 use crate::known::MemberRelease;
 use crate::linearizable::LeftOut;
 
-/// What the records do not say: of the store, and of what was planned.
+/// Properties of the store and the plan that the records do not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct About {
-    /// It may compact by itself (`--auto-compaction-retention`).
+    /// Whether the store may compact automatically (`--auto-compaction-retention`).
     pub foreign_compactions: bool,
-    /// How many bytes a member's database may have (`--quota-backend-bytes`), where that is bounded.
+    /// The maximum size of a member's database in bytes (`--quota-backend-bytes`), if there is one.
     pub quota: Option<i64>,
-    /// Its election timeout in seconds, rounded up: a new leader gives every lease that much more time.
+    /// The election timeout in seconds, rounded up. A new leader extends every lease by this much.
     pub election_seconds: u64,
-    /// It has no HashKV: members are compared by revision and content.
+    /// Whether the store lacks HashKV. Members are then compared only by revision and content.
     pub no_hashes: bool,
-    /// How many steps the plan has: no guarantee holds unless `faults.jsonl` says that each was done.
+    /// The number of steps in the plan. No guarantee holds unless `faults.jsonl` shows that each was performed.
     pub steps: usize,
-    /// The steps, counted from 0, that further rounds begin with. None has to begin; of those that do, most
-    /// have to be whole.
+    /// The 0-based first step of each round after the first. These rounds are optional, but most of the rounds that
+    /// start must complete.
     pub rounds: Vec<usize>,
-    /// The steps that flip bits of what members read.
+    /// The steps that flip bits in data that members read.
     pub flips: Vec<usize>,
     /// The steps whose armed faults delay no thread, because they only skip or count calls.
     pub undelaying: Vec<usize>,
-    /// The plan has clients: no guarantee holds unless one of them was answered.
+    /// Whether the plan has clients. If so, no guarantee holds unless a client request succeeded.
     pub clients: bool,
-    /// No step of the plan disturbs anybody: nothing had to be healed.
+    /// Whether the plan injects no fault, so that there was nothing to heal.
     pub undisturbed: bool,
-    /// Key-values lack fields, which are 0 then: the store does not report them, or another tool recorded them.
+    /// Whether key-values may lack fields, because the store does not report them or another tool recorded the history.
+    /// Missing fields are 0.
     pub partial: bool,
-    /// Its members serve clients by TLS.
+    /// Whether members serve clients over TLS.
     pub tls: bool,
     /// The release of each member process, in order of time. Empty if all members run one release throughout.
     pub releases: Vec<MemberRelease>,
 }
 
-/// A run: its records, and its requests with their answers.
+/// A run's records, with its requests paired with their responses.
 #[derive(Debug)]
 pub struct Run<'a> {
     pub recorded: &'a Recorded,
-    /// What they do not say.
     pub about: About,
     /// Every request of clients and harness: first the history's, then the observations', each in
     /// the order of its stream.
     pub ops: Vec<Op<'a>>,
     pub watches: Vec<Watch<'a>>,
-    /// What in the history cannot be.
+    /// Inconsistencies in the recorded history.
     pub oddities: Oddities,
-    /// Answers that fit no order of all: once linearizability is judged, no other check takes them
-    /// for facts.
+    /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
-    /// How many of the operations are clients'.
+    /// The number of client operations at the start of `ops`.
     traffic: usize,
     places: HashMap<OperationId, usize>,
 }
@@ -93,12 +92,12 @@ impl<'a> Run<'a> {
         self.place(id).map(|place| &self.ops[place])
     }
 
-    /// Where an operation stands among all.
+    /// The index of an operation in `ops`.
     pub fn place(&self, id: OperationId) -> Option<usize> {
         self.places.get(&id).copied()
     }
 
-    /// Everything the harness asked, in order.
+    /// All of the harness's own requests, in order.
     pub fn asked(&self) -> impl Iterator<Item = &'a Asked> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {
@@ -107,12 +106,12 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// What the harness asked for one purpose.
+    /// The harness's requests for one purpose.
     pub fn asked_for(&self, purpose: Purpose) -> impl Iterator<Item = &'a Asked> + use<'a> {
         self.asked().filter(move |asked| asked.purpose == purpose)
     }
 
-    /// Starts and ends of members' processes.
+    /// Starts and exits of members' processes.
     pub fn processes(&self) -> impl Iterator<Item = &'a ProcessEvent> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {
@@ -121,7 +120,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Lines of members' logs that say fatal or panic.
+    /// Fatal and panic lines in members' logs.
     pub fn fatal_lines(&self) -> impl Iterator<Item = &'a LogLine> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {
@@ -139,7 +138,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Whether auth was switched on, or a client tried to.
+    /// Whether the harness enabled auth, or a client tried to.
     pub fn auth_was_on(&self) -> bool {
         self.ops.iter().any(|op| {
             matches!(op.request, Request::Auth(AuthRequest::Enable))

@@ -1,4 +1,4 @@
-//! A request with its answer.
+//! A request with its response.
 
 use std::fmt;
 
@@ -32,36 +32,36 @@ impl fmt::Display for OperationId {
     }
 }
 
-/// A request with its answer.
+/// A request with its response.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Op<'a> {
     /// The record it comes from.
     pub id: OperationId,
-    /// Who asked; none for the harness itself.
+    /// The client that sent it; `None` for the harness.
     pub client: Option<u32>,
-    /// What the harness asked it for.
+    /// The purpose, if the harness sent it.
     pub purpose: Option<Purpose>,
     pub member: &'a str,
-    /// The user it was asked as.
+    /// The user whose token was sent with it.
     pub user: Option<&'a str>,
     /// When it was sent, in nanoseconds since the run's start.
     pub call: u64,
-    /// When it was answered or given up, if ever.
+    /// When the response arrived or the client gave up; `None` if neither is recorded.
     pub ret: Option<u64>,
     pub request: &'a Request,
     /// The response, if any.
     pub outcome: Option<&'a Outcome>,
-    /// What that says of the effect.
+    /// Whether the request took effect, as far as the outcome shows.
     pub class: Class,
 }
 
 impl<'a> Op<'a> {
-    /// The answer, where it is none of an error.
+    /// The response, if the request succeeded.
     pub fn response(&self) -> Option<&'a Response> {
         self.outcome?.response()
     }
 
-    /// The revision that its answer states.
+    /// The revision in the response's header.
     pub fn revision(&self) -> Option<i64> {
         Some(self.response()?.header()?.revision)
     }
@@ -74,8 +74,7 @@ impl<'a> Op<'a> {
         format!("{}{whose} ({})", self.request.kind(), self.id)
     }
 
-    /// The latest time at which it can have taken effect: its return if it was answered, no bound
-    /// if it was not, or if it was refused and yet took effect.
+    /// The latest time at which it can have taken effect: the response time if it succeeded, otherwise `u64::MAX`.
     pub fn latest(&self) -> u64 {
         match (self.class, self.ret) {
             (Class::Ok, Some(ret)) => ret,

@@ -6,10 +6,10 @@ use super::{About, Class, Op, OperationId, Recorded, Run, Watch, class_of};
 use crate::history::{ObservationRecord, Record, Request, Return, WatchDelivery};
 use crate::linearizable::LeftOut;
 
-/// Signs that the recording itself is wrong: each of these must be 0.
+/// Counts of inconsistencies in the recording itself. Each must be 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Oddities {
-    /// Numbers that two invocations have.
+    /// IDs that more than one invocation uses.
     pub ids_twice: u64,
     /// Returns and watch messages of operations that were not invoked before.
     pub returns_without_invocation: u64,
@@ -21,20 +21,20 @@ pub struct Oddities {
     pub two_in_flight: u64,
 }
 
-/// The requests of both streams with their answers: first the history's, then the observations'.
+/// The requests of both streams with their responses: first the history's, then the observations'.
 #[derive(Default)]
 pub(crate) struct Paired<'a> {
     pub ops: Vec<Op<'a>>,
-    /// Where each of them is.
+    /// The index of each operation in `ops`.
     places: HashMap<OperationId, usize>,
     messages: HashMap<OperationId, Vec<&'a WatchDelivery>>,
-    /// How many of the operations are clients'.
+    /// The number of client operations at the start of `ops`.
     traffic: usize,
     oddities: Oddities,
 }
 
 impl<'a> Run<'a> {
-    /// Pairs the requests of a run with their answers.
+    /// Pairs the requests of a run with their responses.
     pub fn of(recorded: &'a Recorded, about: About) -> Self {
         let Paired {
             ops,

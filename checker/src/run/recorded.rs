@@ -6,10 +6,10 @@ use crate::history::{
     FaultRecord, Folder, Mark, ObservationRecord, ReadError, Reader, Record, StreamRecord,
 };
 
-/// The headers of a run agree on when it began; older builds looked at the clocks anew for each.
+/// The tolerance between the start times in a run's headers. Older builds read the clocks separately for each header.
 const HEADERS_WITHIN_NS: u64 = 1_000_000_000;
 
-/// What a run directory holds of its three streams.
+/// The three streams of a run directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recorded {
     /// `history.jsonl`.
@@ -18,18 +18,18 @@ pub struct Recorded {
     pub faults: Records<FaultRecord>,
     /// `observations.jsonl`.
     pub observations: Records<ObservationRecord>,
-    /// When the run began, in nanoseconds since the Unix epoch, where a header says it.
+    /// The run's start in nanoseconds since the Unix epoch, if a header has it.
     pub started_unix_ns: Option<u64>,
 }
 
-/// The records of one stream, header and footer left out.
+/// The records of one stream, without its header and footer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Records<T> {
-    /// The records, up to the footer or to where there is trouble.
+    /// The records up to the footer or the first error.
     pub list: Vec<T>,
-    /// Why the stream was not read to its footer; none where it is whole.
+    /// The reason why the stream was not read to its footer; `None` if it is complete.
     pub trouble: Option<ReadError>,
-    /// The last mark in it.
+    /// The stream's last checkpoint.
     pub mark: Option<Mark>,
 }
 
@@ -40,7 +40,7 @@ impl<T> Default for Records<T> {
 }
 
 impl<T> Records<T> {
-    /// A stream that is whole.
+    /// A complete stream.
     pub fn whole(list: Vec<T>) -> Self {
         Self {
             list,
@@ -49,22 +49,20 @@ impl<T> Records<T> {
         }
     }
 
-    /// Whether it is: only then is something that is not in it known not to have been.
+    /// Whether the stream is complete. Only then does the absence of a record prove that the event did not happen.
     pub fn is_whole(&self) -> bool {
         self.trouble.is_none()
     }
 }
 
 impl Recorded {
-    /// Reads the streams of a run directory. One that is missing, cut short or spoilt from some line
-    /// on gives what stands before that.
-    /// Fails when a stream is of a newer major version.
+    /// Reads the streams of a run directory. A missing, truncated or corrupt stream yields the records before the
+    /// error. Fails if a stream has a newer major version.
     pub fn read(dir: &Path) -> Result<Self, ReadError> {
         Self::read_in(Folder::Dir(dir))
     }
 
-    /// As [`Recorded::read`], wherever they are.
-    /// Fails when a stream is of a newer major version.
+    /// Like [`Recorded::read`], for a directory or an archive.
     pub fn read_in(folder: Folder<'_>) -> Result<Self, ReadError> {
         let mut recorded = Self::default();
         let started = &mut recorded.started_unix_ns;
@@ -74,15 +72,15 @@ impl Recorded {
         Ok(recorded)
     }
 
-    /// Whether the records can be judged: each stream is whole, or a prefix.
-    /// Fails when a stream cannot be read, or has a line that is no record.
+    /// Checks that each stream is complete or merely truncated. Fails if a stream cannot be read or has an invalid
+    /// line.
     pub fn judgeable(&self) -> Result<(), ReadError> {
         let mut troubles = self.troubles().filter_map(|(_, trouble)| trouble);
         let spoilt = troubles.find(|trouble| !trouble.leaves_a_prefix());
         spoilt.map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// The streams by name, and what is wrong with them.
+    /// The name of each stream, with its read error if it has one.
     pub fn troubles(&self) -> impl Iterator<Item = (&'static str, Option<&ReadError>)> {
         let streams = [
             (Record::NAME, &self.history.trouble),
@@ -94,7 +92,7 @@ impl Recorded {
             .map(|(name, trouble)| (name, trouble.as_ref()))
     }
 
-    /// Whether all three streams are whole.
+    /// Whether all three streams are complete.
     pub fn is_whole(&self) -> bool {
         self.troubles().all(|(_, trouble)| trouble.is_none())
     }
@@ -127,10 +125,13 @@ fn read<T: StreamRecord>(
                 records.list.push(record?);
             }
             records.mark.clone_from(&reader.header().mark);
-            let why = match reader.is_cut_short() {
-                _ if reader.is_complete() => return Ok(()),
-                true => "the last line is cut short",
-                false => "no footer: the run did not end in order",
+            if reader.is_complete() {
+                return Ok(());
+            }
+            let why = if reader.is_cut_short() {
+                "the last line is cut short"
+            } else {
+                "no footer: the run did not end in order"
             };
             Err(ReadError::Early { why })
         });

@@ -6,7 +6,7 @@ use super::Run;
 use crate::history::{MemberInfo, ObservationRecord};
 
 impl<'a> Run<'a> {
-    /// Who is in the cluster in the end. Without any record of it, every member that was asked anything.
+    /// The final members of the cluster. Without a membership record, every member that the harness queried.
     pub fn roster(&self) -> Roster<'a> {
         let mut roster = Roster::default();
         let mut latest: Option<&'a [MemberInfo]> = None;
@@ -39,12 +39,12 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Members by what they are in the end.
+/// The final members, by role.
 #[derive(Clone, Debug, Default)]
 pub struct Roster<'a> {
     pub voters: BTreeSet<&'a str>,
     pub learners: BTreeSet<&'a str>,
-    /// They were members once, until this time.
+    /// Former members, each with the time of its removal.
     pub removed: BTreeMap<&'a str, u64>,
 }
 

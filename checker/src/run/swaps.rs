@@ -6,8 +6,8 @@ use super::Run;
 use crate::history::{FaultPhase, FaultRecord, ProcessEventKind};
 
 impl Run<'_> {
-    /// The steps that gave members another binary, each with whether a member was started with it: one of
-    /// theirs, or one that joined later and runs what they do.
+    /// The steps that swapped members' binaries, each with whether the new binary was started: by one of those members,
+    /// or by a member that joined later with the same binary.
     pub fn swaps(&self) -> BTreeMap<usize, bool> {
         let faults = self.recorded.faults.list.iter();
         let swaps: Vec<_> = faults

@@ -1,8 +1,7 @@
 //! Cuts truncated streams to a common end time.
 //!
-//! Each stream is the prefix of its own records, and the ends need not match. What is missing from
-//! one shows in the other: a revision that nobody seems to have made. So both are cut at a time up
-//! to which both are known to be whole.
+//! Streams can be truncated at different times. A request missing from one would then show up in the other as a
+//! revision that no request created, so both are cut at a time up to which both are complete.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +9,25 @@ use super::Recorded;
 use crate::history::{ErrorOrigin, ObservationRecord, Outcome, Record};
 
 impl Recorded {
-    /// What is known whole: the records up to the time at which one of the streams ends early. None where
-    /// both are whole.
+    /// The records up to the time at which the first stream is truncated; `None` if both are complete.
     pub(crate) fn whole_part(&self) -> Option<Self> {
         self.covered().map(|end| self.until(end))
     }
 
-    /// The last time up to which nothing is missing from history and observations; none where both
-    /// are whole.
+    /// The last time up to which the history and the observations are both complete; `None` if neither is truncated.
     fn covered(&self) -> Option<u64> {
         let history = (!self.history.is_whole())
             .then(|| self.history.list.iter().rev().find_map(time).unwrap_or(0));
         let observations = (!self.observations.is_whole()).then(|| {
             let mark = self.observations.mark.as_ref();
-            mark.map_or_else(|| self.all_asked(), |mark| mark.at)
+            mark.map_or_else(|| self.covered_without_marks(), |mark| mark.at)
         });
         history.into_iter().chain(observations).min()
     }
 
-    /// The same of observations without marks, as they were before minor version 2. A request is in them
-    /// once it is answered, and has its number from when it was sent: the first one that is missing was
-    /// sent after the one before it.
-    fn all_asked(&self) -> u64 {
+    /// The time up to which observations without checkpoints (before format 1.2) are complete. A request is numbered
+    /// when it is sent and recorded when it returns, so the first missing request was sent after its predecessor.
+    fn covered_without_marks(&self) -> u64 {
         let asked = self
             .observations
             .list
@@ -48,7 +44,7 @@ impl Recorded {
         in_turn.last().map_or(0, |((_, at), _)| *at)
     }
 
-    /// The records as they were at a time. What was not answered by then may have taken effect.
+    /// The records as of `end`. Requests that had not returned by then have an unknown outcome.
     fn until(&self, end: u64) -> Self {
         let mut cut = self.clone();
         let history = &mut cut.history.list;
@@ -60,7 +56,7 @@ impl Recorded {
             if let ObservationRecord::Asked(asked) = record {
                 in_flight.retain(|other| other.id != asked.id);
                 if asked.until > end {
-                    asked.outcome = no_answer();
+                    asked.outcome = no_response();
                 }
             }
         }
@@ -78,10 +74,10 @@ fn time(record: &Record) -> Option<u64> {
     }
 }
 
-fn no_answer() -> Outcome {
+fn no_response() -> Outcome {
     Outcome::Error {
         code: 4,
-        message: "answered after the end of the other records".to_owned(),
+        message: "the response arrived after the end of the other records".to_owned(),
         origin: ErrorOrigin::Deadline,
     }
 }

@@ -6,7 +6,7 @@ use crate::history::{Bytes, Response, WatchDelivery, WatchRequest};
 /// A watch with its messages.
 #[derive(Clone, Debug)]
 pub struct Watch<'a> {
-    /// The operation that made it.
+    /// The operation that created the watch.
     pub op: Op<'a>,
     pub request: &'a WatchRequest,
     /// The messages, in order.
@@ -14,7 +14,7 @@ pub struct Watch<'a> {
 }
 
 impl Watch<'_> {
-    /// How many messages the client counted, where the watch ended in order.
+    /// The number of messages that the client counted, if the watch ended normally.
     pub fn counted(&self) -> Option<u64> {
         match self.op.response() {
             Some(Response::WatchEnd { messages, .. }) => Some(*messages),

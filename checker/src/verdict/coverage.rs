@@ -1,4 +1,4 @@
-//! What a check judged in a run, and what it could not judge.
+//! Counts of the cases that a check judged and could not judge.
 
 use serde::{Deserialize, Serialize};
 

@@ -37,7 +37,7 @@ fn a_member_that_takes_no_token_is_named() {
     says(
         &report,
         &[
-            "m3 refuses what m1 and m2 accept",
+            "m3 rejects what m1 and m2 accept",
             "invalid auth token",
             "code 16",
         ],
@@ -72,7 +72,7 @@ fn permissions_and_passwords_must_agree() {
     let titles: Vec<_> = report.findings.iter().map(|f| f.title.as_str()).collect();
     assert_eq!(titles.len(), 3, "{titles:?}");
     assert!(
-        titles.iter().any(|t| t.contains("log-in of alice")),
+        titles.iter().any(|t| t.contains("login of alice")),
         "{titles:?}"
     );
     assert!(
@@ -84,7 +84,7 @@ fn permissions_and_passwords_must_agree() {
     assert!(
         titles
             .iter()
-            .any(|t| t.contains("m2 allows what m1 and m3 refuse")),
+            .any(|t| t.contains("m2 allows what m1 and m3 reject")),
         "{titles:?}"
     );
 }
@@ -121,7 +121,7 @@ fn whoever_lists_other_roles_is_named() {
     let report = expect(&records("bob"), AuthConsistent, Violated);
     says(
         &report,
-        &["m3 lists other roles of user alice than m1 and m2"],
+        &["m3 lists different roles of user alice than m1 and m2"],
     );
 }
 
@@ -145,7 +145,7 @@ fn a_wrong_password_must_be_refused() {
     sim.judge_state();
     says(
         &expect(&sim.records(), AuthConsistent, Violated),
-        &["m2 allows what m1 and m3 refuse: the log-in of root with a wrong password"],
+        &["m2 allows what m1 and m3 reject: the login of root with a wrong password"],
     );
 }
 
@@ -169,7 +169,7 @@ fn a_token_from_before_a_change_of_password_must_be_refused() {
     expect(&records("nobody"), AuthConsistent, Holds);
     says(
         &expect(&records("m2"), AuthConsistent, Violated),
-        &["m2 allows what m1 and m3 refuse: alice's range of all/ with a worthless token"],
+        &["m2 allows what m1 and m3 reject: alice's range of all/ with an invalid token"],
     );
 }
 
@@ -211,7 +211,7 @@ fn a_voter_that_was_not_asked_or_did_not_answer_is_inconclusive() {
         report
             .findings
             .iter()
-            .any(|f| f.title.contains("not asked of m3")),
+            .any(|f| f.title.contains("not sent to m3")),
         "{report:#?}"
     );
     assert!(
@@ -318,7 +318,7 @@ fn a_refusal_of_roots_liveness_requests_is_serving_but_proves_the_disagreement()
     let report = expect(&run(true), AuthConsistent, Violated);
     says(
         &report,
-        &["m2 refuses root's put after healing", "invalid auth token"],
+        &["m2 rejects root's put after healing", "invalid auth token"],
     );
     let live = expect(&run(true), Live, Holds);
     assert!(live.findings[0].title.contains("counts as serving"));
@@ -381,6 +381,6 @@ fn a_probe_that_was_refused_and_took_effect_is_seen_in_the_contents() {
     expect(&records, AuthConsistent, Violated);
     says(
         &expect(&records, RefusedHasNoEffect, Violated),
-        &["m2 answered", "m1 and m3 showed"],
+        &["m2 returned", "m1 and m3 showed"],
     );
 }

@@ -84,13 +84,13 @@ fn a_member_that_left_out_writes_is_named_with_its_distance() {
         "the hash is reported as well: {all:?}"
     );
     assert!(
-        all.iter().any(|t| t.contains("other content")),
+        all.iter().any(|t| t.contains("different content")),
         "and the content: {all:?}"
     );
     let content = report
         .findings
         .iter()
-        .find(|f| f.title.contains("other content"))
+        .find(|f| f.title.contains("different content"))
         .unwrap();
     assert_eq!(content.keys.first().map(String::as_str), Some("a/2"));
     assert!(
@@ -122,7 +122,7 @@ fn two_members_cannot_outvote_each_other() {
         report.findings[0]
             .explanation
             .iter()
-            .any(|line| line.contains("cannot be decided"))
+            .any(|line| line.contains("does not identify the faulty one"))
     );
 }
 
@@ -144,7 +144,7 @@ fn equal_revisions_do_not_hide_other_content() {
     let report = expect(&records, Converges, Violated);
     says(
         &report,
-        &["m2", "other content", "1 key differs", "first k"],
+        &["m2", "different content", "1 key differs", "first k"],
     );
     assert_eq!(
         report.findings.len(),
@@ -361,6 +361,6 @@ fn a_member_must_agree_with_itself() {
     );
     says(
         &expect(&sim.records(), Converges, Violated),
-        &["m2 answers", "linearizable"],
+        &["m2's serializable", "linearizable"],
     );
 }

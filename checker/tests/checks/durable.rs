@@ -328,7 +328,7 @@ fn a_member_that_lags_is_not_accused() {
         sim.records()
     };
     let report = expect(&lagging(false), Durable, Inconclusive);
-    says(&report, &["m3", "not seen to have applied as much"]);
+    says(&report, &["m3", "not seen to reach the other members"]);
     says(&expect(&lagging(true), Durable, Violated), &["gone on m3"]);
 }
 

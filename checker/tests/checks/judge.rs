@@ -459,7 +459,7 @@ fn what_the_plan_counts_on_must_have_happened() {
         (
             vec![done],
             End::Timeout,
-            Some("no request of any client was answered"),
+            Some("no client request succeeded"),
         ),
     ];
     for (faults, end, why) in cases {

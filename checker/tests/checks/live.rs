@@ -75,7 +75,7 @@ fn serving_within_the_limit_holds_and_later_does_not() {
         let never = expect(&slow("m2", purpose, 99, 31), Live, Violated);
         says(
             &never,
-            &["m2 served no", "within 30 s", "no answer in time"],
+            &["m2 served no", "within 30 s", "no response in time"],
         );
     }
 }
@@ -119,11 +119,11 @@ fn nobody_waits_for_a_member_that_ended_by_itself() {
         sim.records()
     };
     let gone = expect(&ended(&["m2"], false), Live, Violated);
-    says(&gone, &["m2 served no write", "ended by itself"]);
+    says(&gone, &["m2 served no write", "exited unexpectedly"]);
     expect(&starved(ended(&["m2"], false)), Live, Violated);
     expect(&ended(&["m2"], true), Live, Inconclusive);
     let most = expect(&ended(&["m2", "m3"], false), Live, Violated);
-    says(&most, &["m1 served no write", "most voters had ended"]);
+    says(&most, &["m1 served no write", "most voters had exited"]);
 }
 
 #[test]
@@ -293,5 +293,5 @@ fn a_member_that_was_never_started_again_is_not_accused() {
     sim.process("m2", ProcessEventKind::Signalled { signal: 9 }, true);
     let report = refuses(sim, (14, "connection refused"), About::default());
     assert_eq!(report.verdict, Inconclusive, "{report:#?}");
-    says(&report, &["nobody started it again"]);
+    says(&report, &["never restarted it"]);
 }

@@ -121,7 +121,7 @@ fn a_log_in_needs_the_current_password() {
         (
             "new",
             AUTH_FAILED,
-            "refused the current password of user bob",
+            "rejected the current password of user bob",
         ),
     ] {
         let records = after_a_change(|_| {}, "m1", by, end);
@@ -270,7 +270,7 @@ fn transactions_show_nothing_more() {
         answered(&mut sim, asked, Response::Txn(answer));
         let report = expect(&sim.finish(), Permitted, verdict);
         if verdict == Violated {
-            says(&report, &["the value before a put of a/1"]);
+            says(&report, &["the previous value from a put of a/1"]);
         }
     }
     for (key, verdict) in [("a/1", Holds), ("b/1", Violated)] {

@@ -1,4 +1,4 @@
-//! A store that is out of space takes no more data, and refuses nothing else.
+//! A store that is out of space accepts no more data, and rejects nothing else.
 
 use checker::history::{
     MaintenanceRequest, Outcome, PutRequest, PutResponse, Record, Request, Response,
@@ -74,12 +74,12 @@ fn a_full_store_refuses_puts_and_nothing_else() {
     let mut took = full();
     took.put("m2", "k", "v");
     let report = expect(&finish(took), Quota, Violated);
-    says(&report, &["m2 took a put", "out of space"]);
+    says(&report, &["m2 accepted a put", "out of space"]);
 
     let mut locked = full();
     locked.client("m2", None, delete("k"), &[], FULL);
     let report = expect(&finish(locked), Quota, Violated);
-    says(&report, &["m2 refused a delete"]);
+    says(&report, &["m2 rejected a delete"]);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_member_over_its_quota_takes_nothing_though_nobody_raised_an_alarm() {
     };
     let report = judged(filled(100, 120), Some(100));
     assert_eq!(report.verdict, Violated, "{report:#?}");
-    says(&report, &["m1 took a put", "over the quota"]);
+    says(&report, &["m1 accepted a put", "over the quota"]);
     let why = report.findings[0].explanation.join(" ");
     assert!(why.contains("had 100 bytes, and the quota is 100"), "{why}");
     assert_eq!(report.findings[0].more, 0);

@@ -39,7 +39,7 @@ fn a_refused_write_that_others_read_is_reported_with_both_members() {
     let report = expect(&sim.finish(), RefusedHasNoEffect, Violated);
     says(
         &report,
-        &["m2 answered", "permission denied", "on b1", "m3"],
+        &["m2 returned", "permission denied", "on b1", "m3"],
     );
     let first = &report.findings[0];
     assert_eq!(first.operations[..2], [refused, read]);
@@ -180,7 +180,7 @@ fn a_refused_transaction_is_one_finding_whatever_it_put() {
     assert_eq!(report.findings[0].operations, [id]);
     let reported = report.findings[0].explanation.join("\n");
     assert!(
-        reported.contains("2 values of this request") && reported.contains("drop the reads"),
+        reported.contains("2 values of this request") && reported.contains("evaluates the reads"),
         "{reported}"
     );
 }

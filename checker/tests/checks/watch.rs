@@ -270,7 +270,7 @@ fn a_cancel_needs_a_compaction_above_the_next_revision() {
     script.watch(since(2), vec![created(8), canceled(6)]);
     script.compact(6);
     let report = script.broken(&["resumable"]);
-    assert!(report.findings[0].explanation[0].contains("Nobody had asked"));
+    assert!(report.findings[0].explanation[0].contains("had been requested by"));
 
     // The harness had asked for the same before.
     let mut records = script.records();

@@ -1,19 +1,19 @@
-//! Hashes and compacted revisions.
+//! Compares the members' hashes and compact revisions.
 
 use crate::verdict::{Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::errors::is_future_revision;
 
-use super::{Odd, odd_camps};
-use crate::checks::at_rest::{Content, Contents, Quiet};
+use super::{DivergedGroup, diverged_groups};
+use crate::checks::at_rest::{FinalRead, FinalReads, StatusRounds};
 use crate::checks::findings::Findings;
 use crate::history::words::{and, ms, verb};
 use crate::history::{Asked, MaintenanceRequest, Outcome, Purpose, Request, Response};
 use crate::run::{Roster, Run, error_text};
 
-/// A hash difference that the contents do not confirm counts once it was seen this far apart: a
-/// compaction that is still deleting changes hashes for moments.
+/// If the contents are equal, a hash difference counts only if it was seen twice, this far apart. A compaction that is
+/// still deleting revisions changes hashes temporarily.
 const APART_NS: u64 = 1_000_000_000;
 
 #[derive(Clone, Copy)]
@@ -29,8 +29,8 @@ struct Hash<'a> {
 pub(super) fn compare(
     run: &Run<'_>,
     roster: &Roster<'_>,
-    quiet: &Quiet<'_>,
-    contents: &Contents<'_>,
+    quiet: &StatusRounds<'_>,
+    contents: &FinalReads<'_>,
     findings: &mut Findings,
 ) {
     let hashes: Vec<_> = run
@@ -88,39 +88,39 @@ fn read(asked: &Asked) -> Option<Hash<'_>> {
     })
 }
 
-fn compacted(quiet: &Quiet<'_>, last: &BTreeMap<&str, Hash<'_>>, findings: &mut Findings) {
+fn compacted(quiet: &StatusRounds<'_>, last: &BTreeMap<&str, Hash<'_>>, findings: &mut Findings) {
     for (applied, group) in &quiet.groups {
-        let mut camps: BTreeMap<i64, Vec<Hash<'_>>> = BTreeMap::new();
+        let mut groups: BTreeMap<i64, Vec<Hash<'_>>> = BTreeMap::new();
         for hash in group.iter().filter_map(|settled| last.get(settled.member)) {
-            camps.entry(hash.compacted).or_default().push(*hash);
+            groups.entry(hash.compacted).or_default().push(*hash);
         }
-        // A member keeps the hashes that it took at compactions. Asked for such a revision it answers with that
-        // hash, and names the compaction before.
-        let furthest = camps.last_key_value().map(|(revision, _)| *revision);
-        if camps
+        // A member caches the hashes that it computed during compactions. For such a revision it returns the cached
+        // hash and the previous compact revision.
+        let furthest = groups.last_key_value().map(|(revision, _)| *revision);
+        if groups
             .values()
             .flatten()
             .any(|hash| Some(hash.revision) == furthest)
         {
             continue;
         }
-        for camps in odd_camps(&camps) {
-            let (revision, other) = (*camps.state, *camps.usual);
-            let (names, rest) = (members(camps.camp), members(camps.others));
+        for groups in diverged_groups(&groups) {
+            let (revision, right) = (*groups.state, *groups.usual);
+            let (names, rest) = (members(groups.group), members(groups.others));
             let title = format!(
-                "{} {} compacted up to revision {revision} and {} up to {other}, all at applied index {applied}",
+                "{} {} compacted up to revision {revision} and {} up to {right}, all at applied index {applied}",
                 and(&names),
                 verb(names.len(), "is", "are"),
                 and(&rest),
             );
             let rule = format!(
-                "All are at applied index {applied}, where a compaction is an entry like any other: it is applied on each of them or on none."
+                "All are at applied index {applied}, and a compaction is a Raft entry: either all of them have applied it or none has."
             );
-            let odd = Finding::new(title, Vec::new()).by_rule(rule);
-            let odd = cited(camps.accused(odd, &names), &camps);
-            findings.broken(
+            let diverged = Finding::new(title, Vec::new()).by_rule(rule);
+            let diverged = cited(groups.name_faulty(diverged, &names), &groups);
+            findings.add_violation(
                 FindingKind::Compaction,
-                odd.of_revisions(&[revision, other]),
+                diverged.of_revisions(&[revision, right]),
             );
         }
     }
@@ -129,95 +129,99 @@ fn compacted(quiet: &Quiet<'_>, last: &BTreeMap<&str, Hash<'_>>, findings: &mut 
 fn same_revision(
     all: &[Hash<'_>],
     last: &BTreeMap<&str, Hash<'_>>,
-    contents: &Contents<'_>,
+    contents: &FinalReads<'_>,
     findings: &mut Findings,
 ) {
     let mut comparable: BTreeMap<(i64, i64), BTreeMap<u32, Vec<Hash<'_>>>> = BTreeMap::new();
     for hash in last.values() {
-        let camps = comparable
+        let groups = comparable
             .entry((hash.revision, hash.compacted))
             .or_default();
-        camps.entry(hash.hash).or_default().push(*hash);
+        groups.entry(hash.hash).or_default().push(*hash);
     }
     let revisions: BTreeSet<_> = last.values().map(|hash| hash.revision).collect();
     if revisions.len() > 1 {
         let number = revisions.len();
         let title = format!("hashes were taken at {number} revisions and cannot all be compared");
-        let why = "HashKV must be asked of every member at one revision.";
-        findings.undecided(Finding::new(title, vec![why.into()]));
+        let why = "HashKV must be requested from every member at the same revision.";
+        findings.inconclusive(Finding::new(title, vec![why.into()]));
     }
-    for ((revision, compact), camps) in comparable {
-        match camps.values().map(Vec::len).sum() {
+    for ((revision, compact), groups) in comparable {
+        match groups.values().map(Vec::len).sum() {
             1 => findings.not_judged(1, "hash value", "no other voter hashed the same revisions"),
             hashes => findings.judged(hashes, "hash value"),
         }
-        for camps in odd_camps(&camps) {
-            different((revision, compact), &camps, all, contents, findings);
+        for groups in diverged_groups(&groups) {
+            report_difference((revision, compact), &groups, all, contents, findings);
         }
     }
 }
 
-fn different(
+fn report_difference(
     (revision, compact): (i64, i64),
-    camps: &Odd<'_, u32, Hash<'_>>,
+    groups: &DivergedGroup<'_, u32, Hash<'_>>,
     all: &[Hash<'_>],
-    contents: &Contents<'_>,
+    contents: &FinalReads<'_>,
     findings: &mut Findings,
 ) {
-    let (names, rest) = (members(camps.camp), members(camps.others));
-    let (Some(one), Some(other)) = (camps.camp.first(), camps.others.first()) else {
+    let (names, rest) = (members(groups.group), members(groups.others));
+    let (Some(left), Some(right)) = (groups.group.first(), groups.others.first()) else {
         return;
     };
     let title = format!(
         "{} {} hash {:08x} of revision {revision} and {} {} {:08x}",
         and(&names),
         verb(names.len(), "has", "have"),
-        one.hash,
+        left.hash,
         and(&rest),
         verb(rest.len(), "has", "have"),
-        other.hash,
+        right.hash,
     );
     let rule = format!(
         "The hash covers every key with all its revisions up to {revision}, above the compacted revision {compact}, which is the same on all of them: equal stores have equal hashes."
     );
-    let odd = Finding::new(title, Vec::new()).by_rule(rule);
-    let mut odd = cited(camps.accused(odd, &names), camps).of_revisions(&[revision]);
+    let diverged = Finding::new(title, Vec::new()).by_rule(rule);
+    let mut diverged =
+        cited(groups.name_faulty(diverged, &names), groups).of_revisions(&[revision]);
     let confirmed = match (
-        contents.serializable.get(one.member),
-        contents.serializable.get(other.member),
+        contents.serializable.get(left.member),
+        contents.serializable.get(right.member),
     ) {
         // A lease can expire between two reads at different revisions.
-        (Some(one), Some(other)) if one.revision != other.revision => {
-            let keys = |content: &Content<'_>| {
+        (Some(left), Some(right)) if left.revision != right.revision => {
+            let keys = |content: &FinalRead<'_>| {
                 let permanent = content.keys.values().filter(|kv| kv.lease == 0);
                 permanent.map(|kv| (*kv).clone()).collect::<Vec<_>>()
             };
-            keys(one) != keys(other)
+            keys(left) != keys(right)
         }
-        (Some(one), Some(other)) => one.keys != other.keys,
+        (Some(left), Some(right)) => left.keys != right.keys,
         _ => false,
     };
-    if confirmed || compact <= 0 || lasted(one, other, all) {
-        findings.broken(FindingKind::Hash, odd);
+    if confirmed || compact <= 0 || difference_persisted(left, right, all) {
+        findings.add_violation(FindingKind::Hash, diverged);
     } else {
-        odd.title = format!("{}, which an unfinished compaction can explain", odd.title);
-        findings.undecided(odd.because(
-            "The contents do not differ and the hashes were not compared twice a second apart: while a compaction is still deleting, hashes cover what it has left.",
+        diverged.title = format!(
+            "{}, which an unfinished compaction can explain",
+            diverged.title
+        );
+        findings.inconclusive(diverged.because(
+            "The contents do not differ and the hashes were not compared twice a second apart: while a compaction is still deleting, hashes include the revisions that it has not deleted yet.",
         ));
     }
 }
 
-/// True if an earlier round, well before the last, saw the two members differ as well.
-fn lasted(one: &Hash<'_>, other: &Hash<'_>, all: &[Hash<'_>]) -> bool {
+/// Whether the two members' hashes also differed in a round at least [`APART_NS`] earlier.
+fn difference_persisted(left: &Hash<'_>, right: &Hash<'_>, all: &[Hash<'_>]) -> bool {
     let of = |member: &str, round: u32| {
         all.iter()
             .find(|hash| hash.member == member && hash.round == round)
     };
-    let now = one.asked.at.min(other.asked.at);
+    let now = left.asked.at.min(right.asked.at);
     all.iter()
-        .filter(|early| early.member == one.member)
+        .filter(|early| early.member == left.member)
         .any(|early| {
-            of(other.member, early.round).is_some_and(|peer| {
+            of(right.member, early.round).is_some_and(|peer| {
                 early.hash != peer.hash
                     && (early.revision, early.compacted) == (peer.revision, peer.compacted)
                     && early.asked.until.max(peer.asked.until) + APART_NS <= now
@@ -228,7 +232,7 @@ fn lasted(one: &Hash<'_>, other: &Hash<'_>, all: &[Hash<'_>]) -> bool {
 fn missing(
     run: &Run<'_>,
     roster: &Roster<'_>,
-    quiet: &Quiet<'_>,
+    quiet: &StatusRounds<'_>,
     last: &BTreeMap<&str, Hash<'_>>,
     findings: &mut Findings,
 ) {
@@ -242,27 +246,26 @@ fn missing(
             .filter(|a| a.member == voter)
             .last();
         let Some(asked) = refusal else {
-            let title = format!("{voter}'s hash could not be judged: nobody asked for it");
-            findings.undecided(Finding::new(title, vec![]));
+            let title = format!("{voter}'s hash could not be judged: it was not requested");
+            findings.inconclusive(Finding::new(title, vec![]));
             continue;
         };
         if let Outcome::Error { code, message, .. } = &asked.outcome
             && is_future_revision(*code, message)
-            && is_behind_its_equals(voter, quiet)
+            && is_behind_at_same_index(voter, quiet)
         {
             continue;
         }
         let answer = error_text(&asked.outcome);
-        let title = format!("{voter}'s hash could not be judged: it answered {answer}");
-        let when = format!("It was last asked at {}.", ms(asked.at));
-        let undecided = Finding::new(title, vec![when]).about(&[voter]);
-        findings.undecided(undecided.observed([asked.id]));
+        let title = format!("{voter}'s hash could not be judged: it returned {answer}");
+        let when = format!("It was last requested at {}.", ms(asked.at));
+        let inconclusive = Finding::new(title, vec![when]).about(&[voter]);
+        findings.inconclusive(inconclusive.observed([asked.id]));
     }
 }
 
-/// True if another member has a higher revision at the same applied index: that is proof without a
-/// hash.
-fn is_behind_its_equals(member: &str, quiet: &Quiet<'_>) -> bool {
+/// Whether another member has a higher revision at the same applied index, which proves divergence without a hash.
+fn is_behind_at_same_index(member: &str, quiet: &StatusRounds<'_>) -> bool {
     quiet.settled(member).is_some_and(|own| {
         quiet
             .groups
@@ -271,12 +274,12 @@ fn is_behind_its_equals(member: &str, quiet: &Quiet<'_>) -> bool {
     })
 }
 
-fn members<'a>(camp: &[Hash<'a>]) -> Vec<&'a str> {
-    camp.iter().map(|hash| hash.member).collect()
+fn members<'a>(group: &[Hash<'a>]) -> Vec<&'a str> {
+    group.iter().map(|hash| hash.member).collect()
 }
 
-fn cited<K>(finding: Finding, camps: &Odd<'_, K, Hash<'_>>) -> Finding {
-    let both = || camps.camp.iter().chain(camps.others);
+fn cited<K>(finding: Finding, groups: &DivergedGroup<'_, K, Hash<'_>>) -> Finding {
+    let both = || groups.group.iter().chain(groups.others);
     let at = both().map(|hash| hash.asked.until).max();
     let found = finding.observed(both().map(|hash| hash.asked.id));
     Finding { at, ..found }

@@ -1,4 +1,4 @@
-//! Writes and deletes, key by key, with the times between which each took effect.
+//! Indexes puts and deletes by key, with the time span in which each can have taken effect.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,11 +6,11 @@ use crate::checks::at_rest::in_range;
 use crate::history::{Bytes, DeleteRequest, PutRequest, Request, Response, TxnOp, TxnOpResponse};
 use crate::run::{Class, Op};
 
-/// A put, alone or in a transaction, that took effect or can have.
+/// A put, alone or in a transaction, that may have taken effect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Write<'a> {
     pub(super) op: Op<'a>,
-    /// The value; none where the put kept the one that was there.
+    /// `None` if the put kept the key's value (`ignore_value`).
     pub(super) value: Option<&'a Bytes>,
     pub(super) acknowledged: bool,
     /// The latest time at which it can have taken effect.
@@ -25,7 +25,7 @@ enum Lease {
     Unchanged,
 }
 
-/// A delete, alone or in a transaction, that took effect or can have.
+/// A delete, alone or in a transaction, that may have taken effect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Removal<'a> {
     pub(super) op: Op<'a>,
@@ -44,7 +44,7 @@ impl Removal<'_> {
 
 /// All operations that can have changed a key.
 #[derive(Debug, Default)]
-pub(super) struct Events<'a> {
+pub(super) struct KeyChanges<'a> {
     pub(super) writes: BTreeMap<&'a Bytes, Vec<Write<'a>>>,
     single: HashMap<&'a Bytes, Vec<Removal<'a>>>,
     ranges: Vec<Removal<'a>>,
@@ -52,13 +52,13 @@ pub(super) struct Events<'a> {
     revoked: HashMap<i64, u64>,
     /// The earliest time at which each lease that was certainly or possibly granted can expire.
     expires: HashMap<i64, u64>,
-    /// Requests with a certain answer, by the keys and values that they carried in any branch.
+    /// Requests with a definite outcome, indexed by the keys and values of their puts in any branch.
     carried: HashMap<(&'a Bytes, &'a Bytes), Op<'a>>,
 }
 
-impl<'a> Events<'a> {
-    /// Collects them. Operations that certainly had no effect are left out; those that were refused
-    /// are kept as possible, because a refusal is a claim that another check judges.
+impl<'a> KeyChanges<'a> {
+    /// Skips operations that certainly had no effect. Rejected requests count as possible writes, because another check
+    /// judges whether a rejection really had no effect.
     pub(super) fn of(ops: &[Op<'a>]) -> Self {
         let mut events = Self::default();
         for op in ops {
@@ -74,8 +74,8 @@ impl<'a> Events<'a> {
         events
     }
 
-    /// A request that carried a value and whose answer is certain: where no put of it can have taken
-    /// effect, the request failed, or was a transaction that took its other branch.
+    /// A request with a definite outcome that contains a put of this value. If no such put can have taken effect, the
+    /// request failed or was a transaction that took its other branch.
     pub(super) fn carrier(&self, key: &'a Bytes, value: &'a Bytes) -> Option<&Op<'a>> {
         self.carried.get(&(key, value))
     }
@@ -86,8 +86,8 @@ impl<'a> Events<'a> {
             Request::Put(put) => self.put(op, put, certain),
             Request::Delete(delete) => self.delete(op, delete, certain),
             Request::Txn(txn) => match op.response() {
-                Some(Response::Txn(answer)) => {
-                    self.branch(op, txn.taken(answer), Some(&answer.responses));
+                Some(Response::Txn(response)) => {
+                    self.branch(op, txn.taken(response), Some(&response.responses));
                 }
                 _ => {
                     self.branch(op, &txn.success, None);
@@ -114,16 +114,16 @@ impl<'a> Events<'a> {
         }
     }
 
-    /// Adds one branch of a transaction: with answers it was taken, without it may have been.
-    fn branch(&mut self, op: &Op<'a>, branch: &'a [TxnOp], answers: Option<&'a [TxnOpResponse]>) {
-        let certain = answers.is_some();
+    /// Adds one branch of a transaction. With `responses` it was executed; without, it may have been.
+    fn branch(&mut self, op: &Op<'a>, branch: &'a [TxnOp], responses: Option<&'a [TxnOpResponse]>) {
+        let certain = responses.is_some();
         for (index, step) in branch.iter().enumerate() {
             match step {
                 TxnOp::Put(put) => self.put(op, put, certain),
                 TxnOp::Delete(delete) => self.delete(op, delete, certain),
-                TxnOp::Txn(inner) => match answers.and_then(|answers| answers.get(index)) {
-                    Some(TxnOpResponse::Txn(answer)) => {
-                        self.branch(op, inner.taken(answer), Some(&answer.responses));
+                TxnOp::Txn(inner) => match responses.and_then(|responses| responses.get(index)) {
+                    Some(TxnOpResponse::Txn(response)) => {
+                        self.branch(op, inner.taken(response), Some(&response.responses));
                     }
                     _ => {
                         self.branch(op, &inner.success, None);
@@ -171,8 +171,7 @@ impl<'a> Events<'a> {
         single.chain(self.ranges.iter().filter(|removal| removal.covers(key)))
     }
 
-    /// The latest time at which a put of `value` to `key` can have taken effect; none if there is
-    /// no such put.
+    /// The latest time at which a put of `value` to `key` can have taken effect; `None` if there is no such put.
     pub(super) fn latest_write(&self, key: &Bytes, value: &Bytes) -> Option<u64> {
         let writes = self.writes.get(key)?;
         writes
@@ -182,17 +181,16 @@ impl<'a> Events<'a> {
             .max()
     }
 
-    /// The latest time at which something other than the end of `own`'s lease can have removed the
-    /// key, and the latest at which that can have. A lease removes a key only while it is the one
-    /// attached to it, so a write that was over before cannot lend its lease to a later one.
-    pub(super) fn latest_removal(&self, key: &Bytes, read_until: u64) -> Removable<'_, 'a> {
+    /// The latest time at which a delete or the end of a lease can have removed the key. A lease removes a key only
+    /// while it is attached, so the lease of a completed put cannot remove the value of a later put.
+    pub(super) fn latest_removal(&self, key: &Bytes, read_until: u64) -> RemovalBound<'_, 'a> {
         let explicit = self.removals(key).map(|removal| removal.latest).max();
         let writes = self.writes.get(key).map_or([].as_slice(), Vec::as_slice);
         let leased = writes
             .iter()
             .filter_map(|write| Some(self.lease_end(write, writes, read_until)?.min(write.latest)))
             .max();
-        Removable {
+        RemovalBound {
             events: self,
             writes,
             read_until,
@@ -200,8 +198,7 @@ impl<'a> Events<'a> {
         }
     }
 
-    /// The latest time at which the lease that a write attached can have ended; none if it cannot
-    /// have.
+    /// The latest time at which the lease of a write can have ended; `None` if it cannot have ended.
     fn lease_end(&self, write: &Write<'a>, writes: &[Write<'a>], read_until: u64) -> Option<u64> {
         match write.lease {
             Lease::None => None,
@@ -226,15 +223,15 @@ impl<'a> Events<'a> {
 }
 
 /// The latest time at which a key can have been removed.
-pub(super) struct Removable<'e, 'a> {
-    events: &'e Events<'a>,
+pub(super) struct RemovalBound<'e, 'a> {
+    events: &'e KeyChanges<'a>,
     writes: &'e [Write<'a>],
     read_until: u64,
     others: Option<u64>,
 }
 
-impl<'a> Removable<'_, 'a> {
-    /// True if something can have removed the value of this write.
+impl<'a> RemovalBound<'_, 'a> {
+    /// Whether a delete or the end of a lease can have removed this write's value.
     pub(super) fn explains(&self, write: &Write<'a>) -> bool {
         let own = self.events.lease_end(write, self.writes, self.read_until);
         self.others

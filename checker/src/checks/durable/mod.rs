@@ -1,26 +1,24 @@
 //! Durable: every acknowledged write is there at the end, or was overwritten or deleted since.
 //!
-//! Evidence: the whole history, every put, delete, transaction and lease call among the
-//! observations, and the content of each member at the end
-//! ([`Purpose::ConvergenceContent`](crate::history::Purpose::ConvergenceContent)).
+//! Evidence: the whole history, the harness's own puts, deletes, transactions and lease calls, and each member's final
+//! content ([`Purpose::ConvergenceContent`](crate::history::Purpose::ConvergenceContent)).
 //!
-//! The argument uses values and real time only, no revisions, so that a store which counts wrongly
-//! cannot excuse itself. The value that a member holds for a key must come from an operation that can
-//! come after each acknowledged write of that key: one that was not answered before the write was
-//! sent. A failed request of which it is not certain that it had no effect counts as one that can
-//! come at any time. An acknowledged delete counts like a write.
+//! The check uses only values and real time, so wrong revisions cannot hide a loss. A key's final value must come from
+//! an operation that can be ordered after every acknowledged write of that key, that is, one that had not completed
+//! when the write was sent. A request with an unknown outcome can take effect at any later time. An acknowledged delete
+//! counts as a write.
 //!
-//! A member's content is judged only if the member must have applied every acknowledged write: it
-//! stood still at the highest applied index of all, or it served a linearizable read first. A
-//! missing overwrite would look like a loss, so a history that is a prefix proves nothing here.
+//! A member's content is judged only if the member must have applied every acknowledged write: it settled at the
+//! highest applied index, or it first served a linearizable read. A truncated history proves nothing here, because an
+//! unrecorded overwrite would look like a loss.
 
 mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::events::{Events, Removal, Write};
-use super::at_rest::{Content, Contents, Quiet, describe};
-use super::findings::{Findings, Found};
+use self::events::{KeyChanges, Removal, Write};
+use super::at_rest::{FinalRead, FinalReads, StatusRounds, describe};
+use super::findings::{CheckResult, Findings};
 use crate::history::Bytes;
 use crate::history::words::{and, count, ms, quote, verb};
 use crate::run::{Class, Op, OperationId, Run, error_text};
@@ -28,11 +26,11 @@ use crate::verdict::{Finding, FindingKind};
 
 const SAMPLES_MAX: usize = 5;
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut findings = Findings::default();
     let roster = run.roster();
-    let contents = Contents::of(run, &roster);
-    let events = Events::of(&run.ops);
+    let contents = FinalReads::of(run, &roster);
+    let events = KeyChanges::of(&run.ops);
     let acknowledged = events
         .writes
         .values()
@@ -46,21 +44,21 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     if !run.recorded.history.is_whole()
         || !run.recorded.observations.is_whole() && contents.is_empty()
     {
-        findings.undecided(Finding::new(
+        findings.inconclusive(Finding::new(
             "the run directory is a prefix: writes and deletes may be missing from it, and any of them could explain what the members hold",
             vec![],
         ));
-        return findings.found(String::new(), &figures);
+        return findings.finish(String::new(), &figures);
     }
     if contents.is_empty() {
-        findings.undecided(Finding::new(
+        findings.inconclusive(Finding::new(
             "no member's content was read at the end, so nothing shows whether acknowledged writes are still there",
             contents.missing.iter().map(|(member, why)| format!("{member}: {why}.")).collect(),
         ));
-        return findings.found(String::new(), &figures);
+        return findings.finish(String::new(), &figures);
     }
 
-    let quiet = Quiet::of(run, &roster);
+    let quiet = StatusRounds::of(run, &roster);
     let mut judged = 0;
     let mut final_reads = Vec::new();
     let mut by_loss: BTreeMap<String, (Vec<&str>, Vec<Loss<'_, '_>>)> = BTreeMap::new();
@@ -80,7 +78,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 let title = format!(
                     "whether {member} still holds every acknowledged write could not be judged: {why}"
                 );
-                findings.undecided(Finding::new(title, vec![]).about(&[member]));
+                findings.inconclusive(Finding::new(title, vec![]).about(&[member]));
             }
         }
     }
@@ -96,7 +94,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 if 2 * members.len() < judged {
                     found.odd.clone_from(&found.members);
                 }
-                findings.broken(kind, found);
+                findings.add_violation(kind, found);
             }
         }
     }
@@ -107,13 +105,13 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         count(covered, "acknowledged write"),
         count(judged, "member"),
     );
-    findings.found(holds, &figures)
+    findings.finish(holds, &figures)
 }
 
 /// Counts the acknowledged writes that the final reads can and cannot judge. Returns the number of the former.
 fn count_coverage(
-    events: &Events<'_>,
-    final_reads: &[(&Content<'_>, u64)],
+    events: &KeyChanges<'_>,
+    final_reads: &[(&FinalRead<'_>, u64)],
     findings: &mut Findings,
 ) -> usize {
     let mut covered = 0;
@@ -137,13 +135,13 @@ fn count_coverage(
     covered
 }
 
-/// A member's content, if it must hold every write that was acknowledged before a time, and that
-/// time.
+/// The member's content and the time before which it must include every acknowledged write, or the reason why the
+/// member cannot be judged.
 fn judgeable<'c, 'a>(
     member: &str,
-    contents: &'c Contents<'a>,
-    quiet: &Quiet<'_>,
-) -> Result<(&'c Content<'a>, u64), String> {
+    contents: &'c FinalReads<'a>,
+    quiet: &StatusRounds<'_>,
+) -> Result<(&'c FinalRead<'a>, u64), String> {
     let own = contents.serializable.get(member);
     let quorum = contents.linearizable.get(member);
     match (own, quorum) {
@@ -153,7 +151,7 @@ fn judgeable<'c, 'a>(
         (Some(own), _) if quiet.is_newest(member) => Ok((own, quiet.began.min(own.asked.at))),
         (_, Some(quorum)) => Ok((quorum, quorum.asked.at)),
         (Some(_), None) => Err(
-            "it was read from its own state alone, and was not seen to have applied as much as the others".to_owned(),
+            "it served only a serializable read, and was not seen to reach the other members' applied index".to_owned(),
         ),
         (None, None) => Err(contents
             .missing
@@ -166,37 +164,37 @@ fn judgeable<'c, 'a>(
 /// One key whose value on a member cannot be explained.
 struct Loss<'c, 'a> {
     key: &'a Bytes,
-    content: &'c Content<'a>,
-    how: How<'c, 'a>,
+    content: &'c FinalRead<'a>,
+    how: LossKind<'c, 'a>,
     /// The latest time at which the present value can have been written.
     stale_since: Option<u64>,
 }
 
-enum How<'c, 'a> {
-    /// So many acknowledged writes of the key are gone; this is the last of them.
+enum LossKind<'c, 'a> {
+    /// The last of the key's lost acknowledged writes, and their number.
     Lost(&'c Write<'a>, usize),
     Undeleted(&'c Removal<'a>),
-    /// Nobody can have written the value. This request carried it, though without effect.
+    /// No request can have written the value. Holds the request that contained it but had no effect, if any.
     FromNowhere(Option<&'c Op<'a>>),
 }
 
 impl Loss<'_, '_> {
     fn kind(&self) -> FindingKind {
         match self.how {
-            How::Lost(..) => FindingKind::Lost,
-            How::Undeleted(_) => FindingKind::Undeleted,
-            How::FromNowhere(_) => FindingKind::FromNowhere,
+            LossKind::Lost(..) => FindingKind::Lost,
+            LossKind::Undeleted(_) => FindingKind::Undeleted,
+            LossKind::FromNowhere(_) => FindingKind::FromNowhere,
         }
     }
 
     fn writes(&self) -> usize {
         match self.how {
-            How::Lost(_, writes) => writes,
+            LossKind::Lost(_, writes) => writes,
             _ => 0,
         }
     }
 
-    /// Members with an equal one are reported together.
+    /// Members whose losses have the same identity are reported together.
     fn identity(&self) -> String {
         let held = self.content.keys.get(self.key).map(|kv| &kv.value);
         let (kind, writes) = (self.kind(), self.writes());
@@ -205,9 +203,9 @@ impl Loss<'_, '_> {
 }
 
 fn losses<'c, 'a>(
-    content: &'c Content<'a>,
+    content: &'c FinalRead<'a>,
     before: u64,
-    events: &'c Events<'a>,
+    events: &'c KeyChanges<'a>,
 ) -> Vec<Loss<'c, 'a>> {
     let written = events.writes.keys().filter(|key| content.covers(key));
     let keys: BTreeSet<_> = written.chain(content.keys.keys()).copied().collect();
@@ -223,20 +221,20 @@ fn losses<'c, 'a>(
     keys.into_iter().filter_map(loss).collect()
 }
 
-/// What is wrong with a key, and since when its value is too old.
+/// How a key's final value is wrong, if it is, and the latest time at which that value can have been written.
 fn lost<'c, 'a>(
     key: &'a Bytes,
-    content: &'c Content<'a>,
+    content: &'c FinalRead<'a>,
     before: u64,
-    events: &'c Events<'a>,
-) -> Option<(How<'c, 'a>, Option<u64>)> {
+    events: &'c KeyChanges<'a>,
+) -> Option<(LossKind<'c, 'a>, Option<u64>)> {
     let writes = events.writes.get(key).map_or(&[][..], Vec::as_slice);
     let acknowledged = writes
         .iter()
         .filter(|write| write.acknowledged && write.value.is_some() && write.latest <= before);
     let last = |gone: Vec<&'c Write<'a>>| {
         let last = *gone.iter().max_by_key(|write| write.op.call)?;
-        Some(How::Lost(last, gone.len()))
+        Some(LossKind::Lost(last, gone.len()))
     };
     let Some(kv) = content.keys.get(key) else {
         let removable = events.latest_removal(key, content.asked.until);
@@ -244,7 +242,7 @@ fn lost<'c, 'a>(
         return Some((last(gone.collect())?, None));
     };
     let Some(latest) = events.latest_write(key, &kv.value) else {
-        return Some((How::FromNowhere(events.carrier(key, &kv.value)), None));
+        return Some((LossKind::FromNowhere(events.carrier(key, &kv.value)), None));
     };
     let gone = acknowledged.filter(|write| write.op.call > latest);
     let undone = || {
@@ -253,7 +251,7 @@ fn lost<'c, 'a>(
         });
         undone
             .max_by_key(|removal| removal.op.call)
-            .map(How::Undeleted)
+            .map(LossKind::Undeleted)
     };
     Some((last(gone.collect()).or_else(undone)?, Some(latest)))
 }
@@ -285,9 +283,9 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
     (found.facts.writes, found.facts.keys) = (writes, losses.len());
     for loss in losses.iter().take(SAMPLES_MAX) {
         let op = match loss.how {
-            How::Lost(write, _) => Some(write.op.id),
-            How::Undeleted(removal) => Some(removal.op.id),
-            How::FromNowhere(carrier) => carrier.map(|op| op.id),
+            LossKind::Lost(write, _) => Some(write.op.id),
+            LossKind::Undeleted(removal) => Some(removal.op.id),
+            LossKind::FromNowhere(carrier) => carrier.map(|op| op.id),
         };
         let read = OperationId::Observation(loss.content.asked.id);
         found = found
@@ -299,11 +297,11 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
     }
     if losses.len() > SAMPLES_MAX {
         let more = losses.len() - SAMPLES_MAX;
-        found = found.because(format!("{more} more keys likewise."));
+        found = found.because(format!("{more} more keys are affected."));
     }
     found.at = first.map(|loss| loss.content.asked.until);
     found.by_rule(match kind {
-        FindingKind::Lost | FindingKind::Undeleted => "An answered request took effect before its answer, and one that was sent later takes effect later: so the older state cannot be the last.",
+        FindingKind::Lost | FindingKind::Undeleted => "An acknowledged request takes effect before its response, and a request sent after that takes effect later, so the older state cannot be the final one.",
         _ => "Every request of clients and harness is recorded before it is sent; failed ones count as possible writers unless the failure proves that they had no effect.",
     })
 }
@@ -317,12 +315,12 @@ fn explain(loss: &Loss<'_, '_>) -> String {
         describe(content.keys.get(key).copied()),
     );
     let since = loss.stale_since.map_or_else(
-        || ", and no delete or lease end can have come after".to_owned(),
-        |latest| format!(", whose last put was answered at {}", ms(latest)),
+        || ", and no delete or lease expiry can have followed".to_owned(),
+        |latest| format!(", whose last put was acknowledged at {}", ms(latest)),
     );
     let through = |op: &Op<'_>| format!("{} through {}", op.name(), op.member);
     match loss.how {
-        How::Lost(write, _) => {
+        LossKind::Lost(write, _) => {
             let value = write.value.map(|value| quote(&value.to_string()));
             let (op, value) = (through(&write.op), value.unwrap_or_default());
             let (sent, done) = (ms(write.op.call), ms(write.latest));
@@ -330,18 +328,20 @@ fn explain(loss: &Loss<'_, '_>) -> String {
                 "{key}: {op} put {value}, sent at {sent}, acknowledged at {done}; {read}{since}."
             )
         }
-        How::Undeleted(removal) => {
+        LossKind::Undeleted(removal) => {
             let op = through(&removal.op);
             let (sent, done) = (ms(removal.op.call), ms(removal.latest));
             format!("{key}: {op} was sent at {sent} and acknowledged at {done}; {read}{since}.")
         }
-        How::FromNowhere(None) => format!("{key}: {read}, which is in no request of this key."),
-        How::FromNowhere(Some(op)) => {
+        LossKind::FromNowhere(None) => {
+            format!("{key}: {read}, which no request wrote to this key.")
+        }
+        LossKind::FromNowhere(Some(op)) => {
             let why = match op.outcome {
                 Some(outcome) if op.class == Class::Definite => {
                     format!("failed with {}", error_text(outcome))
                 }
-                _ => "was answered as having taken its other branch".to_owned(),
+                _ => "took its other branch according to its response".to_owned(),
             };
             let op = through(op);
             format!("{key}: {read}, which {op} carried, and that {why}.")

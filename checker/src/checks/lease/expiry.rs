@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Lease, SECOND, answered, granted_seconds, grants, id, revokes, spread};
-use crate::checks::served::Served;
+use super::{Lease, SECOND, granted_seconds, grants, id, response_time, revokes, spread};
+use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, ms};
 use crate::history::{ClusterRequest, FaultRecord, ProcessEventKind, Request, Response};
 use crate::run::{Class, Op, Run};
@@ -25,7 +25,7 @@ pub(super) struct Sighting<'a> {
     pub(super) at: u64,
 }
 
-/// What a run shows about the expiry of one lease.
+/// The result of checking one lease's expiry.
 pub(super) enum Expiry {
     /// The lease was found gone, and no request can have revoked it.
     Expired,
@@ -45,7 +45,7 @@ struct StablePeriod {
 /// Computes the deadlines of leases in a run.
 pub(super) struct Deadlines {
     periods: Vec<StablePeriod>,
-    served: Served,
+    served: ServedSeconds,
     /// What a new leader adds to each TTL, in seconds.
     extension: u64,
     /// [`LATE_MAX`], plus the time that the store needs to revoke many leases.
@@ -56,7 +56,7 @@ impl Deadlines {
     pub(super) fn of(run: &Run<'_>, leases: usize) -> Self {
         Self {
             periods: stable_periods(run),
-            served: Served::of(run, None, run.ops.iter().filter(|op| op.request.writes())),
+            served: ServedSeconds::of(run, None, run.ops.iter().filter(|op| op.request.writes())),
             extension: run.about.election_seconds,
             late_max: LATE_MAX + spread(leases),
         }
@@ -68,7 +68,7 @@ impl Deadlines {
             return Expiry::NotJudged("its grant got no usable response");
         };
         let ttl = ttl.saturating_mul(SECOND);
-        // Requests that give the lease time, each with the latest time at which it can have done so.
+        // Grants and renewals, each with the latest time at which it can have restarted the TTL.
         let certain = lease.granted.iter().chain(&lease.renewed);
         let doubtful = lease.doubtful(|request| !revokes(request));
         let mut refreshes: Vec<_> = certain
@@ -91,11 +91,13 @@ impl Deadlines {
                 continue;
             }
             // A sighting after another grant may be of a new lease with the same ID.
-            let next_grant = later.iter().find(|(op, _)| grants(op.request));
-            let next_grant = next_grant.map_or(u64::MAX, |(op, _)| op.call);
+            let next_grant = later
+                .iter()
+                .find(|(op, _)| grants(op.request))
+                .map_or(u64::MAX, |(op, _)| op.call);
             let sightings = lease.sightings.iter();
             let sighting = sightings
-                .filter(|sighting| sighting.at > overdue && answered(sighting.op) < next_grant)
+                .filter(|sighting| sighting.at > overdue && response_time(sighting.op) < next_grant)
                 .max_by_key(|sighting| sighting.at);
             let Some(sighting) = sighting else { continue };
             match self.lateness(due, ttl, sighting.at.min(next_refresh)) {
@@ -122,8 +124,9 @@ impl Deadlines {
     /// `due`; it existed without a renewal up to `alive_until`.
     fn lateness(&self, due: u64, ttl: u64, alive_until: u64) -> Option<Lateness> {
         let first = self.periods.partition_point(|period| period.end <= due);
-        let periods = self.periods[first..].iter();
-        let mut periods = periods.take_while(|period| period.start < alive_until);
+        let mut periods = self.periods[first..]
+            .iter()
+            .take_while(|period| period.start < alive_until);
         periods.find_map(|period| {
             let restarted = (period.start + self.extension * SECOND).saturating_add(ttl);
             let deadline = due.max(restarted);
@@ -142,7 +145,7 @@ impl Deadlines {
             "lease {} still existed {seconds} after it should have expired",
             id(refresh)
         );
-        let (name, at) = (refresh.name(), ms(answered(refresh)));
+        let (name, at) = (refresh.name(), ms(response_time(refresh)));
         let mut explanation = vec![format!(
             "The {name} started its TTL, at {at} at the latest."
         )];
@@ -185,7 +188,7 @@ struct Lateness {
     seconds: u64,
 }
 
-/// What the responses of one Raft term show.
+/// The leader and the times of one Raft term, as responses show them.
 #[derive(Default)]
 struct Term<'a> {
     /// The time of each member's first response in the term.
@@ -214,7 +217,7 @@ fn stable_periods(run: &Run<'_>) -> Vec<StablePeriod> {
         };
         let term = terms.entry(header.raft_term).or_default();
         let first = term.first_response.entry(op.member).or_insert(u64::MAX);
-        *first = answered(op).min(*first);
+        *first = response_time(op).min(*first);
         if op.request.writes() {
             term.last_write = term.last_write.max(op.call);
         }
@@ -255,8 +258,12 @@ fn stable_periods(run: &Run<'_>) -> Vec<StablePeriod> {
 fn restarts_within_terms(run: &Run<'_>, has_terms: bool) -> Vec<(u64, u64)> {
     let mut spans = Vec::new();
     // In another store, any process may keep the deadlines in memory. They restart by the time the store responds.
-    let responses = run.ops.iter().filter(|op| op.class == Class::Ok);
-    let mut responses: Vec<_> = responses.map(Op::latest).collect();
+    let mut responses: Vec<_> = run
+        .ops
+        .iter()
+        .filter(|op| op.class == Class::Ok)
+        .map(Op::latest)
+        .collect();
     responses.sort_unstable();
     let starts = run.processes();
     for start in starts.filter(|event| event.event == ProcessEventKind::Started) {

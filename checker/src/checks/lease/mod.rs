@@ -1,14 +1,12 @@
-//! Lease: a lease lives as long as its TTL, ends soon after, and stays gone.
+//! Lease: a lease lasts for its TTL, expires soon after, and stays gone.
 //!
-//! Source: etcd's API guide: a lease is kept alive by its owner; the cluster revokes it once its time to
-//! live is over, and its keys go with it. (That they go at one revision, linearizability covers.) Evidence:
-//! answers to grants, renewals, revocations and questions for the time left, and keys that reads show with
-//! their lease.
+//! Source: etcd's API guide. A lease's owner keeps it alive; when its TTL passes, the cluster revokes it and deletes
+//! its keys. (The linearizability check verifies that they are deleted at one revision.) Evidence: responses to grants,
+//! renewals, revocations and TimeToLive requests, and the leases of keys that reads return.
 //!
-//! * Headers of renewals are a member's own, so real time alone decides: a client that asks after a lease was
-//!   revoked, or was found gone, must find it gone. Unless it was granted again: a grant that can have taken
-//!   effect meanwhile excuses every answer that came after the grant was asked for.
-//! * A lease ends no sooner than its last renewal was sent, and the time that its answer granted.
+//! * A renewal's header has only the member's local revision, so the check uses real time. A request sent after a lease
+//!   was revoked or found gone must find it gone, unless a grant of the same ID can have taken effect in between.
+//! * A lease does not expire before the granted TTL has passed since its last renewal was sent.
 //! * It expires soon after that: see [`expiry`].
 
 mod expiry;
@@ -18,23 +16,23 @@ use std::collections::{BTreeMap, HashSet};
 use api::errors::is_lease_not_found;
 
 use self::expiry::{Deadlines, Expiry, Sighting};
-use super::findings::{Findings, Found};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{count, ms};
 use crate::history::{Bytes, Outcome, Purpose, Request, Response};
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let leases = leases(run);
     let with_grants = leases.values().filter(|lease| !lease.granted.is_empty());
     if with_grants.count() == 0 {
-        return Found::NotRun("nobody asked for a lease in this run");
+        return CheckResult::NotRun("no lease was requested in this run");
     }
     let spread = spread(leases.len());
     let mut asked = 0;
     let mut alive = Vec::new();
     let mut early = Vec::new();
-    let mut untrue = Vec::new();
+    let mut invalid_ttl = Vec::new();
     for lease in leases.values() {
         for op in lease.asked.iter().chain(&lease.renewed).copied() {
             let Some(gone) = lease.gone_before(op) else {
@@ -47,7 +45,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
         asked += lease.gone.len();
         early.extend(lease.ended_early());
-        untrue.extend(lease.untrue(spread + run.about.election_seconds));
+        invalid_ttl.extend(lease.invalid_ttl(spread + run.about.election_seconds));
     }
 
     let mut findings = Findings::default();
@@ -58,20 +56,20 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     ] {
         let mut of_kind = alive.iter().filter(|(_, op)| renews(op) == renewal);
         if let Some((gone, op)) = of_kind.next() {
-            findings.broken(kind, still_alive(gone, op, of_kind.count()));
+            findings.add_violation(kind, still_alive(gone, op, of_kind.count()));
         }
     }
-    if let Some((renewal, gone)) = early.iter().min_by_key(|(_, gone)| answered(gone)) {
-        findings.broken(
+    if let Some((renewal, gone)) = early.iter().min_by_key(|(_, gone)| response_time(gone)) {
+        findings.add_violation(
             FindingKind::EndedEarly,
-            found_early(renewal, gone, early.len() - 1),
+            ended_early_finding(renewal, gone, early.len() - 1),
         );
     }
     let expired = judge_expiry(run, &leases, &mut findings);
-    if let Some((op, why)) = untrue.iter().min_by_key(|(op, _)| op.call) {
-        findings.broken(
+    if let Some((op, why)) = invalid_ttl.iter().min_by_key(|(op, _)| op.call) {
+        findings.add_violation(
             FindingKind::UntrueTimeLeft,
-            found_untrue(op, why, untrue.len() - 1),
+            invalid_ttl_finding(op, why, invalid_ttl.len() - 1),
         );
     }
     let observed = leases.values().filter(|lease| lease.was_observed()).count();
@@ -86,7 +84,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ("leases", leases.len() as u64),
         ("asked_when_gone", asked as u64),
     ];
-    findings.found(holds, &figures)
+    findings.finish(holds, &figures)
 }
 
 /// Judges the expiry of every lease that was granted. Returns the number of leases that expired.
@@ -105,11 +103,11 @@ fn judge_expiry(run: &Run<'_>, leases: &Leases<'_>, findings: &mut Findings) -> 
     findings.not_judged(excused, "lease expiration", why);
     let more = late.len().saturating_sub(1);
     if let Some(first) = late.into_iter().min_by_key(|finding| finding.at) {
-        findings.broken(FindingKind::Outlived, first.again(more));
+        findings.add_violation(FindingKind::Outlived, first.again(more));
     } else if excused > 0 && expired == 0 {
         let overdue = count(excused, "lease");
         let title = format!("no lease expired, and {overdue} outlived the TTL, but {why}");
-        findings.undecided(Finding::new(title, vec![]));
+        findings.inconclusive(Finding::new(title, vec![]));
     }
     expired
 }
@@ -127,36 +125,39 @@ impl<'a> Lease<'a> {
         let revoked = revocations.map(|op| op.call).min().unwrap_or(u64::MAX);
         let granted = self.granted.iter().map(|op| op.latest()).min();
         let mut gone = self.gone.iter();
-        gone.any(|op| granted.is_some_and(|at| at < op.call) && answered(op) < revoked)
+        gone.any(|op| granted.is_some_and(|at| at < op.call) && response_time(op) < revoked)
     }
 
-    /// The last answer before this was asked that it is gone for good.
+    /// The last response that showed the lease to be gone before `op` was sent.
     fn gone_before(&self, op: &Op<'_>) -> Option<&'a Op<'a>> {
-        let revoked = self.revoked.iter().filter(|one| one.class == Class::Ok);
+        let revoked = self
+            .revoked
+            .iter()
+            .filter(|revocation| revocation.class == Class::Ok);
         let gone = revoked.chain(&self.gone).copied();
-        gone.filter(|gone| answered(gone) < op.call)
+        gone.filter(|gone| response_time(gone) < op.call)
             .max_by_key(|gone| gone.call)
     }
 
-    /// Whether the lease may have been granted after it was gone and before this was answered.
+    /// Whether the lease may have been granted again between `gone` and the response to `op`.
     fn granted_again(&self, gone: &Op<'_>, op: &Op<'_>) -> bool {
         let doubtful = self.doubtful(grants);
         let mut granted = self.granted.iter().copied().chain(doubtful);
         granted.any(|grant| grant.latest() >= gone.call && grant.call <= op.latest())
     }
 
-    /// Those of some kind among the requests that are left out.
+    /// The requests of one kind that the linearizability check excluded.
     fn doubtful(&self, is_of_kind: fn(&Request) -> bool) -> impl Iterator<Item = &'a Op<'a>> {
         let all = self.left_out.iter().copied();
         all.filter(move |op| is_of_kind(op.request))
     }
 }
 
-/// Seconds, none for a lease that is gone.
+/// The remaining TTL in seconds; 0 if the lease is gone.
 fn time_left(op: &Op<'_>) -> i64 {
     match op.response() {
         Some(Response::LeaseKeepAlive { ttl, .. }) => *ttl,
-        // The last second counts: -1 is what says that a lease is gone.
+        // A TTL of 0 is the lease's last second; only -1 means that it is gone.
         Some(Response::LeaseTimeToLive { ttl, .. }) => ttl + 1,
         _ => 0,
     }
@@ -178,18 +179,18 @@ fn renews(op: &Op<'_>) -> bool {
 struct Lease<'a> {
     /// Grants that can have taken effect.
     granted: Vec<&'a Op<'a>>,
-    /// Grants, renewals and revocations that are left out of the order of all operations. They prove nothing, and may
-    /// have taken effect.
+    /// Grants, renewals and revocations that the linearizability check excluded. They prove nothing, but may have taken
+    /// effect.
     left_out: Vec<&'a Op<'a>>,
     renewed: Vec<&'a Op<'a>>,
     revoked: Vec<&'a Op<'a>>,
-    /// Answers that it is gone, of those who would have changed it: keep-alives and revocations.
+    /// Keep-alives and revocations that did not find the lease.
     gone: Vec<&'a Op<'a>>,
-    /// Answers to questions for the time left.
+    /// Successful TimeToLive requests.
     asked: Vec<&'a Op<'a>>,
     /// Responses that prove that the lease still existed.
     sightings: Vec<Sighting<'a>>,
-    /// Keys that may have been put with it.
+    /// Keys that may have been attached to the lease.
     keys: HashSet<&'a Bytes>,
 }
 
@@ -204,7 +205,7 @@ fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
                 leases.entry(put.lease).or_default().keys.insert(&put.key);
             }
         }
-        // What fits no order may have been done all the same.
+        // An operation that fits no order may still have taken effect.
         if run.left_out.contains(op.id) {
             if let Request::LeaseGrant { id, .. }
             | Request::LeaseKeepAlive { id }
@@ -216,7 +217,7 @@ fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
             continue;
         }
         match (op.request, op.response()) {
-            // Where the store chose the id, only the answer has it.
+            // If the store chose the ID, only the response has it.
             (Request::LeaseGrant { .. }, Some(Response::LeaseGrant { id, .. })) => {
                 leases.entry(*id).or_default().granted.push(op);
             }
@@ -226,7 +227,7 @@ fn leases<'a>(run: &'a Run<'a>) -> Leases<'a> {
             (Request::LeaseRevoke { id }, _) if may_have => {
                 leases.entry(*id).or_default().revoked.push(op);
             }
-            (Request::LeaseRevoke { id }, _) if op.outcome.is_some_and(says_gone) => {
+            (Request::LeaseRevoke { id }, _) if op.outcome.is_some_and(is_not_found) => {
                 leases.entry(*id).or_default().gone.push(op);
             }
             (Request::LeaseKeepAlive { id }, Some(Response::LeaseKeepAlive { ttl: ..=0, .. })) => {
@@ -287,14 +288,14 @@ fn add_sightings<'a>(run: &'a Run<'a>, leases: &mut Leases<'a>) {
     }
 }
 
-fn says_gone(outcome: &Outcome) -> bool {
+fn is_not_found(outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Ok { .. } => false,
         Outcome::Error { code, message, .. } => is_lease_not_found(*code, message),
     }
 }
 
-/// Seconds that an answer to a grant or keep-alive grants from when it was sent on.
+/// The TTL in seconds that a grant or keep-alive returned. It counts from when the request was sent.
 fn granted_seconds(op: &Op<'_>) -> Option<u64> {
     match op.response()? {
         Response::LeaseGrant { ttl, .. } | Response::LeaseKeepAlive { ttl, .. } => {
@@ -304,14 +305,14 @@ fn granted_seconds(op: &Op<'_>) -> Option<u64> {
     }
 }
 
-fn answered(op: &Op<'_>) -> u64 {
+fn response_time(op: &Op<'_>) -> u64 {
     op.ret.unwrap_or(u64::MAX)
 }
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Seconds by which so many leases may end later: etcd ends no more than a thousand per second, and where there are
-/// that many, a new leader gives some of them more time, so that 750 end in each.
+/// The extra seconds that this many leases may need to expire. etcd revokes at most 1,000 per second, and a new leader
+/// with that many leases extends some of them so that 750 expire per second.
 fn spread(leases: usize) -> u64 {
     match leases {
         ..1_000 => 0,
@@ -320,33 +321,38 @@ fn spread(leases: usize) -> u64 {
 }
 
 impl<'a> Lease<'a> {
-    /// The first answer that it is gone, though an earlier one granted more time and nobody revoked it:
-    /// the renewal and the answer. The time left is asked of the leader, which may know less than the
-    /// one that answers a grant: it counts only where nobody else can be meant.
+    /// Finds the first "not found" response that arrived within a granted TTL, with no revocation sent before it.
+    /// Returns the grant or renewal, and that response. TimeToLive responses are not used: they come from the leader,
+    /// which may not have applied a grant that another member acknowledged.
     fn ended_early(&self) -> Option<(&'a Op<'a>, &'a Op<'a>)> {
         let deadlines = self.granted.iter().chain(&self.renewed);
         let deadlines: Vec<_> = deadlines
             .filter_map(|op| Some((*op, op.call + granted_seconds(op)? * SECOND)))
             .collect();
         let mut gone: Vec<_> = self.gone.clone();
-        gone.sort_by_key(|op| answered(op));
+        gone.sort_by_key(|op| response_time(op));
         gone.into_iter().find_map(|gone| {
             let mut revoked = self.revoked.iter().copied().chain(self.doubtful(revokes));
-            if revoked.any(|one| one.call <= answered(gone)) {
+            if revoked.any(|revocation| revocation.call <= response_time(gone)) {
                 return None;
             }
             let deadlines = deadlines.iter();
             deadlines
-                .filter(|(renewal, until)| renewal.latest() < gone.call && answered(gone) < *until)
+                .filter(|(renewal, until)| {
+                    renewal.latest() < gone.call && response_time(gone) < *until
+                })
                 .map(|(renewal, _)| (*renewal, gone))
                 .next()
         })
     }
 
-    /// An answer about the time left that cannot be, and why. `extra` is what a new leader may have added.
-    fn untrue(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
-        let granted = self.granted.iter().filter_map(|op| granted_seconds(op));
-        let granted: Vec<_> = granted.collect();
+    /// Finds an impossible TimeToLive response, with the reason. A new leader may have added `extra` seconds.
+    fn invalid_ttl(&self, extra: u64) -> Option<(&'a Op<'a>, String)> {
+        let granted: Vec<_> = self
+            .granted
+            .iter()
+            .filter_map(|op| granted_seconds(op))
+            .collect();
         let mut asked = self.asked.iter();
         asked.find_map(|op| {
             let Some(Response::LeaseTimeToLive {
@@ -370,7 +376,7 @@ impl<'a> Lease<'a> {
                 format!("it was granted for {granted_ttl} seconds")
             } else {
                 let key = keys.iter().find(|key| !self.keys.contains(key))?;
-                format!("it has the key {key}, which nobody ever put with it")
+                format!("it has the key {key}, which no put attached to it")
             };
             Some((*op, why))
         })
@@ -398,38 +404,38 @@ fn finding(title: String, explanation: Vec<String>, ops: &[&Op<'_>], more: usize
         .citing(ops.iter().map(|op| op.id))
         .about(&members)
         .again(more);
-    let at = ops.last().map(|op| answered(op));
+    let at = ops.last().map(|op| response_time(op));
     Finding { at, ..found }
 }
 
-fn found_early(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
+fn ended_early_finding(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding {
     let seconds = granted_seconds(renewal).unwrap_or_default();
-    let left = (renewal.call + seconds * SECOND).saturating_sub(answered(gone));
+    let left = (renewal.call + seconds * SECOND).saturating_sub(response_time(gone));
     let (id, left, member) = (id(renewal), ms(left), gone.member);
     let title = format!("lease {id} ended at least {left} early, as {member} says");
     let explanation = vec![
         format!(
-            "The {} was sent to {} at {}, and the answer granted {} from then on.",
+            "The {} was sent to {} at {}, and the response granted a TTL of {}.",
             renewal.name(),
             renewal.member,
             ms(renewal.call),
             count(seconds as usize, "second"),
         ),
         format!(
-            "The {} was answered by {member} at {}: there is no such lease.",
+            "The {} got a response from {member} at {}: lease not found.",
             gone.name(),
-            ms(answered(gone)),
+            ms(response_time(gone)),
         ),
     ];
     finding(title, explanation, &[renewal, gone], more).by_rule(
-        "Nobody asked for its end. Keys of a living client are gone: locks, leaders, service records.",
+        "No request revoked it. A live client loses its keys: locks, leadership, service records.",
     )
 }
 
-fn found_untrue(asked: &Op<'_>, why: &str, more: usize) -> Finding {
+fn invalid_ttl_finding(asked: &Op<'_>, why: &str, more: usize) -> Finding {
     let title = format!("{} says of lease {} that {why}", asked.member, id(asked));
-    let (name, at) = (asked.name(), ms(answered(asked)));
-    let explanation = vec![format!("The {name} was answered so at {at}.")];
+    let (name, at) = (asked.name(), ms(response_time(asked)));
+    let explanation = vec![format!("The {name} returned this at {at}.")];
     finding(title, explanation, &[asked], more)
 }
 
@@ -442,7 +448,7 @@ fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
     let (after, reply) = match gone.request {
         Request::LeaseRevoke { .. } if gone.class == Class::Ok => (
             format!("its revocation through {other} was acknowledged"),
-            "answered",
+            "acknowledged",
         ),
         _ => (
             format!("it was found gone through {other}"),
@@ -455,17 +461,17 @@ fn still_alive(gone: &Op<'_>, op: &Op<'_>, more: usize) -> Finding {
             "The {} was sent to {other} at {} and {reply} at {}: the lease was gone.",
             gone.name(),
             ms(gone.call),
-            ms(answered(gone)),
+            ms(response_time(gone)),
         ),
         format!(
             "The {} was sent to {member} {} later, at {}, and the response gave the lease {}.",
             op.name(),
-            ms(op.call - answered(gone)),
+            ms(op.call - response_time(gone)),
             ms(op.call),
             count(left as usize, "second"),
         ),
     ];
     finding(title, explanation, &[gone, op], more).by_rule(
-        "Nobody granted it again in between. Its keys are gone, and its owner goes on as if it held them.",
+        "It was not granted again in between. Its keys are deleted, but its owner continues as if it held them.",
     )
 }

@@ -1,12 +1,11 @@
-//! Permitted: nobody sees or changes what their roles do not allow, by any request.
+//! Permitted: no request lets a user read or change keys that their roles do not allow.
 //!
-//! Source: etcd's guide to role-based access control: permissions are on keys, and a user with none gets
-//! nothing. Evidence: the auth changes in the records, clients' answered requests, and the keys that
-//! watches and leases showed them. What was answered was allowed. It should not have been if no role of
-//! its user can have had the permission while it was judged: a permission counts from when it was asked
-//! for until its taking back was acknowledged, and for what a member answers by what it knows itself,
-//! for ever. Nothing is asked of a member before it has shown, by a log-in, that its auth is on.
-//! A log-in itself needs the user's current password ([`passwords`]).
+//! Source: etcd's guide to role-based access control. Permissions apply to keys, and a user without permissions has no
+//! access. Evidence: the recorded auth changes, successful client requests, and the keys that watches and leases
+//! returned. A successful request is a violation if none of the user's roles can have had the permission while it ran.
+//! A permission counts from when its grant was sent until its revocation was acknowledged; for requests that a member
+//! serves from local state, it counts indefinitely. A member is judged only after a login has shown that it has auth
+//! enabled. A login requires the user's current password ([`passwords`]).
 
 mod needs;
 mod passwords;
@@ -14,58 +13,58 @@ mod roles;
 
 use std::collections::BTreeMap;
 
-use self::needs::{Attached, Need, ONE, Way};
-use self::roles::{Roles, When};
-use super::findings::{Findings, Found};
+use self::needs::{AccessPath, AttachedKeys, NO_RANGE_END, RequiredPermission};
+use self::roles::{CheckWindow, Roles};
+use super::findings::{CheckResult, Findings};
 use crate::history::words::{Detail, count, ms, range};
 use crate::history::{Access, Purpose, Request, TxnOp, TxnRequest, WatchRequest};
 use crate::model::is_serializable;
 use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
-/// What was done for a client and should not have been.
-struct Breach<'a> {
+/// A request that succeeded without the required permission.
+struct Violation<'a> {
     op: Op<'a>,
-    /// None where there was no user: nobody had logged in.
-    need: Option<Need<'a>>,
+    /// `None` if the client had not logged in.
+    need: Option<RequiredPermission<'a>>,
     at: u64,
 }
 
-/// How many answers about a lease with others' keys are looked into. Most are certain at once.
+/// The maximum number of lease responses with other users' keys to examine. Usually the first is conclusive.
 const LEASES_MAX: usize = 200;
 
 const AUTH_MAY_BE_OFF: &str = "the member may have had auth disabled";
 const OVER_LEASES_MAX: &str = "more than the check examines";
 
-/// The first breach of each kind, and how many there are.
+/// The first violation of each kind, and their number.
 #[derive(Default)]
-struct Breaches<'a>(BTreeMap<FindingKind, (Breach<'a>, usize)>);
+struct Violations<'a>(BTreeMap<FindingKind, (Violation<'a>, usize)>);
 
-impl<'a> Breaches<'a> {
-    fn add(&mut self, breach: Breach<'a>) {
+impl<'a> Violations<'a> {
+    fn add(&mut self, breach: Violation<'a>) {
         let (_, times) = self.0.entry(breach.kind()).or_insert((breach, 0));
         *times += 1;
     }
 }
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if !run.auth_was_on() {
-        return Found::NotRun("auth was off in this run");
+        return CheckResult::NotRun("auth was off in this run");
     }
     let roles = Roles::of(run);
-    let mut breaches = Breaches::default();
+    let mut breaches = Violations::default();
     let mut findings = Findings::default();
     let mut judged = 0;
     let mut lease_keys = Vec::new();
     let mut lease_uses = Vec::new();
-    // What the harness asks for as a user who may not is held to the same.
+    // The harness's own requests as an unauthorized user are judged too.
     let denied = |op: &&Op<'_>| op.purpose == Some(Purpose::AuthDenied) && op.user.is_some();
     let own = run.ops[run.traffic().len()..].iter().filter(denied);
     for op in run.traffic().iter().chain(own) {
         let (Class::Ok, Some(response)) = (op.class, op.response()) else {
             continue;
         };
-        let when = When {
+        let when = CheckWindow {
             from: op.call,
             until: op.latest(),
             locally: is_local(op.request),
@@ -81,7 +80,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         judged += 1;
         let at = op.latest();
         match op.user {
-            None if !is_for_everybody(op.request) => breaches.add(Breach {
+            None if !needs_no_login(op.request) => breaches.add(Violation {
                 op: *op,
                 need: None,
                 at,
@@ -90,15 +89,16 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             Some(user) => {
                 needs::each(op.request, response, &mut |need| {
                     if !roles.may_allow(user, need.access, (need.key, need.range_end), when) {
-                        let of_lease = need.way == Way::LeaseKeys;
-                        let breach = Breach {
+                        let of_lease = need.way == AccessPath::LeaseKeys;
+                        let breach = Violation {
                             op: *op,
                             need: Some(need),
                             at,
                         };
-                        match of_lease {
-                            true => lease_keys.push(breach),
-                            false => breaches.add(breach),
+                        if of_lease {
+                            lease_keys.push(breach);
+                        } else {
+                            breaches.add(breach);
                         }
                     }
                 });
@@ -109,7 +109,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     }
     for watch in &run.watches {
         for message in &watch.messages {
-            let when = When {
+            let when = CheckWindow {
                 from: watch.op.call,
                 until: message.at,
                 locally: true,
@@ -124,15 +124,15 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             judged += 1;
             for event in &message.response.events {
                 let key = &event.kv.key;
-                let allowed = |user| roles.may_allow(user, Access::Read, (key, ONE), when);
+                let allowed = |user| roles.may_allow(user, Access::Read, (key, NO_RANGE_END), when);
                 if !watch.op.user.is_some_and(allowed) {
-                    breaches.add(Breach {
+                    breaches.add(Violation {
                         op: watch.op,
-                        need: watch.op.user.map(|_| Need {
+                        need: watch.op.user.map(|_| RequiredPermission {
                             access: Access::Read,
                             key,
-                            range_end: ONE,
-                            way: Way::Watch,
+                            range_end: NO_RANGE_END,
+                            way: AccessPath::Watch,
                         }),
                         at: message.at,
                     });
@@ -141,7 +141,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         }
     }
     for (kind, finding) in passwords::wrong_log_ins(run, &roles, &mut findings) {
-        findings.broken(kind, finding);
+        findings.add_violation(kind, finding);
     }
     findings.judged(judged, "response");
     let excess = lease_keys.len().saturating_sub(LEASES_MAX);
@@ -154,7 +154,7 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             findings.remark(breach.describe(&roles, 0));
         }
     }
-    let attached = Attached::of(run);
+    let attached = AttachedKeys::of(run);
     let mut uses = lease_uses
         .iter()
         .flat_map(|(op, user, when, (access, ids))| {
@@ -162,19 +162,19 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
                 let keys = attached.to(*id, op);
                 keys.map(|(key, put)| (*id, key, put))
             });
-            let others =
-                keys.filter(|(_, key, _)| !roles.may_allow(user, *access, (*key, ONE), *when));
+            let others = keys
+                .filter(|(_, key, _)| !roles.may_allow(user, *access, (*key, NO_RANGE_END), *when));
             others.map(move |other| (op, *access, other))
         });
     for (op, access, (lease, key, put)) in uses.by_ref().take(LEASES_MAX) {
-        if needs::had(run, lease, &put, key, op) {
-            breaches.add(Breach {
+        if needs::was_attached_throughout(run, lease, &put, key, op) {
+            breaches.add(Violation {
                 op: *op,
-                need: Some(Need {
+                need: Some(RequiredPermission {
                     access,
                     key,
-                    range_end: ONE,
-                    way: Way::Lease,
+                    range_end: NO_RANGE_END,
+                    way: AccessPath::Lease,
                 }),
                 at: op.latest(),
             });
@@ -186,16 +186,16 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
     let mut found: Vec<_> = breaches.0.into_iter().collect();
     found.sort_by_key(|(_, (breach, _))| breach.at);
     for (kind, (breach, times)) in found {
-        findings.broken(kind, breach.describe(&roles, times - 1));
+        findings.add_violation(kind, breach.describe(&roles, times - 1));
     }
     let holds = format!(
         "{} showed and changed only what roles allow",
-        count(judged, "answer")
+        count(judged, "response")
     );
-    findings.found(holds, &[("answers", judged as u64)])
+    findings.finish(holds, &[("answers", judged as u64)])
 }
 
-/// Whether a member answers it by what it knows itself, and may be behind.
+/// Whether a member serves the request from its local state, which may be stale.
 fn is_local(request: &Request) -> bool {
     match request {
         Request::Range(range) => range.serializable,
@@ -205,9 +205,9 @@ fn is_local(request: &Request) -> bool {
     }
 }
 
-/// Whether somebody who has not logged in may have it. The end of a watch is not an answer to it, and a transaction
-/// without an operation shows and changes nothing.
-fn is_for_everybody(request: &Request) -> bool {
+/// Whether the request may succeed without a login. A watch's outcome records only its end, and an empty transaction
+/// reads and changes nothing.
+fn needs_no_login(request: &Request) -> bool {
     match request {
         Request::Authenticate { .. } | Request::Watch(_) => true,
         Request::Txn(txn) => is_empty(txn),
@@ -215,16 +215,16 @@ fn is_for_everybody(request: &Request) -> bool {
     }
 }
 
-/// Whether a transaction has no operation, but for others that have none.
+/// Whether a transaction has no comparisons and no operations other than empty nested transactions.
 fn is_empty(txn: &TxnRequest) -> bool {
     let mut ops = txn.success.iter().chain(&txn.failure);
     txn.compare.is_empty() && ops.all(|op| matches!(op, TxnOp::Txn(inner) if is_empty(inner)))
 }
 
-impl Breach<'_> {
-    /// Whether the member had applied every put that can have given the lease its key. If not, it let its
-    /// user have the keys by a list that was older than the leader's, which it then showed: every release
-    /// does that, and it is a remark.
+impl Violation<'_> {
+    /// Whether the member had applied every put that can have attached the key to the lease. If not, it checked
+    /// permissions against its own stale key list and then returned the leader's. Every release does that, so it is
+    /// only a remark.
     fn member_knew(&self, run: &Run<'_>) -> bool {
         let (Request::LeaseTimeToLive { id }, Some(need)) = (self.op.request, &self.need) else {
             return true;
@@ -257,20 +257,20 @@ impl Breach<'_> {
             };
         };
         match (need.way, need.access, self.op.request) {
-            (Way::Plain, Access::Write, _) => FindingKind::Written,
-            (Way::Plain, ..) => FindingKind::Read,
-            (Way::Nested, ..) => FindingKind::NestedTxn,
-            (Way::Previous, ..) => FindingKind::PreviousValueInTxn,
-            (Way::NestedPrevious, ..) => FindingKind::PreviousValueInNestedTxn,
-            (Way::LeaseKeys, ..) => FindingKind::LeaseKeys,
-            (Way::Lease, _, Request::LeaseRevoke { .. }) => FindingKind::LeaseRevoked,
-            (Way::Lease, ..) => FindingKind::Unguarded,
-            (Way::Watch, _, Request::Watch(WatchRequest { range_end, .. }))
+            (AccessPath::Plain, Access::Write, _) => FindingKind::Written,
+            (AccessPath::Plain, ..) => FindingKind::Read,
+            (AccessPath::Nested, ..) => FindingKind::NestedTxn,
+            (AccessPath::Previous, ..) => FindingKind::PreviousValueInTxn,
+            (AccessPath::NestedPrevious, ..) => FindingKind::PreviousValueInNestedTxn,
+            (AccessPath::LeaseKeys, ..) => FindingKind::LeaseKeys,
+            (AccessPath::Lease, _, Request::LeaseRevoke { .. }) => FindingKind::LeaseRevoked,
+            (AccessPath::Lease, ..) => FindingKind::Unguarded,
+            (AccessPath::Watch, _, Request::Watch(WatchRequest { range_end, .. }))
                 if range_end.as_slice() == [0] =>
             {
                 FindingKind::WatchedToTheEnd
             }
-            (Way::Watch, ..) => FindingKind::Watched,
+            (AccessPath::Watch, ..) => FindingKind::Watched,
         }
     }
 
@@ -279,7 +279,7 @@ impl Breach<'_> {
         let (member, name) = (op.member, op.name());
         let sent = |who: &str| {
             format!(
-                "The {name} was sent to {member} {who} at {} and answered at {}.",
+                "The {name} was sent to {member} {who} at {} and returned at {}.",
                 ms(op.call),
                 ms(*at)
             )
@@ -288,23 +288,23 @@ impl Breach<'_> {
             (Some(need), Some(user)) => {
                 let keys = range(need.key, need.range_end, Detail::SHORT);
                 let did = match (need.way, need.access) {
-                    (Way::Plain, Access::Write) => format!("changed {keys}"),
-                    (Way::Plain, _) => format!("read {keys}"),
-                    (Way::Nested, Access::Write) => {
+                    (AccessPath::Plain, Access::Write) => format!("changed {keys}"),
+                    (AccessPath::Plain, _) => format!("read {keys}"),
+                    (AccessPath::Nested, Access::Write) => {
                         format!("changed {keys} by a transaction within a transaction")
                     }
-                    (Way::Nested, _) => {
+                    (AccessPath::Nested, _) => {
                         format!("read {keys} by a transaction within a transaction")
                     }
-                    (Way::Previous, _) => {
-                        format!("was given the value before a put of {keys} in a transaction")
+                    (AccessPath::Previous, _) => {
+                        format!("received the previous value from a put of {keys} in a transaction")
                     }
-                    (Way::NestedPrevious, _) => format!(
-                        "was given the value before a put of {keys} in a transaction within a transaction"
+                    (AccessPath::NestedPrevious, _) => format!(
+                        "received the previous value from a put of {keys} in a transaction within a transaction"
                     ),
-                    (Way::Watch, _) => format!("saw a change of {keys} by a watch"),
-                    (Way::LeaseKeys, _) => format!("read {keys} as a key of a lease"),
-                    (Way::Lease, _) => match op.request {
+                    (AccessPath::Watch, _) => format!("saw a change of {keys} by a watch"),
+                    (AccessPath::LeaseKeys, _) => format!("read {keys} as a key of a lease"),
+                    (AccessPath::Lease, _) => match op.request {
                         Request::LeaseRevoke { .. } => format!("revoked the lease of {keys}"),
                         Request::LeaseKeepAlive { .. } => format!("renewed the lease of {keys}"),
                         _ => format!("listed leases, among them that of {keys},"),
@@ -312,14 +312,14 @@ impl Breach<'_> {
                 };
                 let title = format!("user {user} {did} through {member} without permission");
                 let allowed = roles.describe(user);
-                let rule = format!("All that roles ever allowed {user}: {allowed}.");
+                let rule = format!("All permissions that {user} ever had: {allowed}.");
                 (title, sent(&format!("as {user}")), rule)
             }
             _ => {
                 let kind = op.request.kind();
-                let title = format!("{member} answered a {kind} to somebody who had not logged in");
+                let title = format!("{member} served a {kind} to a client that had not logged in");
                 let rule = format!(
-                    "{member} had auth on: it had logged somebody in before, and was not restarted since."
+                    "{member} had auth on: it had accepted a login before, and was not restarted since."
                 );
                 (title, sent("without a token"), rule)
             }

@@ -1,10 +1,10 @@
-//! Lists the permissions that a request needs, for the part of it that was done.
+//! Lists the permissions that the executed part of a request requires.
 //!
-//! What was done with leases that have others' keys: it takes the permission to write them all to renew or
-//! revoke a lease, and to read them all to see it in a list.
+//! Renewing or revoking a lease requires write permission for all of its keys, and listing it requires read permission
+//! for all of them.
 //!
-//! Answers do not name these keys. A key was on a lease for certain if an acknowledged put gave it to the
-//! lease before the request, and nothing else can have written it until the answer.
+//! Responses do not name these keys. A key was certainly attached to a lease if an acknowledged put attached it before
+//! the request, and no other request can have written it before the response.
 
 use std::collections::HashMap;
 
@@ -16,48 +16,54 @@ use crate::history::{
 };
 use crate::run::{Class, Op, Run};
 
-/// By which way keys were reached: each has been left unguarded by some release.
+/// The way in which a request accessed keys. For each, some etcd release omitted the permission check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Way {
-    /// By the request itself, or a transaction.
+pub(super) enum AccessPath {
+    /// Directly, or in a top-level transaction.
     Plain,
     Nested,
-    /// By the previous key-value of a put in a transaction.
+    /// As the previous key-value of a put in a transaction.
     Previous,
-    /// By both at once: either gap lets it through.
+    /// As the previous key-value of a put in a nested transaction. Either missing check allows it.
     NestedPrevious,
     Watch,
     LeaseKeys,
     Lease,
 }
 
-pub(super) struct Need<'a> {
+pub(super) struct RequiredPermission<'a> {
     pub(super) access: Access,
     pub(super) key: &'a Bytes,
     pub(super) range_end: &'a Bytes,
-    pub(super) way: Way,
+    pub(super) way: AccessPath,
 }
 
-pub(super) const ONE: &Bytes = &Bytes::EMPTY;
+pub(super) const NO_RANGE_END: &Bytes = &Bytes::EMPTY;
 
-/// Calls `visit` with everything that was done for this answer, in the branches that were taken.
+/// Calls `visit` with each permission that the request required, in the branches that were executed.
 pub(super) fn each<'a>(
     request: &'a Request,
     response: &'a Response,
-    visit: &mut impl FnMut(Need<'a>),
+    visit: &mut impl FnMut(RequiredPermission<'a>),
 ) {
     match (request, response) {
-        (Request::Range(read), Response::Range(_)) => range(read, Way::Plain, visit),
-        (Request::Put(one), Response::Put(_)) => put(one, Way::Plain, Way::Plain, visit),
-        (Request::Delete(one), Response::Delete(_)) => delete(one, Way::Plain, visit),
-        (Request::Txn(one), Response::Txn(answer)) => txn(one, answer, Way::Plain, visit),
+        (Request::Range(read), Response::Range(_)) => range(read, AccessPath::Plain, visit),
+        (Request::Put(request), Response::Put(_)) => {
+            put(request, AccessPath::Plain, AccessPath::Plain, visit)
+        }
+        (Request::Delete(request), Response::Delete(_)) => {
+            delete(request, AccessPath::Plain, visit)
+        }
+        (Request::Txn(request), Response::Txn(response)) => {
+            txn(request, response, AccessPath::Plain, visit)
+        }
         (Request::LeaseTimeToLive { .. }, Response::LeaseTimeToLive { keys, .. }) => {
             for key in keys {
-                visit(Need {
+                visit(RequiredPermission {
                     access: Access::Read,
                     key,
-                    range_end: ONE,
-                    way: Way::LeaseKeys,
+                    range_end: NO_RANGE_END,
+                    way: AccessPath::LeaseKeys,
                 });
             }
         }
@@ -65,8 +71,12 @@ pub(super) fn each<'a>(
     }
 }
 
-fn range<'a>(read: &'a RangeRequest, way: Way, visit: &mut impl FnMut(Need<'a>)) {
-    visit(Need {
+fn range<'a>(
+    read: &'a RangeRequest,
+    way: AccessPath,
+    visit: &mut impl FnMut(RequiredPermission<'a>),
+) {
+    visit(RequiredPermission {
         access: Access::Read,
         key: &read.key,
         range_end: &read.range_end,
@@ -74,11 +84,16 @@ fn range<'a>(read: &'a RangeRequest, way: Way, visit: &mut impl FnMut(Need<'a>))
     });
 }
 
-fn put<'a>(put: &'a PutRequest, way: Way, previous: Way, visit: &mut impl FnMut(Need<'a>)) {
-    let need = |access, way| Need {
+fn put<'a>(
+    put: &'a PutRequest,
+    way: AccessPath,
+    previous: AccessPath,
+    visit: &mut impl FnMut(RequiredPermission<'a>),
+) {
+    let need = |access, way| RequiredPermission {
         access,
         key: &put.key,
-        range_end: ONE,
+        range_end: NO_RANGE_END,
         way,
     };
     visit(need(Access::Write, way));
@@ -87,8 +102,12 @@ fn put<'a>(put: &'a PutRequest, way: Way, previous: Way, visit: &mut impl FnMut(
     }
 }
 
-fn delete<'a>(delete: &'a DeleteRequest, way: Way, visit: &mut impl FnMut(Need<'a>)) {
-    let need = |access| Need {
+fn delete<'a>(
+    delete: &'a DeleteRequest,
+    way: AccessPath,
+    visit: &mut impl FnMut(RequiredPermission<'a>),
+) {
+    let need = |access| RequiredPermission {
         access,
         key: &delete.key,
         range_end: &delete.range_end,
@@ -102,33 +121,35 @@ fn delete<'a>(delete: &'a DeleteRequest, way: Way, visit: &mut impl FnMut(Need<'
 
 fn txn<'a>(
     txn: &'a TxnRequest,
-    answer: &'a TxnResponse,
-    way: Way,
-    visit: &mut impl FnMut(Need<'a>),
+    response: &'a TxnResponse,
+    way: AccessPath,
+    visit: &mut impl FnMut(RequiredPermission<'a>),
 ) {
     for Compare { key, range_end, .. } in &txn.compare {
-        visit(Need {
+        visit(RequiredPermission {
             access: Access::Read,
             key,
             range_end,
             way,
         });
     }
-    for (op, answer) in txn.taken(answer).iter().zip(&answer.responses) {
-        match (op, answer) {
+    for (op, response) in txn.taken(response).iter().zip(&response.responses) {
+        match (op, response) {
             (TxnOp::Range(read), _) => range(read, way, visit),
-            (TxnOp::Put(one), _) if way == Way::Nested => put(one, way, Way::NestedPrevious, visit),
-            (TxnOp::Put(one), _) => put(one, way, Way::Previous, visit),
-            (TxnOp::Delete(one), _) => delete(one, way, visit),
-            (TxnOp::Txn(inner), TxnOpResponse::Txn(answer)) => {
-                self::txn(inner, answer, Way::Nested, visit);
+            (TxnOp::Put(request), _) if way == AccessPath::Nested => {
+                put(request, way, AccessPath::NestedPrevious, visit)
+            }
+            (TxnOp::Put(request), _) => put(request, way, AccessPath::Previous, visit),
+            (TxnOp::Delete(request), _) => delete(request, way, visit),
+            (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => {
+                self::txn(inner, response, AccessPath::Nested, visit);
             }
             (TxnOp::Txn(_), _) => {}
         }
     }
 }
 
-/// What an answer needs of the keys of which leases.
+/// The leases that a request used, and the access to their keys that this requires.
 pub(super) fn used(request: &Request, response: &Response) -> Option<(Access, Vec<i64>)> {
     match (request, response) {
         (Request::LeaseRevoke { id }, Response::LeaseRevoke { .. }) => {
@@ -145,10 +166,10 @@ pub(super) fn used(request: &Request, response: &Response) -> Option<(Access, Ve
     }
 }
 
-/// Acknowledged puts by the lease that they gave their key to.
-pub(super) struct Attached<'a>(HashMap<i64, Vec<Op<'a>>>);
+/// Acknowledged puts, by the lease to which they attached their key.
+pub(super) struct AttachedKeys<'a>(HashMap<i64, Vec<Op<'a>>>);
 
-impl<'a> Attached<'a> {
+impl<'a> AttachedKeys<'a> {
     pub(super) fn of(run: &Run<'a>) -> Self {
         let mut puts: HashMap<i64, Vec<Op<'a>>> = HashMap::new();
         for op in &run.ops {
@@ -162,7 +183,7 @@ impl<'a> Attached<'a> {
         Self(puts)
     }
 
-    /// The keys that a lease may have had when it was used, with their puts.
+    /// The keys that may have been attached to a lease when it was used, each with its put.
     pub(super) fn to(
         &self,
         lease: i64,
@@ -177,8 +198,15 @@ impl<'a> Attached<'a> {
     }
 }
 
-/// Whether the lease still had the key of this put all the while it was used, and the member knew.
-pub(super) fn had(run: &Run<'_>, lease: i64, put: &Op<'_>, key: &Bytes, used: &Op<'_>) -> bool {
+/// Whether the key of `put` was attached to the lease throughout the request `used`, and the member had applied that
+/// put.
+pub(super) fn was_attached_throughout(
+    run: &Run<'_>,
+    lease: i64,
+    put: &Op<'_>,
+    key: &Bytes,
+    used: &Op<'_>,
+) -> bool {
     let knew = || applied(run, used) >= put.revision();
     let same_time = |op: &&Op<'_>| op.latest() > put.call && op.call < used.latest();
     let others = run
@@ -191,16 +219,16 @@ pub(super) fn had(run: &Run<'_>, lease: i64, put: &Op<'_>, key: &Bytes, used: &O
     (!is_local(used.request) || knew()) && !others.any(|op| may_write(op.request, key, lease))
 }
 
-/// The revision that a member had applied for certain before a request was sent to it.
+/// The revision that a member had certainly applied before a request was sent to it.
 pub(super) fn applied(run: &Run<'_>, before: &Op<'_>) -> Option<i64> {
-    let answers = run.traffic().iter().filter(|op| {
+    let responses = run.traffic().iter().filter(|op| {
         let states_its_own = matches!(
             op.request,
             Request::Put(_) | Request::Range(_) | Request::Txn(_)
         );
         states_its_own && op.member == before.member && op.latest() < before.call
     });
-    answers.filter_map(Op::revision).max()
+    responses.filter_map(Op::revision).max()
 }
 
 fn may_write(request: &Request, key: &Bytes, lease: i64) -> bool {
@@ -212,7 +240,7 @@ fn may_write(request: &Request, key: &Bytes, lease: i64) -> bool {
             TxnOp::Delete(delete) => in_range(key, &delete.key, &delete.range_end),
             TxnOp::Range(_) | TxnOp::Txn(_) => false,
         }),
-        // If it was granted again, it had expired with its keys.
+        // A lease that is granted again had expired, which deleted its keys.
         Request::LeaseRevoke { id } | Request::LeaseGrant { id, .. } => *id == lease,
         _ => false,
     }

@@ -1,8 +1,7 @@
-//! Checks log-ins against the password that their user has for certain.
+//! Checks logins against the user's current password, if that is known.
 //!
-//! It is certain on the member that has acknowledged its change, until that member's process ends, if no other
-//! change of that user can have come later. Users without a password, or with one that was given as a hash, are
-//! left out.
+//! The password is known on the member that acknowledged the change, until that member exits, provided that no other
+//! change of the user can have taken effect later. Users with no password or a pre-hashed one are skipped.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -19,7 +18,7 @@ use crate::verdict::{Finding, FindingKind};
 struct Change<'a> {
     op: &'a Op<'a>,
     password: Option<&'a str>,
-    /// The latest time at which one that was sent before it can have taken effect.
+    /// The latest time at which an earlier change of this user can have taken effect.
     others_until: u64,
 }
 
@@ -27,16 +26,16 @@ struct Change<'a> {
 struct User<'a> {
     /// In the order in which they were sent.
     changes: Vec<Change<'a>>,
-    /// When each password was first asked for.
+    /// The time of the first request that set each password.
     passwords: HashMap<&'a str, u64>,
     was_added: bool,
 }
 
 impl<'a> User<'a> {
-    /// The change that is in force for certain, from before this log-in until after it.
+    /// The change that was certainly in effect throughout this login.
     fn certain(&self, log_in: &Op<'_>) -> Option<&Change<'a>> {
         let ret = log_in.ret?;
-        let sent = self.changes.partition_point(|one| one.op.call <= ret);
+        let sent = self.changes.partition_point(|change| change.op.call <= ret);
         self.changes[..sent].last().filter(|last| {
             self.was_added
                 && !self.passwords.contains_key("")
@@ -119,7 +118,7 @@ pub(super) fn wrong_log_ins(
                 message,
                 origin: ErrorOrigin::Server,
             }) if is_current && is_auth_failed(*code, message) => {
-                (FindingKind::PasswordRefused, "refused the current")
+                (FindingKind::PasswordRefused, "rejected the current")
             }
             _ => continue,
         };
@@ -127,7 +126,7 @@ pub(super) fn wrong_log_ins(
             let title = format!("{member} {did} password of user {name}");
             let sent = format!("The {} was sent to {member} at {}.", op.name(), ms(op.call));
             let rule = format!(
-                "{member} had acknowledged the current password at {} ({}), and nobody has changed it since.",
+                "{member} had acknowledged the current password at {} ({}), and it has not changed since.",
                 ms(change.op.latest()),
                 change.op.id
             );

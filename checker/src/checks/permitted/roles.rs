@@ -1,4 +1,4 @@
-//! Follows users' permissions through time, from the auth changes in the records.
+//! Tracks users' permissions over time, from the recorded auth changes.
 
 use std::collections::HashMap;
 
@@ -9,18 +9,16 @@ use crate::run::{Class, Run};
 /// The role that may do everything.
 const ROOT: &str = "root";
 
-/// Users with their roles, and roles with their permissions. What is not known for certain counts as
-/// granted.
+/// The roles of each user and the permissions of each role. If in doubt, a permission counts as granted.
 #[derive(Default)]
 pub(super) struct Roles<'a> {
     roles_of: HashMap<&'a str, Vec<&'a str>>,
     permissions: HashMap<&'a str, Vec<Permission<'a>>>,
-    /// By member: when it logged somebody in, as the times of answer and request. With auth off it
-    /// would refuse that.
+    /// The response and request times of each member's successful logins. A member with auth disabled rejects logins.
     log_ins: HashMap<&'a str, Vec<(u64, u64)>>,
-    /// By member: when a process of it started or ended.
+    /// The times of each member's process starts and exits.
     changes: HashMap<&'a str, Vec<u64>>,
-    /// From when to when auth may have been switched off.
+    /// The time spans in which auth may have been disabled.
     off: Vec<(u64, u64)>,
 }
 
@@ -28,17 +26,17 @@ struct Permission<'a> {
     access: Access,
     key: &'a Bytes,
     range_end: &'a Bytes,
-    /// The first key behind it; none where it has no end.
+    /// The exclusive end of the range; `None` if it is unbounded.
     end: Option<Vec<u8>>,
-    /// When it was asked for, and the latest time at which it came into force.
+    /// When the grant was sent, and the latest time at which it took effect.
     granted: (u64, u64),
-    /// When it was gone for certain.
+    /// The time by which it was certainly revoked.
     until: u64,
 }
 
-/// When a request was judged, and whether the member may have done that by what it knew itself.
+/// The time span of a request's permission check, and whether the member may have used stale local state.
 #[derive(Clone, Copy)]
-pub(super) struct When {
+pub(super) struct CheckWindow {
     pub(super) from: u64,
     pub(super) until: u64,
     pub(super) locally: bool,
@@ -51,7 +49,7 @@ impl<'a> Roles<'a> {
             let changes = roles.changes.entry(&event.member).or_default();
             changes.push(event.at);
         }
-        let mut taken_back = Vec::new();
+        let mut revoked = Vec::new();
         for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
             match op.request {
                 Request::Authenticate { .. } if op.class == Class::Ok => {
@@ -82,16 +80,16 @@ impl<'a> Roles<'a> {
                     role,
                     key,
                     range_end,
-                }) if op.class == Class::Ok => taken_back.push((op, role, key, range_end)),
+                }) if op.class == Class::Ok => revoked.push((op, role, key, range_end)),
                 _ => {}
             }
         }
-        for (op, role, key, range_end) in taken_back {
+        for (op, role, key, range_end) in revoked {
             let of_role = roles.permissions.get_mut(role.as_str());
-            for one in of_role.into_iter().flatten() {
-                let same = (one.key, one.range_end) == (key, range_end);
-                if same && one.granted.1 < op.call {
-                    one.until = one.until.min(op.latest());
+            for permission in of_role.into_iter().flatten() {
+                let same = (permission.key, permission.range_end) == (key, range_end);
+                if same && permission.granted.1 < op.call {
+                    permission.until = permission.until.min(op.latest());
                 }
             }
         }
@@ -100,8 +98,8 @@ impl<'a> Roles<'a> {
         roles
     }
 
-    /// Whether this member had auth on for certain, all this time.
-    pub(super) fn are_in_force(&self, member: &str, when: When) -> bool {
+    /// Whether the member certainly had auth enabled throughout this time span.
+    pub(super) fn are_in_force(&self, member: &str, when: CheckWindow) -> bool {
         let log_ins = self.log_ins.get(member).map_or(&[][..], Vec::as_slice);
         let before = log_ins.partition_point(|(answered, _)| *answered < when.from);
         let Some((_, since)) = before.checked_sub(1).map(|last| log_ins[last]) else {
@@ -112,19 +110,19 @@ impl<'a> Roles<'a> {
             && !off.any(|(from, until)| *from <= when.until && *until >= since)
     }
 
-    /// Whether a process of this member started or ended in this time. One that starts anew may know less for a while.
+    /// Whether the member started or exited in this time span. A restarted member may have stale state for a while.
     pub(super) fn was_restarted(&self, member: &str, from: u64, until: u64) -> bool {
         let mut changes = self.changes.get(member).into_iter().flatten();
         changes.any(|at| (from..=until).contains(at))
     }
 
-    /// Whether the user may have been allowed to use all keys of a range so, at some moment of these.
+    /// Whether the user may have had this access to every key of the range, at some moment of the time span.
     pub(super) fn may_allow(
         &self,
         user: &str,
         access: Access,
         (key, range_end): (&Bytes, &Bytes),
-        when: When,
+        when: CheckWindow,
     ) -> bool {
         let roles = self.roles_of.get(user).map_or(&[][..], Vec::as_slice);
         if roles.contains(&ROOT) {
@@ -133,16 +131,18 @@ impl<'a> Roles<'a> {
         let held = |at: &[u8]| {
             let all = roles.iter().filter_map(|role| self.permissions.get(role));
             all.flatten()
-                .filter(|one| one.access == Access::ReadWrite || one.access == access)
-                .filter(|one| one.granted.0 <= when.until)
-                .filter(|one| when.locally || when.from <= one.until)
-                .filter(|one| one.key.as_slice() <= at)
-                .filter(|one| one.end.as_deref().is_none_or(|end| end > at))
-                .map(|one| one.end.as_deref())
-                // No end is the farthest.
+                .filter(|permission| {
+                    permission.access == Access::ReadWrite || permission.access == access
+                })
+                .filter(|permission| permission.granted.0 <= when.until)
+                .filter(|permission| when.locally || when.from <= permission.until)
+                .filter(|permission| permission.key.as_slice() <= at)
+                .filter(|permission| permission.end.as_deref().is_none_or(|end| end > at))
+                .map(|permission| permission.end.as_deref())
+                // An unbounded range reaches farthest.
                 .max_by_key(|end| (end.is_none(), *end))
         };
-        // Permissions that touch count as one.
+        // Adjacent permissions are merged.
         let mut at = key.as_slice();
         loop {
             match held(at) {
@@ -157,7 +157,7 @@ impl<'a> Roles<'a> {
         }
     }
 
-    /// What the user's roles say, for sentences.
+    /// Describes the user's permissions for a finding.
     pub(super) fn describe(&self, user: &str) -> String {
         let roles = self.roles_of.get(user).into_iter().flatten();
         let permissions = roles.filter_map(|role| self.permissions.get(role));
@@ -182,7 +182,7 @@ impl Permission<'_> {
     }
 }
 
-/// The first key behind a range, bounds as in requests.
+/// The exclusive end of a request's key range; `None` if it is unbounded.
 fn end_of(key: &Bytes, range_end: &Bytes) -> Option<Vec<u8>> {
     match range_end.as_slice() {
         [] => Some([key.as_slice(), &[0]].concat()),

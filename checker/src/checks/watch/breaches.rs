@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use super::truth::Fact;
+use super::known_events::Fact;
 use crate::checks::findings::Findings;
 use crate::history::words::quote;
 use crate::history::{Event, EventKind};
@@ -22,7 +22,7 @@ pub(super) enum Property {
     Reliable,
     PrevKv,
     IsCreate,
-    /// Ours: etcd's documents give no bound.
+    /// Specific to gauntlet: etcd's documentation sets no time limit.
     Prompt,
     Progress,
     CanceledTwice,
@@ -72,16 +72,16 @@ impl Property {
                  of a watch none is missing."
             }
             Self::PrevKv => {
-                "The previous key-value is the one just before the event; it is left out only where \
+                "The previous key-value is the one just before the event; it is omitted only if \
                  it is compacted."
             }
             Self::IsCreate => {
-                "An event's version is 1 if and only if it made the key, and then its create \
+                "An event's version is 1 if and only if it created the key, and then its create \
                  revision is its own."
             }
             Self::Prompt => {
-                "What a member has applied reaches its watches, and what they ask is answered, within 5 \
-                 seconds in which it answers others."
+                "A member delivers applied events and responds to watch requests within 5 \
+                 seconds in which it serves other clients."
             }
             Self::Progress => {
                 "A member responds to a progress request if the stream's watches are synced."
@@ -96,12 +96,12 @@ impl Property {
     }
 }
 
-/// The breaches of one watch: of each property the first is reported, or the first that cites another
-/// operation, and the others are counted. The title of each follows the watch's name.
+/// The violations of one watch. For each property, the first is reported (preferably one that cites another operation)
+/// and the rest are counted. Each title is a phrase that follows the watch's name.
 #[derive(Default)]
-pub(super) struct Breaches(BTreeMap<Property, (Finding, usize)>);
+pub(super) struct Violations(BTreeMap<Property, (Finding, usize)>);
 
-impl Breaches {
+impl Violations {
     pub(super) fn add(&mut self, property: Property, found: Finding) {
         let cites = |found: &Finding| found.operations.len() + found.observations.len() > 0;
         match self.0.entry(property) {
@@ -123,7 +123,7 @@ impl Breaches {
                 Property::CompactedTwice => "compact_revision",
                 _ => "",
             };
-            findings.broken_in(property.kind(), field, finding);
+            findings.add_field_violation(property.kind(), field, finding);
         }
     }
 
@@ -151,12 +151,12 @@ impl Breaches {
     }
 }
 
-/// An event in a sentence: `a put of k/1 at revision 7 (version 2, made at 5)`.
-pub(super) fn event_words(event: &Event) -> String {
+/// Describes an event: `a put of k/1 at revision 7 (version 2, created at 5)`.
+pub(super) fn describe_event(event: &Event) -> String {
     let kv = &event.kv;
     match event.kind {
         EventKind::Put if kv.version > 0 => format!(
-            "a put of {} at revision {} (version {}, made at {})",
+            "a put of {} at revision {} (version {}, created at {})",
             kv.key, kv.mod_revision, kv.version, kv.create_revision
         ),
         EventKind::Put => format!("a put of {} at revision {}", kv.key, kv.mod_revision),
@@ -164,7 +164,7 @@ pub(super) fn event_words(event: &Event) -> String {
     }
 }
 
-/// A fact in a sentence: `a put of "v" (version 2, made at 5, lease 7)`.
+/// Describes a fact: `a put of "v" (version 2, created at 5, lease 7)`.
 pub(super) fn content(fact: &Fact<'_>) -> String {
     if fact.kind == EventKind::Delete {
         return "a delete".to_owned();
@@ -174,15 +174,16 @@ pub(super) fn content(fact: &Fact<'_>) -> String {
     });
     let fields = [
         ("version", fact.version),
-        ("made at", fact.create),
+        ("created at", fact.create),
         ("lease", fact.lease.filter(|lease| *lease != 0)),
     ];
     let known: Vec<_> = fields
         .into_iter()
         .filter_map(|(name, field)| Some(format!("{name} {}", field?)))
         .collect();
-    match known.is_empty() {
-        true => format!("a put{value}"),
-        false => format!("a put{value} ({})", known.join(", ")),
+    if known.is_empty() {
+        format!("a put{value}")
+    } else {
+        format!("a put{value} ({})", known.join(", "))
     }
 }

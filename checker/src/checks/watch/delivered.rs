@@ -1,23 +1,23 @@
-//! The messages of one watch, judged by themselves and against the known facts.
+//! Checks one watch's messages against each other and against the known events.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 
-use super::breaches::{Breaches, Property, content, event_words};
-use super::truth::{AtOdds, Difference, Fact, Origin, Reached, Truth};
+use super::breaches::{Property, Violations, content, describe_event};
+use super::known_events::{Contradiction, Difference, EventIndex, Fact, MemberRevisions, Origin};
 use crate::checks::at_rest::in_range;
 use crate::history::words::{ms, quote};
 use crate::history::{Bytes, Event, EventKind, KeyValue, WatchDelivery, WatchResponse};
 use crate::run::{About, OperationId, Watch};
 use crate::verdict::Finding;
 
-/// Why the revision in the header of a message cannot be too low or too high.
+/// The rule that a finding cites if a message's header revision is too low or too high.
 const HEADER: &str = "The header states the store's revision when the message was made.";
 
 #[derive(Default)]
-pub(super) struct Delivered<'a> {
-    pub(super) breaches: Breaches,
-    /// The lowest and the highest revision at which it can begin.
+pub(super) struct Deliveries<'a> {
+    pub(super) breaches: Violations,
+    /// The lowest and highest revision at which the watch can have started.
     pub(super) start: Option<RangeInclusive<i64>>,
     /// Every event, by revision, key and kind.
     pub(super) events: HashSet<(i64, &'a Bytes, EventKind)>,
@@ -25,7 +25,7 @@ pub(super) struct Delivered<'a> {
     pub(super) first: Option<(i64, u64)>,
     /// Revision and time of the event with the highest revision.
     pub(super) highest: Option<(i64, u64)>,
-    /// The highest revision that progress was notified for, and when.
+    /// The highest revision of a progress notification, and its arrival time.
     pub(super) progress: Option<(i64, u64)>,
     pub(super) bookmarks: u64,
     /// Cancellations for compaction that could not be compared with recorded compactions.
@@ -34,19 +34,19 @@ pub(super) struct Delivered<'a> {
     pub(super) previous_excused: usize,
     /// The client has asked to cancel the watch. etcd then forgets its options, even for events that are still queued.
     is_canceling: bool,
-    /// The revision that the last message with events ended with.
+    /// The last revision and the arrival time of the latest message with events.
     ended_with: Option<(i64, u64)>,
-    /// That message was a fragment: more of this revision was still to come.
+    /// Whether that message was a fragment, so more events of its last revision will follow.
     unfinished: bool,
     last_of: HashMap<&'a Bytes, &'a Event>,
 }
 
-impl<'a> Delivered<'a> {
-    /// Reads a watch's messages in order, and adds their events to the truth.
+impl<'a> Deliveries<'a> {
+    /// Checks a watch's messages in order, and adds their events to `known_events`.
     pub(super) fn of(
         watch: &Watch<'a>,
-        truth: &mut Truth<'a>,
-        reached: &Reached<'a>,
+        known_events: &mut EventIndex<'a>,
+        reached: &MemberRevisions<'a>,
         about: &About,
     ) -> Self {
         let mut delivered = Self {
@@ -57,21 +57,21 @@ impl<'a> Delivered<'a> {
             let response = &message.response;
             delivered.is_canceling |= response.meanwhile.taken_back > 0;
             if response.canceled {
-                delivered.canceled(watch, message, truth, about);
+                delivered.canceled(watch, message, known_events, about);
             } else if !response.created && response.events.is_empty() {
                 delivered.bookmark(message);
             }
             delivered.whole(response, message.at);
             delivered.ahead(watch, message, reached);
             for event in &response.events {
-                delivered.event(watch, event, message.at, truth);
-                delivered.compare(watch, event, message.at, truth, about);
+                delivered.event(watch, event, message.at, known_events);
+                delivered.compare(watch, event, message.at, known_events, about);
             }
         }
         delivered
     }
 
-    /// The highest revision of which every event has come, by what the messages say, and when.
+    /// The highest revision whose events have all been delivered, and the arrival time.
     pub(super) fn complete(&self) -> Option<(i64, u64)> {
         let (highest, at) = self.highest?;
         Some((highest - i64::from(self.unfinished), at))
@@ -127,16 +127,16 @@ impl<'a> Delivered<'a> {
         }
     }
 
-    /// A cancel for compaction needs a compaction above the next revision of the watch.
+    /// Checks a cancellation for compaction, which requires a compaction above the watch's next revision.
     fn canceled(
         &mut self,
         watch: &Watch<'a>,
         message: &WatchDelivery,
-        truth: &Truth<'a>,
+        known_events: &EventIndex<'a>,
         about: &About,
     ) {
         let compacted = message.response.compact_revision;
-        // A start before the first revision is before each compaction, too.
+        // A negative start revision is below every compaction.
         let before_all = watch.request.start_revision < 0 && self.highest.is_none();
         if compacted <= 0 || before_all {
             return;
@@ -148,12 +148,12 @@ impl<'a> Delivered<'a> {
         let after_events = self.complete().map_or(0, |(revision, _)| revision + 1);
         let start = self.start.as_ref().map_or(0, |start| *start.start());
         let next = start.max(after_events);
-        let asked = truth
+        let asked = known_events
             .compaction_at(compacted)
             .filter(|op| op.call <= message.at);
         let why = match asked {
             None => format!(
-                "Nobody had asked for a compaction at revision {compacted} by {}.",
+                "No compaction at revision {compacted} had been requested by {}.",
                 ms(message.at)
             ),
             Some(op) if next > 0 && compacted <= next => format!(
@@ -203,13 +203,13 @@ impl<'a> Delivered<'a> {
     }
 
     /// A header must not name a revision that the member had not reached.
-    fn ahead(&mut self, watch: &Watch<'a>, message: &WatchDelivery, reached: &Reached<'a>) {
+    fn ahead(&mut self, watch: &Watch<'a>, message: &WatchDelivery, reached: &MemberRevisions<'a>) {
         let revision = message.response.header.revision;
         let member = watch.op.member;
         let later = reached.at_most(member, message.at);
         if let Some((later, id)) = later.filter(|(later, _)| *later < revision) {
             let title = format!(
-                "got a message whose header says {revision}, and {member} answered at revision {later} after it"
+                "got a message whose header says {revision}, and {member} later responded at revision {later}"
             );
             let found = Finding::new(title, vec![HEADER.into()])
                 .seen(message.at)
@@ -219,12 +219,18 @@ impl<'a> Delivered<'a> {
         }
     }
 
-    /// Judges an event by what the watch asked for and got before.
-    fn event(&mut self, watch: &Watch<'a>, event: &'a Event, at: u64, truth: &Truth<'a>) {
+    /// Checks an event against the watch's filters and its earlier messages.
+    fn event(
+        &mut self,
+        watch: &Watch<'a>,
+        event: &'a Event,
+        at: u64,
+        known_events: &EventIndex<'a>,
+    ) {
         let revision = event.kv.mod_revision;
         let key = &event.kv.key;
         let request = watch.request;
-        let words = event_words(event);
+        let words = describe_event(event);
         let arrived = format!("It arrived at {}.", ms(at));
         let unwanted = match event.kind {
             EventKind::Put => request.filter_put,
@@ -239,7 +245,7 @@ impl<'a> Delivered<'a> {
         if let Some(from) = start.filter(|start| revision < *start) {
             let start = match request.start_revision {
                 0 => format!(
-                    "{} was at revision {} before it was asked for, and it starts after that.",
+                    "{} was at revision {} before the watch was requested, so the watch starts after that.",
                     watch.op.member,
                     from - 1
                 ),
@@ -257,7 +263,8 @@ impl<'a> Delivered<'a> {
             self.breaches.add(Property::Ordered, found);
         }
         let again = !self.events.insert((revision, key, event.kind));
-        let by_one = event.kind == EventKind::Delete && truth.may_be_deleted_twice(revision, key);
+        let by_one =
+            event.kind == EventKind::Delete && known_events.may_be_deleted_twice(revision, key);
         if again && !by_one {
             let found = of_event(event, at, format!("got {words} twice"))
                 .because(format!("The second arrived at {}.", ms(at)));
@@ -281,18 +288,18 @@ impl<'a> Delivered<'a> {
         }
     }
 
-    /// Compares an event with the one before of its key and with the known facts.
+    /// Compares an event with the previous event of its key and with the known events.
     fn compare(
         &mut self,
         watch: &Watch<'a>,
         event: &'a Event,
         at: u64,
-        truth: &mut Truth<'a>,
+        known_events: &mut EventIndex<'a>,
         about: &About,
     ) {
         let kv = &event.kv;
         let revision = kv.mod_revision;
-        let words = event_words(event);
+        let words = describe_event(event);
         if event.kind == EventKind::Put && !has_history(kv, about.partial) {
             let found = of_event(event, at, format!("got {words}"));
             self.breaches.add(Property::IsCreate, found);
@@ -303,24 +310,24 @@ impl<'a> Delivered<'a> {
                 .add(Property::Reliable, of_event(event, at, title));
         }
         let put_is_gone = event.kind == EventKind::Delete
-            && truth.may_be_compacted(revision, &kv.key, EventKind::Put);
+            && known_events.may_be_compacted(revision, &kv.key, EventKind::Put);
         if let Some(before) = self.last_of.insert(&kv.key, event)
             && !put_is_gone
             && let Some((property, why)) = follows(before, event, watch)
         {
-            let title = format!("got {} and next {words}", event_words(before));
+            let title = format!("got {} and next {words}", describe_event(before));
             let found = of_event(event, at, title)
                 .because(why)
                 .of_revisions(&[before.kv.mod_revision, revision]);
             self.breaches.add(property, found);
         }
         let fact = Fact::of_event(event, Origin::Watch(watch.op));
-        match truth.compare(revision, &kv.key, fact) {
+        match known_events.compare(revision, &kv.key, fact) {
             None => {}
-            Some(AtOdds::Writer(op)) => {
-                let found = of_event(event, at, format!("got {words}, which nobody wrote"))
+            Some(Contradiction::Writer(op)) => {
+                let found = of_event(event, at, format!("got {words}, which no request wrote"))
                     .because(format!(
-                        "Revision {revision} was made by the {} through {}, which left {} alone.",
+                        "Revision {revision} was created by the {} through {}, which did not change {}.",
                         op.name(),
                         op.member,
                         kv.key
@@ -328,7 +335,7 @@ impl<'a> Delivered<'a> {
                     .citing([op.id]);
                 self.breaches.add(Property::Reliable, found);
             }
-            Some(AtOdds::Fact(difference, known)) => {
+            Some(Contradiction::Fact(difference, known)) => {
                 let property = match difference {
                     Difference::Content => Property::Reliable,
                     Difference::Creation => Property::IsCreate,
@@ -337,7 +344,7 @@ impl<'a> Delivered<'a> {
                 let found = of_event(event, at, title)
                     .because(format!("It delivered {}.", content(&fact)))
                     .because(format!(
-                        "By {} that revision is {} of {}.",
+                        "According to {}, that revision is {} of {}.",
                         known.origin.words(),
                         content(&known),
                         kv.key
@@ -347,33 +354,33 @@ impl<'a> Delivered<'a> {
             }
         }
         if watch.request.prev_kv {
-            self.previous(watch, event, at, truth, about);
+            self.previous(watch, event, at, known_events, about);
         }
     }
 
-    /// Judges the key-value before an event, of a watch that asked for it.
+    /// Checks an event's previous key-value, for a watch that requested it.
     fn previous(
         &mut self,
         watch: &Watch<'a>,
         event: &'a Event,
         at: u64,
-        truth: &mut Truth<'a>,
+        known_events: &mut EventIndex<'a>,
         about: &About,
     ) {
         let kv = &event.kv;
         let revision = kv.mod_revision;
-        let words = event_words(event);
+        let words = describe_event(event);
         let Some(before) = &event.prev_kv else {
             let known = match event.kind {
-                EventKind::Delete => !truth.may_be_put_at(revision, &kv.key),
+                EventKind::Delete => !known_events.may_be_put_at(revision, &kv.key),
                 EventKind::Put => kv.version > 1,
             };
             let may_be_compacted =
-                about.foreign_compactions || truth.compacted_before(at) >= revision;
+                about.foreign_compactions || known_events.compacted_before(at) >= revision;
             if known && (may_be_compacted || self.is_canceling) {
                 self.previous_excused += 1;
             } else if known {
-                let title = format!("got {words} without the key-value before it");
+                let title = format!("got {words} without the previous key-value");
                 let found = of_event(event, at, title).because(format!(
                     "No compaction at {revision} or above was asked for before {}, so it was still there.",
                     ms(at)
@@ -382,13 +389,13 @@ impl<'a> Delivered<'a> {
             }
             return;
         };
-        let Some((why, source)) = wrong_previous(before, event, watch, truth, about) else {
+        let Some((why, source)) = wrong_previous(before, event, watch, known_events, about) else {
             return;
         };
-        let title = format!("got {words} with the wrong key-value before it");
+        let title = format!("got {words} with the wrong previous key-value");
         let found = of_event(event, at, title)
             .because(format!(
-                "Before it, it says, was {} put at {} (version {}, made at {}).",
+                "The event's previous value is {}, put at {} (version {}, created at {}).",
                 quote(&before.value.to_string()),
                 before.mod_revision,
                 before.version,
@@ -407,17 +414,17 @@ fn of_event(event: &Event, at: u64, title: String) -> Finding {
         .of_key(&event.kv.key)
 }
 
-/// Why a key-value cannot be the one before an event, and what shows it.
+/// The reason why `before` cannot be the event's previous key-value, and the operation that proves it.
 fn wrong_previous<'a>(
     before: &'a KeyValue,
     event: &'a Event,
     watch: &Watch<'a>,
-    truth: &mut Truth<'a>,
+    known_events: &mut EventIndex<'a>,
     about: &About,
 ) -> Option<(String, Option<OperationId>)> {
     let kv = &event.kv;
     if event.kind == EventKind::Put && kv.version == 1 {
-        return Some(("The event made the key, so there was none.".into(), None));
+        return Some(("The event created the key, so there was none.".into(), None));
     }
     let version_fits = kv.version == 0
         || before.version == 0
@@ -430,32 +437,33 @@ fn wrong_previous<'a>(
     {
         return Some(("The two do not follow each other.".into(), None));
     }
-    if let Some((other, fact)) = truth.between(&kv.key, before.mod_revision, kv.mod_revision) {
+    if let Some((other, fact)) = known_events.between(&kv.key, before.mod_revision, kv.mod_revision)
+    {
         let origin = fact.origin.words();
-        let why = format!("By {origin} the key changed at revision {other}, in between.");
+        let why =
+            format!("According to {origin}, the key changed at revision {other}, in between.");
         return Some((why, Some(fact.origin.source())));
     }
     let (revision, fact) = (
         before.mod_revision,
         Fact::shown(before, Origin::Watch(watch.op)),
     );
-    Some(match truth.compare(revision, &kv.key, fact)? {
-        AtOdds::Writer(op) => {
+    Some(match known_events.compare(revision, &kv.key, fact)? {
+        Contradiction::Writer(op) => {
             let (name, member) = (op.name(), op.member);
             let why = format!(
-                "Revision {revision} was made by the {name} through {member}, which left the key alone."
+                "Revision {revision} was created by the {name} through {member}, which did not change the key."
             );
             (why, Some(op.id))
         }
-        AtOdds::Fact(_, fact) => {
+        Contradiction::Fact(_, fact) => {
             let (origin, content) = (fact.origin.words(), content(&fact));
-            let why = format!("By {origin} revision {revision} is {content}.");
+            let why = format!("According to {origin}, revision {revision} is {content}.");
             (why, Some(fact.origin.source()))
         }
     })
 }
-/// Version and create revision of a key-value must fit each other. Only a partial history may lack
-/// them.
+/// Whether a key-value's version and create revision are consistent. Only a partial history may omit them.
 fn has_history(kv: &KeyValue, partial: bool) -> bool {
     if partial && (kv.version == 0 || kv.create_revision == 0) {
         return true;
@@ -466,7 +474,7 @@ fn has_history(kv: &KeyValue, partial: bool) -> bool {
         && (1..=kv.mod_revision).contains(&kv.create_revision)
 }
 
-/// A deleted key as events show it.
+/// The key-value of a delete event.
 fn tombstone(kv: &KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key.clone(),
@@ -475,8 +483,8 @@ fn tombstone(kv: &KeyValue) -> KeyValue {
     }
 }
 
-/// The reason why two events of a key cannot follow each other on a watch. A put's version counts the
-/// puts since its create revision.
+/// The reason why two events of a key cannot be consecutive on a watch, if any. A version is the number of puts since
+/// the key was created.
 fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Property, String)> {
     let (old, new) = (&before.kv, &event.kv);
     if new.mod_revision <= old.mod_revision {
@@ -508,12 +516,12 @@ fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Property
             "The create revision of the second belongs to neither.".to_owned(),
         )),
         _ if new.version > 1 => missing(format!(
-            "The put that made the key at revision {} is missing between them.",
+            "The put that created the key at revision {} is missing between them.",
             new.create_revision
         )),
-        (EventKind::Put, EventKind::Put) if !watch.request.filter_delete => {
-            missing("The second made the key anew, so a delete is missing between them.".to_owned())
-        }
+        (EventKind::Put, EventKind::Put) if !watch.request.filter_delete => missing(
+            "The second put created the key again, so a delete is missing between them.".to_owned(),
+        ),
         _ => None,
     }
 }

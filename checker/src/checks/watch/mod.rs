@@ -4,63 +4,72 @@
 //! its robustness test (`tests/robustness/validate/watch.go`), under their names: filtered, ordered,
 //! unique, atomic, bookmarkable, resumable, reliable, prev-kv, is-create.
 //!
-//! Evidence: every watch of the history with its messages. The events of a revision are known from
-//! acknowledged writes, from key-values in answers, and from other watches; a write of unknown result
-//! counts once one of these shows it. So nothing is guessed: an event is missing only if it is known,
-//! and the watch has gone past it.
+//! Evidence: every watch in the history, with its messages. The events of a revision are known from acknowledged
+//! writes, from key-values in responses, and from other watches. A write with an unknown outcome counts once one of
+//! these shows it. An event is reported as missing only if it is known and the watch has passed its revision.
 //!
-//! One guarantee is ours: prompt, with its bound, since a watch that stays silent satisfies all others.
+//! gauntlet adds one guarantee, prompt, with a time limit, because a silent watch satisfies all the others.
 //!
 //! Revisions that two acknowledged writes both claim are left to the linearizability check.
 //!
-//! Time and memory grow with messages, events and answers. Each is looked at once, and the known
-//! events of a key once more per watch of it.
+//! Time and memory are linear in messages, events and responses. Each is visited once, and a key's known events once
+//! more for each watch of that key.
 
 mod breaches;
 mod delivered;
+mod known_events;
 mod progress;
 mod prompt;
 mod stray;
-mod truth;
 
 use self::breaches::{Property, content};
-use self::delivered::Delivered;
-use self::prompt::{Serving, prompt};
-use self::truth::{Reached, Truth};
-use super::findings::{Findings, Found};
+use self::delivered::Deliveries;
+use self::known_events::{EventIndex, MemberRevisions};
+use self::prompt::{WatchActivity, prompt};
+use super::findings::{CheckResult, Findings};
 use crate::history::EventKind;
 use crate::history::words::{count, ms};
 use crate::run::{Run, Watch};
 use crate::verdict::Finding;
 
-pub(super) fn judge(run: &Run<'_>) -> Found {
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if run.watches.is_empty() {
-        return Found::NotRun("no client watched anything in this run");
+        return CheckResult::NotRun("no client watched anything in this run");
     }
     let (watches, strays): (Vec<_>, Vec<_>) = run.watches.iter().map(stray::separate).unzip();
-    let mut truth = Truth::of(run);
-    let reached = Reached::of(run);
+    let mut known_events = EventIndex::of(run);
+    let reached = MemberRevisions::of(run);
     let delivered: Vec<_> = watches
         .iter()
-        .map(|watch| Delivered::of(watch, &mut truth, &reached, &run.about))
+        .map(|watch| Deliveries::of(watch, &mut known_events, &reached, &run.about))
         .collect();
     let events: usize = delivered.iter().map(|watch| watch.events.len()).sum();
     let bookmarks: u64 = delivered.iter().map(|watch| watch.bookmarks).sum();
-    let serving = Serving::of(run, &watches);
+    let serving = WatchActivity::of(run, &watches);
     let mut findings = Findings::default();
     let mut active = 0;
     for ((watch, mut delivered), strays) in watches.iter().zip(delivered).zip(strays) {
-        missing(watch, &mut delivered, &truth);
-        prompt(watch, &mut delivered, (&truth, &reached), &serving);
+        missing(watch, &mut delivered, &known_events);
+        prompt(watch, &mut delivered, (&known_events, &reached), &serving);
         active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
         delivered.breaches.report(watch, &mut findings);
         strays.report(watch, &mut findings);
     }
-    progress::judge(run, &watches, (&truth, &reached), &serving, &mut findings);
-    let lost = run.watches.iter().filter(|watch| lacks_messages(watch));
-    let lost: Vec<_> = lost.map(Watch::name).collect();
+    progress::judge(
+        run,
+        &watches,
+        (&known_events, &reached),
+        &serving,
+        &mut findings,
+    );
+    let lost: Vec<_> = run
+        .watches
+        .iter()
+        .filter(|watch| lacks_messages(watch))
+        .map(Watch::name)
+        .collect();
     if let Some(first) = lost.first() {
-        findings.undecided(Finding::new(
+        findings.inconclusive(Finding::new(
             format!(
                 "messages of {} are missing from the history, first of {first}",
                 count(lost.len(), "watch stream")
@@ -68,16 +77,17 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
             vec!["The client counted more or fewer than were recorded.".to_owned()],
         ));
     }
-    if let (Some(first), Some(last)) = (truth.disputed.first(), truth.disputed.last()) {
+    if let (Some(first), Some(last)) = (known_events.disputed.first(), known_events.disputed.last())
+    {
         let mut torn = Finding::new(
             format!(
-                "events of {} were not judged: answers contradict each other about them",
-                count(truth.disputed.len(), "revision")
+                "events of {} were not judged: responses contradict each other about them",
+                count(known_events.disputed.len(), "revision")
             ),
             vec![format!("They are between {first} and {last}.")],
         );
         torn.revisions = vec![*first, *last];
-        findings.undecided(torn);
+        findings.inconclusive(torn);
     }
     let mut holds = Vec::new();
     if events > 0 {
@@ -99,16 +109,16 @@ pub(super) fn judge(run: &Run<'_>) -> Found {
         ("watches", watches.len() as u64),
         ("events", events as u64),
         ("progress", bookmarks),
-        ("acknowledged_revisions", truth.acknowledged() as u64),
+        ("acknowledged_revisions", known_events.acknowledged() as u64),
     ];
-    findings.found(holds, &figures)
+    findings.finish(holds, &figures)
 }
 
 /// Counts what was judged of one watch. Returns whether it delivered an event or a progress notification.
 fn count_coverage(
     watch: &Watch<'_>,
-    delivered: &Delivered<'_>,
-    serving: &Serving<'_>,
+    delivered: &Deliveries<'_>,
+    serving: &WatchActivity<'_>,
     findings: &mut Findings,
 ) -> bool {
     findings.judged(delivered.events.len(), "event");
@@ -139,8 +149,8 @@ fn lacks_messages(watch: &Watch<'_>) -> bool {
     watch.counted().is_some_and(|n| !recorded.contains(&n))
 }
 
-/// Finds the events that a watch has gone past without delivering them.
-fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'a>) {
+/// Finds the known events that a watch skipped.
+fn missing<'a>(watch: &Watch<'a>, delivered: &mut Deliveries<'a>, known_events: &EventIndex<'a>) {
     let request = watch.request;
     let first = delivered.first.map(|(revision, _)| revision);
     let low = match (&delivered.start, first) {
@@ -154,7 +164,8 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
     let Some((high, _)) = complete.max(delivered.progress) else {
         return;
     };
-    for (revision, key, fact) in truth.within(&request.first_key(), &request.range_end, (low, high))
+    for (revision, key, fact) in
+        known_events.within(&request.first_key(), &request.range_end, (low, high))
     {
         let wanted = match fact.kind {
             EventKind::Put => !request.filter_put,
@@ -162,7 +173,7 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
         };
         if !wanted
             || delivered.events.contains(&(revision, key, fact.kind))
-            || truth.may_be_compacted(revision, key, fact.kind)
+            || known_events.may_be_compacted(revision, key, fact.kind)
         {
             continue;
         }
@@ -173,13 +184,14 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
         } else {
             let (_, at) = complete.unwrap_or_default();
             let past = format!("went on to revision {last_event}");
-            match request.start_revision > 0 && first.is_none_or(|first| revision < first) {
-                true => (
+            if request.start_revision > 0 && first.is_none_or(|first| revision < first) {
+                (
                     Property::Resumable,
                     format!("from revision {low} on {past}"),
                     at,
-                ),
-                false => (Property::Reliable, past, at),
+                )
+            } else {
+                (Property::Reliable, past, at)
             }
         };
         let kind = match fact.kind {
@@ -189,12 +201,12 @@ fn missing<'a>(watch: &Watch<'a>, delivered: &mut Delivered<'a>, truth: &Truth<'
         let title = format!("{past} without the {kind} of {key} at revision {revision}");
         let mut found = Finding::new(title, Vec::new())
             .because(format!(
-                "By {} revision {revision} is {} of {key}.",
+                "According to {}, revision {revision} is {} of {key}.",
                 fact.origin.words(),
                 content(fact)
             ))
             .because(format!(
-                "The watch asks for it, and was past it at {}.",
+                "The event matches the watch, which had passed it at {}.",
                 ms(at)
             ))
             .seen(at)

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::breaches::{Breaches, Property};
-use super::prompt::Serving;
-use super::truth::{Reached, Truth};
+use super::breaches::{Property, Violations};
+use super::known_events::{EventIndex, MemberRevisions};
+use super::prompt::WatchActivity;
 use crate::checks::findings::Findings;
 use crate::checks::served::was_held;
 use crate::history::words::{count, ms};
@@ -17,7 +17,7 @@ use crate::history::{Meanwhile, Response, WatchResponse};
 use crate::run::{Run, Watch};
 use crate::verdict::Finding;
 
-/// The number of requests without any response that is not chance.
+/// This many requests without any response cannot be explained by chance.
 const IGNORED_MIN: usize = 10;
 
 /// How long a stream must stay open after a request for that request to count.
@@ -30,16 +30,19 @@ const REQUESTING_NS: u64 = 2_000_000_000;
 pub(super) fn judge<'a>(
     run: &Run<'a>,
     watches: &[Watch<'a>],
-    (truth, reached): (&Truth<'a>, &Reached<'a>),
-    serving: &Serving<'_>,
+    (known_events, reached): (&EventIndex<'a>, &MemberRevisions<'a>),
+    serving: &WatchActivity<'_>,
     findings: &mut Findings,
 ) {
     let got_progress = |watch: &Watch<'_>| {
         let mut messages = watch.messages.iter();
         messages.any(|message| is_progress(&message.response))
     };
-    let responsive = watches.iter().filter(|watch| got_progress(watch));
-    let responsive: HashSet<_> = responsive.map(|watch| watch.op.member).collect();
+    let responsive: HashSet<_> = watches
+        .iter()
+        .filter(|watch| got_progress(watch))
+        .map(|watch| watch.op.member)
+        .collect();
     let mut ignored: BTreeMap<&str, Vec<(u64, &Watch<'a>)>> = BTreeMap::new();
     let (mut requests, mut requesting_ns) = (0, 0);
     for watch in watches.iter().filter(|watch| !got_progress(watch)) {
@@ -58,7 +61,7 @@ pub(super) fn judge<'a>(
             }
         }
         if serving.is_alone_on_stream(watch) {
-            let times = ignored_requests(watch, truth, reached).into_iter();
+            let times = ignored_requests(watch, known_events, reached).into_iter();
             let ignored = ignored.entry(member).or_default();
             ignored.extend(times.map(|at| (at, watch)));
         }
@@ -69,11 +72,11 @@ pub(super) fn judge<'a>(
         report_ignored(member, ignored, findings);
     }
     let is_many = requests >= IGNORED_MIN || requesting_ns >= REQUESTING_NS;
-    if responsive.is_empty() && is_many && !findings.is_broken() {
+    if responsive.is_empty() && is_many && !findings.has_violation() {
         let title =
             "progress notifications were not judged: clients requested them, and none arrived";
         let why = "etcd drops a request while a watch catches up. Too few events arrived to rule that out.";
-        findings.undecided(Finding::new(title, vec![why.to_owned()]));
+        findings.inconclusive(Finding::new(title, vec![why.to_owned()]));
     }
 }
 
@@ -93,7 +96,7 @@ fn report_ignored(member: &str, ignored: &[(u64, &Watch<'_>)], findings: &mut Fi
             "{member} sent no progress notification in the whole run."
         ))
         .seen(*last);
-    let mut breaches = Breaches::default();
+    let mut breaches = Violations::default();
     breaches.add(Property::Progress, finding);
     breaches.report(watch, findings);
 }
@@ -121,7 +124,11 @@ fn request_times(span: &Meanwhile) -> impl Iterator<Item = u64> {
 
 /// The times of the requests that were sent while the watch was certainly synced: in an unbroken series of live
 /// messages that continues to a write sent after the request.
-fn ignored_requests(watch: &Watch<'_>, truth: &Truth<'_>, reached: &Reached<'_>) -> Vec<u64> {
+fn ignored_requests(
+    watch: &Watch<'_>,
+    known_events: &EventIndex<'_>,
+    reached: &MemberRevisions<'_>,
+) -> Vec<u64> {
     let Some(end) = watch.op.ret else {
         return Vec::new();
     };
@@ -142,7 +149,7 @@ fn ignored_requests(watch: &Watch<'_>, truth: &Truth<'_>, reached: &Reached<'_>)
         }
         // The member's responses to other requests show that clients could reach it.
         if !pending.is_empty()
-            && let Some(sent) = truth.sent_at(revision)
+            && let Some(sent) = known_events.sent_at(revision)
             && reached
                 .since(watch.op.member, revision, sent, end)
                 .is_some()

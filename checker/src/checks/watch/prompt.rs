@@ -1,19 +1,19 @@
-//! Prompt: a member sends its watches what it has applied.
+//! Prompt: a member delivers the events that it has applied without long delays.
 //!
-//! A watch is silent for long if no message arrived at all, so a reader that is slow with many messages is
-//! none. Time counts in seconds in which the member answered clients: where it has no time for anybody, or
-//! nobody can reach it, watches are no worse off.
+//! A watch counts as stalled only if no message arrives at all, so a slow reader of many messages does not count. Only
+//! seconds in which the member served other clients are counted, so an overloaded or unreachable member is not
+//! reported.
 //!
-//! The same is true of what a client asks on the stream. etcd drops a request for progress where a watch of the
-//! stream has yet to catch up, or begins in the future (`progressIfSync` in its `watchable_store.go`). So one alone
-//! says nothing: they have to go on for as long, on a stream that is silent as a whole.
+//! The same limit applies to requests on the stream. etcd drops a progress request if a watch on the stream is unsynced
+//! or starts in the future (`progressIfSync` in `watchable_store.go`). One ignored request therefore proves nothing:
+//! requests must continue for the whole limit, while the entire stream is silent.
 
 use std::collections::HashMap;
 
 use super::breaches::{Property, content};
-use super::delivered::Delivered;
-use super::truth::{Reached, Truth};
-use crate::checks::served::Served;
+use super::delivered::Deliveries;
+use super::known_events::{EventIndex, MemberRevisions};
+use crate::checks::served::ServedSeconds;
 use crate::history::words::{count, ms};
 use crate::history::{Bytes, EventKind, Meanwhile, Response};
 use crate::run::{Run, Watch};
@@ -21,22 +21,22 @@ use crate::verdict::Finding;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// So many seconds a watch may be silent.
+/// The number of seconds for which a watch may be silent.
 const SILENT_MAX: u64 = 5;
 
-/// Revisions that etcd puts into one message at most (`watchBatchMaxRevs`).
+/// The maximum number of revisions in one etcd watch message (`watchBatchMaxRevs`).
 const BATCH_MAX: i64 = 1_000;
 
-/// Bytes that a busy machine is given a second for.
+/// The limit is extended by one second for each this many bytes of pending values.
 const BYTES_PER_SECOND: usize = 500_000;
 
-/// Whether a watch that has all events up to `reported` has been silent for too long. Its next message may be large,
-/// and nothing is seen of it until all has arrived. Other watches of its stream may have one, too.
-fn is_too_long(seconds: u64, truth: &Truth<'_>, reported: i64) -> bool {
+/// Whether a watch that has all events up to `reported` has been silent for too long. Its next message, or that of
+/// another watch on its stream, may be large, and is recorded only when it has fully arrived.
+fn is_too_long(seconds: u64, known_events: &EventIndex<'_>, reported: i64) -> bool {
     let on_its_way = || {
         let all = Bytes::from([0]);
         let next = (reported + 1, reported.saturating_add(BATCH_MAX));
-        let values = truth
+        let values = known_events
             .within(&all, &all, next)
             .filter_map(|(.., fact)| fact.value);
         values.map(|value| value.as_slice().len()).sum::<usize>()
@@ -44,15 +44,15 @@ fn is_too_long(seconds: u64, truth: &Truth<'_>, reported: i64) -> bool {
     seconds >= SILENT_MAX && seconds >= SILENT_MAX + (on_its_way() / BYTES_PER_SECOND) as u64
 }
 
-/// When each member answered clients, and what arrived on each stream.
-pub(super) struct Serving<'a> {
-    members: HashMap<&'a str, Served>,
+/// The seconds in which each member served clients, and the messages on each stream.
+pub(super) struct WatchActivity<'a> {
+    members: HashMap<&'a str, ServedSeconds>,
     streams: HashMap<u64, Stream>,
 }
 
 #[derive(Default)]
 struct Stream {
-    /// The highest revision that one of its watches starts at.
+    /// The highest start revision of the stream's watches.
     start: i64,
     watches: usize,
     /// When messages arrived, in order.
@@ -63,7 +63,7 @@ fn stream_of(watch: &Watch<'_>) -> u64 {
     watch.request.stream.unwrap_or(watch.op.id.number())
 }
 
-impl<'a> Serving<'a> {
+impl<'a> WatchActivity<'a> {
     /// Time is counted only for members with a watch that lived long enough to exceed the limit.
     pub(super) fn of(run: &Run<'a>, watches: &[Watch<'a>]) -> Self {
         let long = |watch: &&Watch<'_>| {
@@ -75,7 +75,7 @@ impl<'a> Serving<'a> {
         members.dedup();
         let served = members.into_iter().map(|member| {
             let answers = run.traffic().iter().filter(|op| op.member == member);
-            (member, Served::of(run, Some(member), answers))
+            (member, ServedSeconds::of(run, Some(member), answers))
         });
         let members = served.collect();
         let mut streams: HashMap<u64, Stream> = HashMap::new();
@@ -84,7 +84,7 @@ impl<'a> Serving<'a> {
             stream.watches += 1;
             stream.start = stream.start.max(watch.request.start_revision);
             stream.messages.extend(watch.messages.iter().map(|m| m.at));
-            // To etcd it has yet to catch up, until its client takes it back as well.
+            // etcd treats a compacted watch as unsynced until the client cancels it.
             if watch
                 .messages
                 .last()
@@ -95,7 +95,7 @@ impl<'a> Serving<'a> {
         }
         streams
             .values_mut()
-            .for_each(|one| one.messages.sort_unstable());
+            .for_each(|stream| stream.messages.sort_unstable());
         Self { members, streams }
     }
 
@@ -111,14 +111,24 @@ impl<'a> Serving<'a> {
     }
 
     /// Whether the member had reached the start revision of every watch on this watch's stream by the time `at`.
-    pub(super) fn has_started(&self, watch: &Watch<'_>, reached: &Reached<'_>, at: u64) -> bool {
+    pub(super) fn has_started(
+        &self,
+        watch: &Watch<'_>,
+        reached: &MemberRevisions<'_>,
+        at: u64,
+    ) -> bool {
         let stream = self.streams.get(&stream_of(watch));
         stream.is_some_and(|stream| stream.start <= reached.before(watch.op.member, at))
     }
 
-    /// For how many seconds a watch asked for progress and nothing arrived on its stream, where nothing but a fault
-    /// explains it.
-    fn without_progress(&self, watch: &Watch<'_>, reached: &Reached<'_>, asked: &Meanwhile) -> u64 {
+    /// The number of seconds for which a watch requested progress while its stream was silent, if etcd had no valid
+    /// reason to drop the requests.
+    fn without_progress(
+        &self,
+        watch: &Watch<'_>,
+        reached: &MemberRevisions<'_>,
+        asked: &Meanwhile,
+    ) -> u64 {
         let member = watch.op.member;
         let (first, last) = (asked.asked_first.max(asked.read_from), asked.asked_last);
         let (Some(served), Some(stream)) = (
@@ -137,12 +147,12 @@ impl<'a> Serving<'a> {
     }
 }
 
-/// Looks for an event that arrived too late, or never, and for a watch that nobody opened.
+/// Finds events that arrived late or never, and watches whose creation was never confirmed.
 pub(super) fn prompt<'a>(
     watch: &Watch<'a>,
-    delivered: &mut Delivered<'a>,
-    (truth, reached): (&Truth<'a>, &Reached<'a>),
-    serving: &Serving<'_>,
+    delivered: &mut Deliveries<'a>,
+    (known_events, reached): (&EventIndex<'a>, &MemberRevisions<'a>),
+    serving: &WatchActivity<'_>,
 ) {
     let member = watch.op.member;
     let (Some(served), Some(end)) = (serving.members.get(member), watch.op.ret) else {
@@ -152,7 +162,8 @@ pub(super) fn prompt<'a>(
         let seconds = served.between(watch.op.call, end);
         if seconds >= SILENT_MAX {
             let waited = count(seconds as usize, "second");
-            let title = format!("was not opened in {waited} in which {member} answered others");
+            let title =
+                format!("was not opened in {waited} in which {member} served other clients");
             let found = Finding::new(title, Vec::new()).seen(end);
             delivered.breaches.add(Property::Prompt, found);
         }
@@ -162,7 +173,7 @@ pub(super) fn prompt<'a>(
         return;
     };
     let request = watch.request;
-    // Everything up to here was delivered, or not asked for.
+    // Every matching event up to this revision was delivered.
     let mut reported = start.end() - 1;
     let mut silent_since = None;
     let messages = watch
@@ -174,7 +185,7 @@ pub(super) fn prompt<'a>(
         _ => Meanwhile::default(),
     };
     for (arrived, message, meanwhile) in messages.chain([(end, None, at_the_end)]) {
-        // With a watch that is taken back, nobody waits for events.
+        // No events are due after the client cancels the watch.
         let at = match meanwhile.taken_back {
             0 => arrived,
             taken_back => taken_back.min(arrived),
@@ -183,7 +194,7 @@ pub(super) fn prompt<'a>(
             && at.saturating_sub(since) > SILENT_MAX * SECOND
         {
             let first = request.first_key();
-            let events = truth.within(&first, &request.range_end, (reported + 1, i64::MAX));
+            let events = known_events.within(&first, &request.range_end, (reported + 1, i64::MAX));
             let wanted = events.filter(|(.., fact)| match fact.kind {
                 EventKind::Put => !request.filter_put,
                 EventKind::Delete => !request.filter_delete,
@@ -192,7 +203,7 @@ pub(super) fn prompt<'a>(
             let applied = first.and_then(|(revision, key, fact)| {
                 let applied = reached.since(member, revision, since, at)?;
                 let seconds = served.between(applied, at);
-                let is_late = is_too_long(seconds, truth, revision - 1);
+                let is_late = is_too_long(seconds, known_events, revision - 1);
                 is_late.then_some((revision, key, fact, applied, seconds))
             });
             if let Some((revision, key, fact, applied, seconds)) = applied {
@@ -202,11 +213,11 @@ pub(super) fn prompt<'a>(
                 };
                 let answered = count(seconds as usize, "second");
                 let title = format!(
-                    "received nothing of revision {revision} {late}, {answered} in which {member} answered others"
+                    "received nothing of revision {revision} {late}, {answered} in which {member} served other clients"
                 );
                 let found = Finding::new(title, Vec::new())
                     .because(format!(
-                        "By {} revision {revision} is {} of {key}, which the watch asks for.",
+                        "According to {}, revision {revision} is {} of {key}, which the watch asks for.",
                         fact.origin.words(),
                         content(fact)
                     ))
@@ -227,13 +238,13 @@ pub(super) fn prompt<'a>(
         let asked = serving.without_progress(watch, reached, &meanwhile);
         let taken_back = served.between(at.max(meanwhile.read_from), arrived);
         let unanswered = [
-            (asked, "got no answer to its requests for progress"),
+            (asked, "got no response to its progress requests"),
             (taken_back, "was canceled without a confirmation"),
         ];
-        let is_late = |(seconds, _): &&(u64, &str)| is_too_long(*seconds, truth, reported);
+        let is_late = |(seconds, _): &&(u64, &str)| is_too_long(*seconds, known_events, reported);
         if let Some((seconds, what)) = unanswered.iter().find(is_late) {
             let seconds = count(*seconds as usize, "second");
-            let title = format!("{what} in {seconds} in which {member} answered others");
+            let title = format!("{what} in {seconds} in which {member} served other clients");
             let silent = "Nothing arrived on its stream meanwhile.";
             let found = Finding::new(title, vec![silent.into()]).seen(arrived);
             delivered.breaches.add(Property::Prompt, found);

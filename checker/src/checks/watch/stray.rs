@@ -2,7 +2,7 @@
 //!
 //! The recorder files a message for an unknown ID under the first watch of its stream.
 
-use super::breaches::{Breaches, Property};
+use super::breaches::{Property, Violations};
 use crate::history::words::{count, ms};
 use crate::history::{WatchDelivery, WatchResponse};
 use crate::run::Watch;
@@ -12,12 +12,13 @@ use crate::verdict::Finding;
 const BROADCAST_ID: i64 = -1;
 
 /// Returns the watch with only its own messages up to its cancellation, and the violations among the other messages.
-pub(super) fn separate<'a>(watch: &Watch<'a>) -> (Watch<'a>, Breaches) {
+pub(super) fn separate<'a>(watch: &Watch<'a>) -> (Watch<'a>, Violations) {
     let mut responses = watch.messages.iter().map(|message| &message.response);
     // Histories from other tools have no creation responses.
-    let own_id = responses.find(|response| response.created);
-    let own_id = own_id.map(|response| response.watch_id);
-    let mut breaches = Breaches::default();
+    let own_id = responses
+        .find(|response| response.created)
+        .map(|response| response.watch_id);
+    let mut breaches = Violations::default();
     let mut messages = Vec::with_capacity(watch.messages.len());
     let mut is_created = own_id.is_none();
     let mut cancellation: Option<&WatchDelivery> = None;
@@ -54,7 +55,7 @@ pub(super) fn separate<'a>(watch: &Watch<'a>) -> (Watch<'a>, Breaches) {
 fn judge_after_cancellation(
     cancellation: &WatchDelivery,
     message: &WatchDelivery,
-    breaches: &mut Breaches,
+    breaches: &mut Violations,
 ) {
     let is_compacted = |message: &WatchDelivery| message.response.compact_revision != 0;
     let (property, title) = match (is_compacted(cancellation), is_compacted(message)) {

@@ -7,10 +7,10 @@ use crate::history::{
 
 use super::Detail;
 
-/// A request's outcome, in a line; the revision stands elsewhere.
+/// Formats a request's outcome as one line, without the revision.
 pub fn answer(outcome: Option<&Outcome>, detail: Detail) -> String {
     let text = match outcome {
-        None => "no answer in the file".into(),
+        None => "no response in the file".into(),
         Some(Outcome::Ok { response }) => response_words(response, detail),
         Some(Outcome::Error {
             code,
@@ -92,7 +92,7 @@ fn response_words(response: &Response, detail: Detail) -> String {
         }
         Response::Defragment { .. } => "defragmented".into(),
         Response::MoveLeader { .. } => "moved".into(),
-        Response::Downgrade { version, .. } => format!("the cluster is of {version}"),
+        Response::Downgrade { version, .. } => format!("cluster version {version}"),
         Response::Leases { leases, .. } => detail.list(leases, ", ", String::clone),
         Response::Accounts { listed, .. } if listed.is_empty() => "none".into(),
         Response::Accounts { listed, .. } => detail.list(listed, ", ", String::clone),
@@ -174,7 +174,7 @@ mod tests {
             "Unavailable, made by the client: gone\\u{7}"
         );
         assert_eq!(words(ErrorOrigin::NotSent), "never sent: gone\\u{7}");
-        assert_eq!(answer(None, Detail::SHORT), "no answer in the file");
+        assert_eq!(answer(None, Detail::SHORT), "no response in the file");
     }
 
     #[test]

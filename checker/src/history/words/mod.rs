@@ -1,7 +1,7 @@
 //! Formats requests and responses, one line each.
 //!
-//! Keys and values come from the store under test: control characters are escaped, so that a value
-//! cannot move a terminal's cursor, and long ones are cut with a note of how much is gone.
+//! Keys and values come from the store under test. Control characters are escaped, so that a value cannot move a
+//! terminal's cursor, and long values are truncated with a note of the omitted length.
 
 mod answers;
 mod requests;
@@ -14,7 +14,7 @@ use crate::history::Bytes;
 /// Longest piece of a value or log line that a sentence quotes, in characters.
 const QUOTE_CHARS_MAX: usize = 60;
 
-/// How much of keys, values and lists is spelt out.
+/// Length limits for formatted keys, values and lists.
 #[derive(Clone, Copy, Debug)]
 pub struct Detail {
     /// Characters of a key or value.
@@ -30,7 +30,7 @@ impl Detail {
         items: 3,
         text_chars: 220,
     };
-    /// For what a pointer or a click asks for.
+    /// For tooltips and expanded views.
     pub const FULL: Self = Self {
         value_chars: 160,
         items: 12,
@@ -70,7 +70,7 @@ impl Detail {
         text
     }
 
-    /// The whole text: nothing in it is left as it came from a store.
+    /// Escapes and truncates a finished line, any part of which may come from the store.
     fn whole(self, text: &str) -> String {
         let text = printable(text);
         let length = text.chars().count();
@@ -82,8 +82,7 @@ impl Detail {
     }
 }
 
-/// The text with every character that is not meant to be seen escaped: controls, and those that
-/// turn the direction of writing.
+/// Escapes invisible characters: control characters and bidirectional formatting marks.
 pub fn printable(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for char in text.chars() {
@@ -98,7 +97,7 @@ pub fn printable(text: &str) -> String {
     plain
 }
 
-/// A time as people read it: milliseconds since the run's start.
+/// Formats a time as milliseconds since the run's start.
 pub fn ms(at: u64) -> String {
     format!("{}.{} ms", at / 1_000_000, at / 100_000 % 10)
 }
@@ -110,13 +109,14 @@ pub fn and<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
         return "none".to_owned();
     };
     let head: Vec<_> = names.iter().map(AsRef::as_ref).collect();
-    match head.is_empty() {
-        true => last.as_ref().to_owned(),
-        false => format!("{} and {}", head.join(", "), last.as_ref()),
+    if head.is_empty() {
+        last.as_ref().to_owned()
+    } else {
+        format!("{} and {}", head.join(", "), last.as_ref())
     }
 }
 
-/// The verb form that goes with so many names.
+/// Selects the singular or plural form of a verb.
 pub fn verb<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
     if count == 1 { one } else { many }
 }
@@ -126,7 +126,7 @@ pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// A text in quotes, cut where it is long.
+/// Quotes a text, truncating it if it is long.
 pub fn quote(text: &str) -> String {
     if text.chars().count() <= QUOTE_CHARS_MAX {
         return format!("{text:?}");

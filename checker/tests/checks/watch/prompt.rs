@@ -136,10 +136,7 @@ fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
     let alone = |meanwhile| watched(since(0), None, false, meanwhile);
     let report = alone(asked(1, 8)).broken(&["prompt"]);
     let title = &report.findings[0].title;
-    assert!(
-        title.contains("requests for progress in 7 seconds"),
-        "{title}"
-    );
+    assert!(title.contains("progress requests in 7 seconds"), "{title}");
     expect(&alone(asked(1, 5)).records(), Watch, Inconclusive);
     // etcd drops what comes before all watches of the stream have caught up, and where one is of the future.
     alone(asked(1, 1)).is_not_violated();

@@ -1,8 +1,8 @@
-//! Collects what is certain of each revision and key, and how far members had applied.
+//! Indexes the known events by key and revision, and the revisions that members had reached.
 //!
-//! Only certain facts count. An answered put, delete or transaction took effect at the revision in
-//! its header. A key-value that any answer shows was put at its mod revision, and its key was made at
-//! its create revision. Writes of unknown outcome are known once a read or a watch shows them.
+//! Only certain facts count. An acknowledged put, delete or transaction took effect at the revision in its header. A
+//! key-value in any response was put at its mod revision, and its key was created at its create revision. A write with
+//! an unknown outcome is known once a read or a watch shows it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
@@ -19,9 +19,9 @@ use crate::run::{Class, Op, OperationId, Run, Watch};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin<'a> {
-    /// The answer to a request that did it.
+    /// The acknowledged write itself.
     Write(Op<'a>),
-    /// An answer that shows a key-value.
+    /// A response that contains the key-value.
     Answer(Op<'a>),
     Watch(Op<'a>),
 }
@@ -33,17 +33,17 @@ impl Origin<'_> {
         }
     }
 
-    /// The origin's name in sentences.
+    /// Describes the origin for a finding.
     pub(super) fn words(&self) -> String {
         match self {
             Self::Write(op) => format!("the {} through {}", op.name(), op.member),
-            Self::Answer(op) => format!("the answer to the {} through {}", op.name(), op.member),
+            Self::Answer(op) => format!("the response to the {} through {}", op.name(), op.member),
             Self::Watch(op) => format!("the {} on {}", op.name(), op.member),
         }
     }
 }
 
-/// The event of one key at one revision. Unknown fields are none.
+/// The event of one key at one revision. Unknown fields are `None`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fact<'a> {
     pub(super) kind: EventKind,
@@ -54,7 +54,7 @@ pub(super) struct Fact<'a> {
     pub(super) origin: Origin<'a>,
 }
 
-/// A field that is recorded as 0 where nothing is known of it.
+/// Converts a field that is recorded as 0 if unknown.
 fn known(field: i64) -> Option<i64> {
     (field > 0).then_some(field)
 }
@@ -72,7 +72,7 @@ impl<'a> Fact<'a> {
     }
 
     pub(super) fn shown(kv: &'a KeyValue, origin: Origin<'a>) -> Self {
-        // Histories of other tools leave out leases, and with them some of the rest.
+        // Histories from other tools omit the lease, along with the version or create revision.
         let whole = kv.create_revision > 0 && kv.version > 0;
         Self {
             kind: EventKind::Put,
@@ -104,7 +104,7 @@ impl<'a> Fact<'a> {
         }
     }
 
-    fn take_in(&mut self, other: &Self) {
+    fn merge(&mut self, other: &Self) {
         self.value = self.value.or(other.value);
         self.lease = self.lease.or(other.lease);
         self.create = self.create.or(other.create);
@@ -120,37 +120,37 @@ pub(super) enum Difference {
     Creation,
 }
 
-/// The known fact that contradicts one from a watch.
+/// The evidence that contradicts a watch event.
 #[derive(Debug)]
-pub(super) enum AtOdds<'a> {
+pub(super) enum Contradiction<'a> {
     Fact(Difference, Fact<'a>),
-    /// An acknowledged request that made the revision, and left this key alone.
+    /// The acknowledged request that created the revision, which did not change this key.
     Writer(Op<'a>),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Truth<'a> {
-    /// Answers that fit no order: their writes are facts, the key-values in them are not.
+pub(super) struct EventIndex<'a> {
+    /// Operations that the linearizability check excluded. Their writes count as facts; the key-values that they
+    /// returned do not.
     left_out: LeftOut,
     /// By key, then by [`place`](Self::place).
     keys: BTreeMap<&'a Bytes, BTreeMap<(i64, EventKind), Fact<'a>>>,
-    /// Some transaction deletes a key and puts it, so that one revision can have both events of it.
+    /// Whether any transaction deletes and puts the same key, so that one revision can have both events.
     rewrites: bool,
-    /// The acknowledged request that made a revision, and whether all its keys are known.
+    /// The acknowledged request that created each revision, and whether all keys that it changed are known.
     writers: HashMap<i64, (Op<'a>, bool)>,
-    /// Revisions that answers contradict each other about.
+    /// Revisions about which responses contradict each other.
     pub(super) disputed: BTreeSet<i64>,
-    /// Compactions that may have taken effect, in the order of being asked for: when, and the
-    /// highest revision so far.
+    /// Compactions that may have taken effect, in request order: the request time and the highest revision so far.
     compactions: Vec<(u64, i64)>,
     compacted_at: BTreeMap<i64, Op<'a>>,
-    /// Somebody may compact whose requests are not recorded.
+    /// Whether there may be compactions that the history does not record.
     foreign_compactions: bool,
 }
 
-impl<'a> Truth<'a> {
+impl<'a> EventIndex<'a> {
     pub(super) fn of(run: &Run<'a>) -> Self {
-        let mut truth = Self {
+        let mut known_events = Self {
             left_out: run.left_out.clone(),
             foreign_compactions: run.about.foreign_compactions,
             rewrites: run.ops.iter().any(
@@ -162,43 +162,43 @@ impl<'a> Truth<'a> {
             if let (Request::Compact { revision, .. }, true) =
                 (op.request, op.class != Class::Definite)
             {
-                truth.compactions.push((op.call, *revision));
+                known_events.compactions.push((op.call, *revision));
                 // The harness's requests are listed after all of the clients'.
-                let first = truth.compacted_at.entry(*revision).or_insert(*op);
+                let first = known_events.compacted_at.entry(*revision).or_insert(*op);
                 if op.call < first.call {
                     *first = *op;
                 }
             }
-            if let Some(answer) = op.response() {
-                truth.answered(op, answer);
+            if let Some(response) = op.response() {
+                known_events.answered(op, response);
             }
         }
-        truth.compactions.sort_unstable();
+        known_events.compactions.sort_unstable();
         let mut highest = 0;
-        for (_, revision) in &mut truth.compactions {
+        for (_, revision) in &mut known_events.compactions {
             highest = highest.max(*revision);
             *revision = highest;
         }
-        truth
+        known_events
     }
 
-    fn answered(&mut self, op: &Op<'a>, answer: &'a Response) {
-        match (op.request, answer) {
-            (Request::Range(range), Response::Range(answer)) => self.range(op, range, answer),
-            (Request::Put(put), Response::Put(answer)) => {
-                let revision = answer.header.revision;
-                self.put(op, put, answer, revision);
+    fn answered(&mut self, op: &Op<'a>, response: &'a Response) {
+        match (op.request, response) {
+            (Request::Range(range), Response::Range(response)) => self.range(op, range, response),
+            (Request::Put(put), Response::Put(response)) => {
+                let revision = response.header.revision;
+                self.put(op, put, response, revision);
                 self.writer(op, revision, true);
             }
-            (Request::Delete(delete), Response::Delete(answer)) => {
-                let revision = answer.header.revision;
-                if let Some(whole) = self.delete(op, delete, answer, revision) {
+            (Request::Delete(delete), Response::Delete(response)) => {
+                let revision = response.header.revision;
+                if let Some(whole) = self.delete(op, delete, response, revision) {
                     self.writer(op, revision, whole);
                 }
             }
-            (Request::Txn(txn), Response::Txn(answer)) => {
-                let revision = answer.header.revision;
-                if let Some(whole) = self.txn(op, txn, answer, revision) {
+            (Request::Txn(txn), Response::Txn(response)) => {
+                let revision = response.header.revision;
+                if let Some(whole) = self.txn(op, txn, response, revision) {
                     self.writer(op, revision, whole);
                 }
             }
@@ -212,11 +212,11 @@ impl<'a> Truth<'a> {
         }
     }
 
-    fn range(&mut self, op: &Op<'a>, range: &RangeRequest, answer: &'a RangeResponse) {
-        for kv in &answer.kvs {
+    fn range(&mut self, op: &Op<'a>, range: &RangeRequest, response: &'a RangeResponse) {
+        for kv in &response.kvs {
             if range.keys_only {
-                // Its lease is no evidence against a watch: since 3.7 etcd leaves it out (#22209), and that answer is
-                // not always left out here, for linearizability may be undecided.
+                // The lease is ignored: since 3.7, etcd omits it from keys-only ranges (#22209), and such a response is
+                // not excluded if the linearizability check is inconclusive.
                 let fact = Fact {
                     value: None,
                     lease: None,
@@ -235,7 +235,7 @@ impl<'a> Truth<'a> {
         self.created(kv, origin);
     }
 
-    /// A key-value whose version is above 1 shows that its key was made at an earlier revision.
+    /// A key-value with a version above 1 shows that its key was created at an earlier revision.
     fn created(&mut self, kv: &'a KeyValue, origin: Origin<'a>) {
         if kv.version > 1 && kv.create_revision > 0 {
             let fact = Fact {
@@ -248,8 +248,8 @@ impl<'a> Truth<'a> {
         }
     }
 
-    fn put(&mut self, op: &Op<'a>, put: &'a PutRequest, answer: &'a PutResponse, revision: i64) {
-        let (create, version) = match (&answer.prev_kv, put.prev_kv) {
+    fn put(&mut self, op: &Op<'a>, put: &'a PutRequest, response: &'a PutResponse, revision: i64) {
+        let (create, version) = match (&response.prev_kv, put.prev_kv) {
             _ if self.left_out.contains(op.id) => (None, None),
             (Some(before), _) => (known(before.create_revision), known(before.version)),
             (None, true) => (Some(revision), Some(0)),
@@ -264,26 +264,27 @@ impl<'a> Truth<'a> {
             origin: Origin::Write(*op),
         };
         self.insert(revision, &put.key, fact);
-        if let Some(before) = &answer.prev_kv {
+        if let Some(before) = &response.prev_kv {
             self.show(op, before);
         }
     }
 
-    /// Says whether all deleted keys are known; none if there were none.
+    /// Returns whether all deleted keys are known, or `None` if no key was deleted.
     fn delete(
         &mut self,
         op: &Op<'a>,
         delete: &'a DeleteRequest,
-        answer: &'a DeleteResponse,
+        response: &'a DeleteResponse,
         revision: i64,
     ) -> Option<bool> {
-        if answer.deleted == 0 {
+        if response.deleted == 0 {
             return None;
         }
         let gone = Fact::deleted(Origin::Write(*op));
-        let shown = match self.left_out.contains(op.id) {
-            true => &[],
-            false => answer.prev_kvs.as_slice(),
+        let shown = if self.left_out.contains(op.id) {
+            &[]
+        } else {
+            response.prev_kvs.as_slice()
         };
         for kv in shown {
             self.insert(revision, &kv.key, gone);
@@ -293,32 +294,32 @@ impl<'a> Truth<'a> {
             self.insert(revision, &delete.key, gone);
             return Some(true);
         }
-        Some(shown.len() as i64 == answer.deleted)
+        Some(shown.len() as i64 == response.deleted)
     }
 
     fn txn(
         &mut self,
         op: &Op<'a>,
         txn: &'a TxnRequest,
-        answer: &'a TxnResponse,
+        response: &'a TxnResponse,
         revision: i64,
     ) -> Option<bool> {
         let mut wrote = None;
-        for (step, answer) in txn.taken(answer).iter().zip(&answer.responses) {
-            let whole = match (step, answer) {
-                (TxnOp::Range(range), TxnOpResponse::Range(answer)) => {
-                    self.range(op, range, answer);
+        for (step, response) in txn.taken(response).iter().zip(&response.responses) {
+            let whole = match (step, response) {
+                (TxnOp::Range(range), TxnOpResponse::Range(response)) => {
+                    self.range(op, range, response);
                     None
                 }
-                (TxnOp::Put(put), TxnOpResponse::Put(answer)) => {
-                    self.put(op, put, answer, revision);
+                (TxnOp::Put(put), TxnOpResponse::Put(response)) => {
+                    self.put(op, put, response, revision);
                     Some(true)
                 }
-                (TxnOp::Delete(delete), TxnOpResponse::Delete(answer)) => {
-                    self.delete(op, delete, answer, revision)
+                (TxnOp::Delete(delete), TxnOpResponse::Delete(response)) => {
+                    self.delete(op, delete, response, revision)
                 }
-                (TxnOp::Txn(inner), TxnOpResponse::Txn(answer)) => {
-                    self.txn(op, inner, answer, revision)
+                (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => {
+                    self.txn(op, inner, response, revision)
                 }
                 _ => None,
             };
@@ -341,7 +342,7 @@ impl<'a> Truth<'a> {
                 self.disputed.insert(revision);
             }
             Some(other) => {
-                other.take_in(&fact);
+                other.merge(&fact);
                 if let Origin::Write(_) = fact.origin {
                     other.origin = fact.origin;
                 }
@@ -352,19 +353,19 @@ impl<'a> Truth<'a> {
         }
     }
 
-    /// Where the event of a key at a revision is stored: there is one, unless something rewrites keys.
+    /// The map key of an event. A key has one event per revision, unless a transaction deletes and puts it.
     fn place(&self, revision: i64, kind: EventKind) -> (i64, EventKind) {
         let kind = if self.rewrites { kind } else { EventKind::Put };
         (revision, kind)
     }
 
-    /// Takes in a fact from a watch, or gives the known one that contradicts it.
+    /// Adds a fact from a watch, or returns the evidence that contradicts it.
     pub(super) fn compare(
         &mut self,
         revision: i64,
         key: &'a Bytes,
         fact: Fact<'a>,
-    ) -> Option<AtOdds<'a>> {
+    ) -> Option<Contradiction<'a>> {
         if self.disputed.contains(&revision) {
             return None;
         }
@@ -373,13 +374,13 @@ impl<'a> Truth<'a> {
         match facts.get_mut(&place) {
             Some(other) => {
                 if let Some(difference) = other.difference(&fact) {
-                    return Some(AtOdds::Fact(difference, *other));
+                    return Some(Contradiction::Fact(difference, *other));
                 }
-                other.take_in(&fact);
+                other.merge(&fact);
             }
             None => {
                 if let Some((op, true)) = self.writers.get(&revision) {
-                    return Some(AtOdds::Writer(*op));
+                    return Some(Contradiction::Writer(*op));
                 }
                 facts.insert(place, fact);
             }
@@ -387,7 +388,7 @@ impl<'a> Truth<'a> {
         None
     }
 
-    /// The first known event of a key between two revisions, both excluded.
+    /// The first known event of a key strictly between two revisions.
     pub(super) fn between(&self, key: &Bytes, low: i64, high: i64) -> Option<(i64, &Fact<'a>)> {
         let facts = self.keys.get(key)?;
         let first = low.saturating_add(1);
@@ -397,7 +398,7 @@ impl<'a> Truth<'a> {
             .map(|((revision, _), fact)| (*revision, fact))
     }
 
-    /// The known events of a range of keys within revisions, both included.
+    /// The known events in a key range and an inclusive range of revisions.
     pub(super) fn within<'t>(
         &'t self,
         start: &'t Bytes,
@@ -430,7 +431,8 @@ impl<'a> Truth<'a> {
         self.compacted_at.get(&revision)
     }
 
-    /// Whether a transaction may have put a key before it deleted it: there need be none at the revision before.
+    /// Whether a transaction may have put the key and then deleted it, so that it need not exist at the previous
+    /// revision.
     pub(super) fn may_be_put_at(&self, revision: i64, key: &Bytes) -> bool {
         let facts = self.keys.get(key);
         let put = facts.is_some_and(|facts| facts.contains_key(&(revision, EventKind::Put)));
@@ -453,8 +455,8 @@ impl<'a> Truth<'a> {
         }
     }
 
-    /// Whether an event may be gone though its revision is kept: a compaction at just that revision keeps the last
-    /// change of each key alone.
+    /// Whether an event may be gone although its revision is kept. A compaction at exactly that revision keeps only the
+    /// last change of each key.
     pub(super) fn may_be_compacted(&self, revision: i64, key: &Bytes, kind: EventKind) -> bool {
         if !self.foreign_compactions && !self.compacted_at.contains_key(&revision) {
             return false;
@@ -468,11 +470,11 @@ impl<'a> Truth<'a> {
         }
     }
 
-    /// What the acknowledged transaction that made a revision did to a key last.
+    /// The last change to a key by the acknowledged transaction that created a revision.
     fn last_change(&self, revision: i64, key: &Bytes) -> Option<EventKind> {
         let (op, _) = self.writers.get(&revision)?;
         match (op.request, op.response()?) {
-            (Request::Txn(txn), Response::Txn(answer)) => last_change(txn, answer, key),
+            (Request::Txn(txn), Response::Txn(response)) => last_change(txn, response, key),
             _ => None,
         }
     }
@@ -487,7 +489,7 @@ impl<'a> Truth<'a> {
     }
 }
 
-/// Whether a branch deletes a key and puts it.
+/// Whether a branch both deletes and puts some key.
 fn rewrites(branch: &[TxnOp]) -> bool {
     TxnOp::all_of(branch).any(|op| {
         let TxnOp::Delete(delete) = op else {
@@ -498,33 +500,35 @@ fn rewrites(branch: &[TxnOp]) -> bool {
     })
 }
 
-/// What a transaction did to a key last.
-fn last_change(txn: &TxnRequest, answer: &TxnResponse, key: &Bytes) -> Option<EventKind> {
-    let steps = txn.taken(answer).iter().zip(&answer.responses);
-    steps.rev().find_map(|(step, answer)| match (step, answer) {
-        (TxnOp::Put(put), _) => (put.key == *key).then_some(EventKind::Put),
-        (TxnOp::Delete(delete), _) => {
-            in_range(key, &delete.key, &delete.range_end).then_some(EventKind::Delete)
-        }
-        (TxnOp::Txn(inner), TxnOpResponse::Txn(answer)) => last_change(inner, answer, key),
-        _ => None,
-    })
+/// A transaction's last change to a key.
+fn last_change(txn: &TxnRequest, response: &TxnResponse, key: &Bytes) -> Option<EventKind> {
+    let steps = txn.taken(response).iter().zip(&response.responses);
+    steps
+        .rev()
+        .find_map(|(step, response)| match (step, response) {
+            (TxnOp::Put(put), _) => (put.key == *key).then_some(EventKind::Put),
+            (TxnOp::Delete(delete), _) => {
+                in_range(key, &delete.key, &delete.range_end).then_some(EventKind::Delete)
+            }
+            (TxnOp::Txn(inner), TxnOpResponse::Txn(response)) => last_change(inner, response, key),
+            _ => None,
+        })
 }
 
-/// The revisions that members had reached, by their answers to linearizable requests. A member may
-/// answer serializable ones before it has applied its log again after a crash.
+/// The revisions that members had reached, according to their linearizable responses. After a crash, a member may serve
+/// serializable reads before it has replayed its WAL.
 #[derive(Debug, Default)]
-pub(super) struct Reached<'a>(HashMap<&'a str, Member>);
+pub(super) struct MemberRevisions<'a>(HashMap<&'a str, MemberTimeline>);
 
 #[derive(Debug, Default)]
-struct Member {
-    /// At the time of each answer: the highest revision since the process was started.
+struct MemberTimeline {
+    /// For each response time, the highest revision since the process started.
     highest: Vec<(u64, i64)>,
-    /// At the time of each request: the lowest revision in its answer and all later ones.
+    /// For each request time, the lowest revision returned to that request or any later one.
     lowest: Vec<(u64, i64, OperationId)>,
 }
 
-impl<'a> Reached<'a> {
+impl<'a> MemberRevisions<'a> {
     pub(super) fn of(run: &Run<'a>) -> Self {
         let mut starts: HashMap<&str, Vec<u64>> = HashMap::new();
         for event in run.processes() {
@@ -532,7 +536,7 @@ impl<'a> Reached<'a> {
                 starts.entry(&event.member).or_default().push(event.at);
             }
         }
-        let mut members: HashMap<&str, Member> = HashMap::new();
+        let mut members: HashMap<&str, MemberTimeline> = HashMap::new();
         let usable = |op: &&Op<'_>| !op.member.is_empty() && !run.left_out.contains(op.id);
         for op in run.ops.iter().filter(usable) {
             if let (Some(revision), Some(ret)) = (linearized_at(op), op.ret) {
@@ -566,9 +570,9 @@ impl<'a> Reached<'a> {
         Self(members)
     }
 
-    /// The lowest and the highest revision at which a watch can begin. One that names none begins
-    /// after the member's own (`WatchCreateRequest.start_revision` in etcd's `rpc.proto`). The header
-    /// of the answer has that, but since about 3.5.17 it is made after the watch and may be later.
+    /// The lowest and highest revision at which a watch can have started. A watch without a start revision starts after
+    /// the member's current one (`WatchCreateRequest.start_revision` in etcd's `rpc.proto`). The creation response's
+    /// header has that revision, but since about 3.5.17 the header is built after the watch and may be later.
     pub(super) fn start_of(&self, watch: &Watch<'_>) -> Option<RangeInclusive<i64>> {
         let start = watch.request.start_revision;
         if start > 0 {
@@ -577,14 +581,14 @@ impl<'a> Reached<'a> {
         let created = watch.messages.iter().find(|m| m.response.created)?;
         let latest = created.response.header.revision;
         if start < 0 {
-            // Nothing says what that means: etcd begins with the first revision that it has.
+            // A negative start revision is undocumented; etcd starts at the first revision that it has.
             return Some(1..=latest + 1);
         }
         let earliest = self.before(watch.op.member, watch.op.call).min(latest);
         Some(earliest + 1..=latest + 1)
     }
 
-    /// From when on, between two moments, a member had certainly reached a revision.
+    /// The earliest time between `from` and `until` at which a member had certainly reached a revision.
     pub(super) fn since(&self, member: &str, revision: i64, from: u64, until: u64) -> Option<u64> {
         let highest = &self.0.get(member)?.highest;
         let then = highest.partition_point(|(at, _)| *at <= from);
@@ -600,8 +604,8 @@ impl<'a> Reached<'a> {
         before.checked_sub(1).map_or(0, |last| highest[last].1)
     }
 
-    /// The lowest revision in a member's answers to requests that were sent after a time, with the
-    /// request: up to then it had reached no more.
+    /// An upper bound on a member's revision at a time: the lowest revision that it returned to a later request, with
+    /// that request.
     pub(super) fn at_most(&self, member: &str, at: u64) -> Option<(i64, OperationId)> {
         let lowest = &self.0.get(member)?.lowest;
         let next = lowest.partition_point(|(call, ..)| *call <= at);
@@ -610,7 +614,7 @@ impl<'a> Reached<'a> {
     }
 }
 
-/// The revision at which a linearizable request on keys was answered.
+/// The response revision of a linearizable key-value request.
 fn linearized_at(op: &Op<'_>) -> Option<i64> {
     let linearizable = match op.request {
         Request::Range(range) => !range.serializable,
