@@ -2,14 +2,14 @@
 
 mod coverage;
 mod finding_kind;
+mod guarantee;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{Cases, Coverage};
 pub use self::finding_kind::FindingKind;
-pub use crate::checks::Guarantee;
-use crate::history::{EventKind, is_default};
-use crate::run::OperationId;
+pub use self::guarantee::Guarantee;
+use crate::history::{EventKind, OperationId, is_default};
 
 /// The result of one check or of a whole run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

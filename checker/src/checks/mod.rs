@@ -20,79 +20,27 @@ mod at_rest;
 mod findings;
 mod served;
 
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
-
 use self::findings::CheckResult;
 use crate::run::Run;
 use crate::verdict::CheckReport;
+pub use crate::verdict::Guarantee;
 
-/// Makes `Guarantee` and `CHECKS`. A row is a guarantee, its name in files and flags, its engine and
-/// the function that decides it. Rows stand in the order of reports.
-macro_rules! checks {
-    ($(
-        #[doc = $statement:literal]
-        $guarantee:ident $name:literal $($engine:literal = $judge:path)?;
-    )+) => {
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        pub enum Guarantee {$(
-            #[doc = $statement]
-            #[serde(rename = $name)]
-            $guarantee,
-        )+}
-
-        impl Guarantee {
-            /// All of them, in the order of reports.
-            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$guarantee),+];
-
-            /// The name, as in files and flags.
-            pub fn name(self) -> &'static str {
-                match self { $(Self::$guarantee => $name),+ }
-            }
-
-            /// The guarantee, in a sentence.
-            pub fn promise(self) -> &'static str {
-                match self { $(Self::$guarantee => $statement.trim_ascii()),+ }
-            }
-        }
-
-        const CHECKS: &[Check] = &[$($(Check {
-            guarantee: Guarantee::$guarantee,
-            engine: $engine,
-            judge: $judge,
-        },)?)+];
-    };
-}
-
-checks! {
-    /// every response fits one order of all operations that respects real time
-    Linearizable "linearizable"; // by `crate::judge`, since three engines decide it
-    /// every acknowledged write is still there, or was overwritten or deleted since
-    Durable "durable" "last-writer-by-value 1" = durable::judge;
-    /// after healing and quiet, every member holds the same revision, hash and content
-    Converges "converges" "equal-at-rest 1" = converges::judge;
-    /// watches deliver what was written, whole, in order and once
-    Watch "watch" "events-by-revision 1" = watch::judge;
-    /// while a member runs, its local reads never return an older revision
-    Serializable "serializable" "revisions-by-process 1" = serializable::judge;
-    /// a lease lasts for its TTL, expires soon after, and stays gone
-    Lease "lease" "leases-in-real-time 1" = lease::judge;
-    /// no user reads or changes keys that their roles do not allow
-    Permitted "permitted" "needs-by-role 1" = permitted::judge;
-    /// a rejected request has no effect
-    RefusedHasNoEffect "refused-has-no-effect" "traced-by-value 1" = refused_has_no_effect::judge;
-    /// credentials and permissions that are valid on one member are valid on all
-    AuthConsistent "auth-consistent" "auth-probes 1" = auth_consistent::judge;
-    /// all members list the same members, with the correct learners and voters
-    Membership "membership" "lists-at-rest 1" = membership::judge;
-    /// a store that is out of space accepts no more data, and rejects nothing else
-    Quota "quota" "alarms-by-log 1" = quota::judge;
-    /// a member exits only if the plan stops or removes it, and a removed member does exit
-    ProcessStaysUp "process-stays-up" "process-exits 1" = process_stays_up::judge;
-    /// after healing, every voter serves again and every member catches up
-    Live "live" "serves-within-30s 1" = live::judge;
-}
+/// The checks, in the order of [`Guarantee::ALL`]. [`crate::judge`] checks linearizability, which needs several engines.
+#[rustfmt::skip]
+const CHECKS: &[Check] = &[
+    Check { guarantee: Guarantee::Durable, engine: "last-writer-by-value 1", judge: durable::judge },
+    Check { guarantee: Guarantee::Converges, engine: "equal-at-rest 1", judge: converges::judge },
+    Check { guarantee: Guarantee::Watch, engine: "events-by-revision 1", judge: watch::judge },
+    Check { guarantee: Guarantee::Serializable, engine: "revisions-by-process 1", judge: serializable::judge },
+    Check { guarantee: Guarantee::Lease, engine: "leases-in-real-time 1", judge: lease::judge },
+    Check { guarantee: Guarantee::Permitted, engine: "needs-by-role 1", judge: permitted::judge },
+    Check { guarantee: Guarantee::RefusedHasNoEffect, engine: "traced-by-value 1", judge: refused_has_no_effect::judge },
+    Check { guarantee: Guarantee::AuthConsistent, engine: "auth-probes 1", judge: auth_consistent::judge },
+    Check { guarantee: Guarantee::Membership, engine: "lists-at-rest 1", judge: membership::judge },
+    Check { guarantee: Guarantee::Quota, engine: "alarms-by-log 1", judge: quota::judge },
+    Check { guarantee: Guarantee::ProcessStaysUp, engine: "process-exits 1", judge: process_stays_up::judge },
+    Check { guarantee: Guarantee::Live, engine: "serves-within-30s 1", judge: live::judge },
+];
 
 struct Check {
     guarantee: Guarantee,
@@ -137,22 +85,4 @@ pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
 pub fn one(run: &Run<'_>, guarantee: Guarantee) -> Option<CheckReport> {
     let check = CHECKS.iter().find(|check| check.guarantee == guarantee)?;
     Some(check.report(run))
-}
-
-impl fmt::Display for Guarantee {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl std::str::FromStr for Guarantee {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let named = Self::ALL.into_iter().find(|g| g.name() == text);
-        named.ok_or_else(|| {
-            let names = Self::ALL.map(Self::name).join(", ");
-            format!("no guarantee {text:?}; there are {names}")
-        })
-    }
 }

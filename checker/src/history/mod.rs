@@ -15,6 +15,7 @@ mod ended;
 mod file;
 mod machine;
 mod observed;
+mod operation_id;
 mod plain;
 mod reader;
 mod request;
@@ -28,6 +29,7 @@ pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
     Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, Purpose,
 };
+pub use operation_id::OperationId;
 pub use plain::{is_tar, plain};
 pub use reader::{ReadError, Reader, StreamRecord, read_all};
 pub use request::{

@@ -18,11 +18,11 @@ mod releases;
 mod signature;
 mod symptom;
 
+pub use crate::run::MemberRelease;
 pub(crate) use attribution::attribute;
 pub use attribution::{Frequency, KnownBug};
 pub use failure::Failure;
 pub(crate) use failure::note_roles;
 pub use preconditions::{PRECONDITIONS, Precondition, writes_with_rejectable_read};
-pub use releases::MemberRelease;
 pub use signature::{AFTER_MEMBERSHIP_CHANGE, Signature, fingerprint};
 pub use symptom::{DiskSymptom, Symptom};

@@ -3,21 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Request, TxnOp};
-use crate::run::{Op, Run};
+use crate::run::{MemberRelease, Op, Run};
 use crate::verdict::Finding;
-
-/// The release that a member runs from one start until its next.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberRelease {
-    pub member: String,
-    /// Start of the process, in nanoseconds since the run's start.
-    pub since: u64,
-    /// The version, such as `3.7.4`.
-    pub release: String,
-    /// The release's known bugs: [`KnownBug::name`](super::KnownBug::name) to
-    /// [`KnownBug::state`](super::KnownBug::state).
-    pub bugs: BTreeMap<String, String>,
-}
 
 /// The processes whose release decides whether a finding can be a given bug.
 #[derive(Clone, Copy, Debug)]

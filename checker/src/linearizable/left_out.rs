@@ -3,13 +3,12 @@
 //! Responses only restrict the possible orders, so removing some keeps every valid order valid. A contradiction in the
 //! remaining history is therefore also a contradiction in the full history.
 
-use std::collections::{BTreeMap, HashSet};
-
 use super::operation::{Op, Operation, OperationId, Operations, Role};
 use crate::history::{
     Asked, DeleteResponse, ErrorOrigin, ObservationRecord, Outcome, PutResponse, Record, Request,
     Response, ResponseHeader, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
+use crate::run::{ExcludedPart, LeftOut};
 
 /// The maximum number of contradictory writes whose responses are excluded individually. Beyond it, the revision order
 /// is considered lost, and nothing from the first such revision on is checked.
@@ -18,48 +17,7 @@ const WRITES_MAX: usize = 8;
 /// The maximum number of excluded responses that prove a phantom revision. Beyond it, the revision is assumed to exist.
 const PHANTOMS_MAX: usize = 2;
 
-/// The part of a response that is excluded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ExcludedPart {
-    /// The data that a write returns: previous key-values, and the ranges of its transaction. The write keeps its
-    /// position and its effect.
-    ReturnedData,
-    /// The whole response, as if none had arrived.
-    Whole,
-}
-
-/// The responses and operations that were excluded from a history so that the rest could be checked.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct LeftOut {
-    answers: BTreeMap<OperationId, ExcludedPart>,
-    /// The number of excluded responses that belong to contradictory writes.
-    writes: usize,
-    phantoms: usize,
-    from: Option<i64>,
-    /// Operations at or after revision [`LeftOut::from`].
-    beyond: HashSet<OperationId>,
-}
-
 impl LeftOut {
-    pub fn is_empty(&self) -> bool {
-        self.answers.is_empty() && self.from.is_none()
-    }
-
-    /// The number of responses that were wholly or partly excluded.
-    pub fn answers(&self) -> usize {
-        self.answers.len()
-    }
-
-    /// Whether an operation's response was wholly or partly excluded.
-    pub fn contains(&self, id: OperationId) -> bool {
-        self.answers.contains_key(&id)
-    }
-
-    /// The first revision that was not checked, if the history was cut off.
-    pub fn from(&self) -> Option<i64> {
-        self.from
-    }
-
     /// A measure that increases with every exclusion.
     pub(super) fn size(&self) -> usize {
         let whole = |part: &&ExcludedPart| **part == ExcludedPart::Whole;

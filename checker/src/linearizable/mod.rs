@@ -41,8 +41,8 @@ mod statics;
 mod unnamed;
 mod verify;
 
+pub use crate::run::LeftOut;
 pub use dense::{Dense, Ordered};
-pub use left_out::LeftOut;
 pub use operation::OperationId;
 pub use verify::verify;
 

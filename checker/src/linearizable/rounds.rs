@@ -9,7 +9,6 @@ use super::footprint::Footprints;
 use super::gaps::{self, RevisionHints};
 use super::layout::{Conflict, LayoutError, lay_out};
 use super::leases::Leases;
-use super::left_out::{ExcludedPart, LeftOut};
 use super::operation::{Op, Operation, Operations, Role};
 use super::places::OrderedOp;
 use super::revisions::{Revisions, slot};
@@ -18,6 +17,7 @@ use super::search::{
 };
 use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
 use crate::history::{ObservationRecord, Record};
+use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::Finding;
 
 /// The maximum number of rounds. Every round but the last excludes something.

@@ -5,11 +5,11 @@ use std::collections::BinaryHeap;
 use super::candidates::MaybeWrites;
 use super::explain::{Explainer, push_once};
 use super::leases::time_to_live;
-use super::left_out::{ExcludedPart, LeftOut};
 use super::members::shift;
 use super::operation::{Op, Role};
 use super::revisions::slot;
 use crate::history::Request;
+use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::{self, FINDINGS_MAX, Finding, FindingKind};
 
 /// Findings of one kind between the same members are reported once, with a count.

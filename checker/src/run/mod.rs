@@ -6,6 +6,7 @@
 
 mod class;
 mod exhaustion;
+mod left_out;
 mod op;
 mod pairing;
 mod recorded;
@@ -14,22 +15,25 @@ mod swaps;
 mod until;
 mod watch;
 
+pub use crate::history::OperationId;
 pub(crate) use class::rule_of;
 pub use class::{Class, class_of, error_text, is_last_word};
-pub use op::{Op, OperationId};
+pub(crate) use left_out::ExcludedPart;
+pub use left_out::LeftOut;
+pub use op::Op;
 pub use pairing::Oddities;
 pub(crate) use pairing::Paired;
 pub use recorded::{Recorded, Records};
 pub use roster::Roster;
 pub use watch::Watch;
 
+use std::collections::BTreeMap;
+
 use hashbrown::HashMap;
 
 use crate::history::{
     Asked, AuthRequest, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose, Request,
 };
-use crate::known::MemberRelease;
-use crate::linearizable::LeftOut;
 
 /// Properties of the store and the plan that the records do not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,6 +66,19 @@ pub struct About {
     pub tls: bool,
     /// The release of each member process, in order of time. Empty if all members run one release throughout.
     pub releases: Vec<MemberRelease>,
+}
+
+/// The release that a member runs from one start until its next.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberRelease {
+    pub member: String,
+    /// Start of the process, in nanoseconds since the run's start.
+    pub since: u64,
+    /// The version, such as `3.7.4`.
+    pub release: String,
+    /// The release's known bugs: [`KnownBug::name`](crate::known::KnownBug::name) to
+    /// [`KnownBug::state`](crate::known::KnownBug::state).
+    pub bugs: BTreeMap<String, String>,
 }
 
 /// A run's records, with its requests paired with their responses.

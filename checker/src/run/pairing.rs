@@ -2,9 +2,8 @@
 
 use hashbrown::HashMap;
 
-use super::{About, Class, Op, OperationId, Recorded, Run, Watch, class_of};
+use super::{About, Class, LeftOut, Op, OperationId, Recorded, Run, Watch, class_of};
 use crate::history::{ObservationRecord, Record, Request, Return, WatchDelivery};
-use crate::linearizable::LeftOut;
 
 /// Counts of inconsistencies in the recording itself. Each must be 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

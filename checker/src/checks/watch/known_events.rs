@@ -13,9 +13,8 @@ use crate::history::{
     PutResponse, RangeRequest, RangeResponse, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
     TxnResponse,
 };
-use crate::linearizable::LeftOut;
 use crate::model::is_serializable;
-use crate::run::{Class, Op, OperationId, Run, Watch};
+use crate::run::{Class, LeftOut, Op, OperationId, Run, Watch};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin<'a> {

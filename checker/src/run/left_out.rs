@@ -1,0 +1,48 @@
+//! The responses that the linearizability check excluded, which the other checks must not use as evidence.
+
+use std::collections::{BTreeMap, HashSet};
+
+use crate::history::OperationId;
+
+/// The part of a response that is excluded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ExcludedPart {
+    /// The data that a write returns: previous key-values, and the ranges of its transaction. The write keeps its
+    /// position and its effect.
+    ReturnedData,
+    /// The whole response, as if none had arrived.
+    Whole,
+}
+
+/// The responses and operations that were excluded from a history so that the rest could be checked.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LeftOut {
+    pub(crate) answers: BTreeMap<OperationId, ExcludedPart>,
+    /// The number of excluded responses that belong to contradictory writes.
+    pub(crate) writes: usize,
+    pub(crate) phantoms: usize,
+    pub(crate) from: Option<i64>,
+    /// Operations at or after revision [`LeftOut::from`].
+    pub(crate) beyond: HashSet<OperationId>,
+}
+
+impl LeftOut {
+    pub fn is_empty(&self) -> bool {
+        self.answers.is_empty() && self.from.is_none()
+    }
+
+    /// The number of responses that were wholly or partly excluded.
+    pub fn answers(&self) -> usize {
+        self.answers.len()
+    }
+
+    /// Whether an operation's response was wholly or partly excluded.
+    pub fn contains(&self, id: OperationId) -> bool {
+        self.answers.contains_key(&id)
+    }
+
+    /// The first revision that was not checked, if the history was cut off.
+    pub fn from(&self) -> Option<i64> {
+        self.from
+    }
+}
