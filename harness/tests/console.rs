@@ -118,3 +118,17 @@ fn a_suite_that_ends_before_its_planted_bug_was_caught_was_cut_short() {
     assert_eq!(child.wait().unwrap().code(), Some(2));
     assert!(runs.path().join("results.json").is_file());
 }
+
+#[test]
+fn a_suite_names_a_scenario_file_by_its_path() {
+    let dir = tempfile::tempdir().unwrap();
+    let scenario = "name = \"brief\"\ntitle = \"Brief\"\n[cluster]\nmembers = 1\n[traffic]\ntime = \"500 ms\"\n";
+    std::fs::write(dir.path().join("ours.toml"), scenario).unwrap();
+    let mut command = gauntlet(&["ci", "ours.toml", "--seed", "3"]);
+    let output = command.current_dir(dir.path()).output().unwrap();
+    let junit = std::fs::read_to_string(dir.path().join("runs/junit_gauntlet.xml")).unwrap();
+    assert!(
+        junit.contains("gauntlet run ours.toml --store embedded --seed 3"),
+        "{junit}\n{output:?}"
+    );
+}

@@ -321,3 +321,29 @@ fn a_finding_of_the_hunt_is_escaped_and_linked() {
     );
     assert!(!junit.contains("<properties"), "{junit}");
 }
+
+#[test]
+fn every_store_needs_a_run_unless_other_shards_may_have_one() {
+    let exit = |on_second: &[Outcome], all_cells| {
+        let mut cells = vec![cell("steady", 0, &[Outcome::Passed])];
+        let named = ["steady", "quota"].into_iter().zip(on_second);
+        cells.extend(named.map(|(name, outcome)| cell(name, 1, &[*outcome])));
+        let mut suite = suite(cells);
+        suite.scope = Some(Scope {
+            cells: all_cells,
+            ..Scope::default()
+        });
+        let exit = suite.exit_code(false);
+        let is_named = junit(&suite).contains("Every scenario was skipped on etcd 3.5.1");
+        assert_eq!(is_named, exit == Exit::NothingRan);
+        exit
+    };
+    assert_eq!(exit(&[Outcome::NotRun], 2), Exit::NothingRan);
+    assert_eq!(
+        exit(&[Outcome::NotRun, Outcome::NotRun], 4),
+        Exit::NothingRan
+    );
+    assert_eq!(exit(&[Outcome::NotRun, Outcome::Passed], 4), Exit::Holds);
+    assert_eq!(exit(&[Outcome::NotRun], 4), Exit::Holds);
+    assert_eq!(exit(&[], 2), Exit::Holds);
+}

@@ -34,10 +34,9 @@ impl Trigger {
 }
 
 impl Bug {
-    /// Whether the entry names this scenario as one that reproduces the bug, always or sometimes.
-    pub(crate) fn lists_scenario(&self, scenario: &str) -> bool {
-        let mut names = self.scenarios.iter().chain(&self.sometimes);
-        names.any(|name| name == scenario)
+    /// Whether the entry names the plan's scenario as one that reproduces the bug, always or sometimes.
+    pub(crate) fn lists_scenario(&self, plan: &Plan) -> bool {
+        self.lists(&self.scenarios, plan) || self.lists(&self.sometimes, plan)
     }
 }
 
@@ -97,7 +96,7 @@ impl Plan {
 
     fn is_about(&self, bug: &Bug) -> bool {
         let cited = self.issue.split('#').next().unwrap_or_default();
-        bug.lists_scenario(&self.scenario)
+        bug.lists_scenario(self)
             || bug.url().as_deref() == Some(cited.trim_end_matches('/'))
             || self.issue.trim_start_matches('#') == bug.id
     }
@@ -196,5 +195,22 @@ mod tests {
         let learner = || find("learner").unwrap();
         assert_eq!(env(learner(), "3.7.4"), ["ETCD_VERIFY=lock"]);
         assert_eq!(env(learner(), "3.8.0-alpha.0"), ["ETCD_VERIFY=all"]);
+    }
+
+    #[test]
+    fn a_value_that_would_disable_assertions_by_mistake_is_rejected() {
+        let parse = |value: &str| {
+            let text = format!(
+                "name = \"own\"\ntitle = \"Own\"\n[cluster]\nenv = [\"ETCD_VERIFY={value}\"]"
+            );
+            Scenario::parse("own.toml", &text).map_err(|error| error.to_string())
+        };
+        let error = parse("locks").unwrap_err();
+        assert!(
+            error.contains("own.toml:4:") && error.contains("did you mean \"lock\"?"),
+            "{error}"
+        );
+        assert!(parse("lock,assert").is_err() && parse("true").is_err());
+        assert!(parse("storage_wal").is_ok() && parse("ALL").is_ok());
     }
 }

@@ -8,6 +8,7 @@ use crate::avoid::VERIFY;
 use crate::draw::{Dist, MS, SECOND, Unit};
 use crate::field::Field;
 use crate::fields::Fields;
+use crate::names::suggest;
 use crate::steps::{Network, read_disk};
 use crate::stores::flags;
 
@@ -79,6 +80,9 @@ pub(crate) fn members(members: u32) -> Result<(), String> {
 /// The variables of etcd that do not correspond to a flag.
 pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD_UNSUPPORTED_ARCH"];
 
+/// The values of [`VERIFY`] that enable assertions.
+const VERIFY_VALUES: [&str; 4] = ["all", "assert", "lock", "storage_wal"];
+
 /// Validates an entry of the members' environment. What a flag can configure must be passed as a flag.
 fn variable(variable: &str) -> Result<(), String> {
     match variable.split_once('=') {
@@ -89,6 +93,14 @@ fn variable(variable: &str) -> Result<(), String> {
             Err(format!(
                 "{name:?} configures the member; use cluster.flags. Allowed here: {}",
                 ETCD_VARIABLES.join(", ")
+            ))
+        }
+        Some((VERIFY, value))
+            if !value.is_empty() && !VERIFY_VALUES.contains(&&*value.to_lowercase()) =>
+        {
+            Err(format!(
+                "etcd would ignore the {VERIFY} value {value:?}{}, or nothing",
+                suggest(value, VERIFY_VALUES)
             ))
         }
         Some(_) => Ok(()),

@@ -95,6 +95,27 @@ pub(crate) fn names() -> Vec<&'static str> {
     files().into_iter().map(name).collect()
 }
 
+/// Whether a built-in scenario has this name and different content. Comments and layout do not count.
+pub(crate) fn shadows_built_in(name: &str, text: &str) -> bool {
+    let content = |text| toml::from_str::<toml::Table>(text).ok();
+    let mut built_in = names().into_iter().zip(files());
+    built_in.any(|(other, (_, original))| {
+        other == name && original != text && content(original) != content(text)
+    })
+}
+
+impl Scenario {
+    /// The argument that selects this scenario on a command line: its file, or its name if it is built in or generated.
+    pub fn argument(&self) -> &str {
+        let is_built_in = files().contains(&(&self.file, &self.text));
+        if is_built_in || !Path::new(&self.file).exists() {
+            &self.name
+        } else {
+            &self.file
+        }
+    }
+}
+
 pub fn library() -> &'static [Scenario] {
     &LIBRARY
 }
@@ -118,4 +139,33 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
         name: name_or_path.into(),
         hint: suggest(name_or_path, names),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{ExpectedVerdict, Plan};
+    use crate::{Overrides, plan};
+
+    #[test]
+    fn only_the_built_in_content_has_the_built_in_expectations() {
+        let original = find("apply-crash").unwrap().text;
+        for (text, is_built_in) in [
+            (format!("# A copy.\n{original}"), true),
+            (
+                "name = \"apply-crash\"\ntitle = \"Mine\"\n".to_owned(),
+                false,
+            ),
+        ] {
+            let scenario = Scenario::parse("mine.toml", &text).unwrap();
+            let plan = plan(&scenario, 1, &Overrides::default()).unwrap();
+            let plan = Plan::from_toml("plan.toml", &plan.to_toml()).unwrap();
+            let mut verdicts = plan.expect.iter().map(|row| row.verdict);
+            assert_eq!(
+                verdicts.any(|verdict| verdict == ExpectedVerdict::Violated),
+                is_built_in
+            );
+            assert_eq!(plan.shadows_built_in, !is_built_in);
+        }
+    }
 }

@@ -37,6 +37,9 @@ pub struct Plan {
     /// The gauntlet build that generated the plan. The caller may add details to the name.
     pub build: String,
     pub scenario: String,
+    /// Whether the scenario is a user's file with the name of a built-in scenario, but with different content.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shadows_built_in: bool,
     /// The scenario's one-line description.
     pub title: String,
     /// The URL of the issue that the scenario cites, or empty.

@@ -14,7 +14,7 @@ use crate::plan::{PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
 use crate::steps::TargetScope;
 use crate::stores::pin::StorePin;
 use crate::stream::Stream;
-use crate::{Overrides, Scenario, bugs, check, cluster, overrides, steps, traffic};
+use crate::{Overrides, Scenario, bugs, check, cluster, library, overrides, steps, traffic};
 
 /// The number of seeds with which a file is validated: enough to cover every option of a small choice.
 const CHECKED_SEEDS: u64 = 64;
@@ -193,13 +193,15 @@ impl GeneratedPlan {
             });
         }
         f.finish();
-        let expect = bugs::expectations(&name);
+        let shadows_built_in = library::shadows_built_in(&name, root.source.text);
+        let expect = bugs::expectations_of(&name, shadows_built_in);
         let plan = Plan {
             typed: Vec::new(),
             major: PLAN_MAJOR,
             minor: PLAN_MINOR,
             build: "gauntlet".into(),
             scenario: name,
+            shadows_built_in,
             title,
             issue,
             seed: seed.to_string(),

@@ -47,7 +47,7 @@ impl Plan {
         let downgrades = steps.any(|step| matches!(step.action, Action::Downgrade { .. }));
         let too_old = downgrades && (release.major, release.minor) < FIRST_WITH_DOWNGRADE;
         let mut known = bugs::of_release(&release).into_iter();
-        let has_bug = known.any(|(bug, _)| bug.lists_scenario(&self.scenario));
+        let has_bug = known.any(|(bug, _)| bug.lists_scenario(self));
         let starts_on_store = upgrades && (too_old || has_bug);
         let previous = baseline(release.minor.checked_sub(1));
         let (older, newer) = match (previous, baseline(release.minor.checked_add(1))) {

@@ -17,6 +17,7 @@ impl Plan {
             minor,
             build,
             scenario,
+            shadows_built_in,
             title,
             issue,
             seed,
@@ -50,6 +51,9 @@ impl Plan {
             ("seed_scheme", seed_scheme),
         ] {
             line(&mut text, key, value);
+        }
+        if *shadows_built_in {
+            line(&mut text, "shadows_built_in", shadows_built_in);
         }
         if !typed.is_empty() {
             line(&mut text, "typed", typed);

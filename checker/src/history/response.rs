@@ -263,6 +263,9 @@ pub struct Meanwhile {
     /// The request to cancel the watch.
     #[serde(skip_serializing_if = "is_default")]
     pub taken_back: u64,
+    /// When the client, after traffic had ended, gave up waiting for an event that was due.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gave_up: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -1,8 +1,10 @@
 //! Attributes a run's violations to known bugs: by signature, as a consequence of a match, or by scenario.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use super::loss;
 use super::releases::{self, Scope};
 use super::signature::Signature;
 use crate::history::words::and;
@@ -26,6 +28,8 @@ pub struct KnownBug {
     pub here: Frequency,
     /// Names of [`FindingKind`]s, one of which must occur for attribution by scenario. Empty allows any.
     pub marks: Vec<String>,
+    /// The most consecutive acknowledged writes that it loses at one crash. It explains nothing in a run that loses more.
+    pub loses_max: Option<usize>,
 }
 
 /// How often a scenario reproduces a bug.
@@ -136,6 +140,7 @@ pub(crate) fn attribute(
     checks: &mut [CheckReport],
     bugs: &[KnownBug],
 ) -> Attribution {
+    let bugs = &within_loss_limits(run, checks, bugs);
     let mut attribution = Attribution::default();
     let mut matched: Vec<MatchedBug<'_>> = Vec::new();
     let mut kinds = BTreeSet::new();
@@ -191,6 +196,21 @@ pub(crate) fn attribute(
         .filter(|guarantee| matched.iter().any(|cause| cause.bug.can_break(*guarantee)))
         .collect();
     attribution
+}
+
+/// The bugs that can cause as much loss of data as the run shows.
+fn within_loss_limits(run: &Run<'_>, checks: &[CheckReport], bugs: &[KnownBug]) -> Vec<KnownBug> {
+    let violated = || {
+        checks
+            .iter()
+            .filter(|check| check.verdict == Verdict::Violated)
+    };
+    if violated().next().is_none() {
+        return Vec::new();
+    }
+    let depth = LazyCell::new(|| loss::depth(run, violated().flat_map(|check| &check.findings)));
+    let is_within = |bug: &&KnownBug| bug.loses_max.is_none_or(|limit| *depth <= limit);
+    bugs.iter().filter(is_within).cloned().collect()
 }
 
 fn violations(checks: &mut [CheckReport]) -> impl Iterator<Item = (Guarantee, &mut Finding)> {
@@ -408,6 +428,7 @@ mod tests {
             shows: Vec::new(),
             here,
             marks: Vec::new(),
+            loses_max: None,
         }
     }
 

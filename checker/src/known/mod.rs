@@ -13,6 +13,7 @@
 
 mod attribution;
 mod failure;
+mod loss;
 mod preconditions;
 mod releases;
 mod signature;

@@ -556,6 +556,7 @@ fn known_and_new(after: &str, change: fn(&mut [Event]), end: &[WatchResponse]) -
         ..Mark::default()
     };
     let bugs = vec![Bug {
+        loses_max: None,
         name: after.into(),
         title: String::new(),
         state: String::new(),

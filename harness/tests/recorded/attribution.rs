@@ -176,3 +176,46 @@ fn names_bug(line: &str) -> bool {
         .filter(|word| !word.is_empty());
     !code.starts_with("gauntlet ") && words.any(|word| IDS.contains(word))
 }
+
+#[test]
+fn a_loss_beyond_the_limit_of_a_bug_is_new() {
+    let dir = tempfile::tempdir().expect("a directory");
+    // One restart in this run loses several writes in sequence.
+    unpack(
+        &Path::new(RUNS).join("embedded/wal-crash-14370.tar.gz"),
+        dir.path(),
+    );
+    relabel(dir.path(), "3.6.17");
+    for (limit, exit) in [(1, 1), (20, 5)] {
+        let row = format!(
+            "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
+             breaks = [\"linearizable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"wal-crash\"]\nloses_max = {limit}\n"
+        );
+        write(dir.path(), "bugs.toml", &row);
+        let (code, printed) = gauntlet(dir.path(), "check . --known bugs.toml");
+        assert_eq!(code, Some(exit), "{printed}");
+    }
+}
+
+#[test]
+fn only_a_users_entry_names_a_scenario_that_shadows_a_built_in_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack(
+        &Path::new(RUNS).join("3.7.4/force-new-cluster.tar.gz"),
+        dir.path(),
+    );
+    let row = "[[bug]]\nid = \"ours\"\ntitle = \"t\"\ncosts = \"c\"\nseverity = \"data\"\nsource = \"run\"\n\
+               breaks = [\"linearizable\", \"durable\"]\nreleases = [\"3.5.0..\"]\nscenarios = [\"force-new-cluster\"]\n";
+    write(dir.path(), "bugs.toml", row);
+    let mut plan = harness::judging::read_plan(dir.path()).expect("a plan");
+    let by_scenario = |plan: &scenarios::plan::Plan, args| {
+        write(dir.path(), "plan.toml", &plan.to_toml());
+        gauntlet(dir.path(), args)
+            .1
+            .contains("the scenario, in nearly every run")
+    };
+    assert!(by_scenario(&plan, "check . --json"));
+    plan.shadows_built_in = true;
+    assert!(!by_scenario(&plan, "check . --json"));
+    assert!(by_scenario(&plan, "check . --json --known bugs.toml"));
+}

@@ -275,7 +275,7 @@ impl Cell {
 
 impl Suite {
     /// The exit code: 0 only if the results match the known-bug list. Skipped scenarios count if `strict` is set, or if
-    /// nothing ran.
+    /// nothing ran on a store.
     pub fn exit_code(&self, strict: bool) -> Exit {
         let problems = self
             .problems_with(strict)
@@ -316,6 +316,11 @@ impl Suite {
         } else if strict && ran < all {
             let text = format!("--strict is set, and {} of {all} could not run", all - ran);
             add(Exit::NothingRan, "skipped scenarios", &text);
+        } else {
+            for store in self.untested_stores() {
+                let text = format!("Every scenario was skipped on {}", store.name);
+                add(Exit::NothingRan, "untested store", &text);
+            }
         }
         if self.missed_control() {
             let Control {
@@ -332,6 +337,19 @@ impl Suite {
         }
         problems.extend(self.problems.iter().cloned());
         problems
+    }
+
+    /// The stores on which every scenario was skipped. A shard can tell only if it has all of a store's cells.
+    fn untested_stores(&self) -> impl Iterator<Item = &Store> {
+        let all_cells = self.scope.as_ref().map_or(0, |scope| scope.cells);
+        self.stores
+            .iter()
+            .enumerate()
+            .filter_map(move |(index, store)| {
+                let cells = || self.cells.iter().filter(|cell| cell.store == index);
+                let has_all = cells().count() >= (all_cells / self.stores.len()).max(1);
+                (has_all && cells().all(|cell| cell.outcome == Outcome::NotRun)).then_some(store)
+            })
     }
 
     /// Whether the control bug had all of its runs and was not detected.

@@ -35,6 +35,7 @@ pub fn plan(shape: Shape) -> Plan {
         major: PLAN_MAJOR,
         minor: PLAN_MINOR,
         typed: Vec::new(),
+        shadows_built_in: false,
         build: "gauntlet 0.1.0".into(),
         scenario: "defrag-crash".into(),
         title: "a member killed while it defragments comes back with entries applied twice".into(),

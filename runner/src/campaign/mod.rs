@@ -74,6 +74,10 @@ impl<'a> Cell<'a> {
     pub fn prepare(&self) -> anyhow::Result<PreparedRun> {
         let mut plan = self.plan()?;
         plan.build = crate::BUILD.into();
+        let argument = self.scenario.argument();
+        if argument != plan.scenario {
+            plan.typed = vec![argument.into()];
+        }
         plan.store = self.subject.pin.clone();
         let start = match plan.bind_releases(&self.subject.pin) {
             Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),
@@ -400,7 +404,7 @@ fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
         Some(planted) => Vec::from_iter(bugs::find(&planted.issue)),
         None => {
             let of_release = bugs::of(plan).into_iter().map(|(bug, _)| bug);
-            Vec::from_iter(of_release.filter(|bug| bug.scenarios.contains(&plan.scenario)))
+            Vec::from_iter(of_release.filter(|bug| bug.lists(&bug.scenarios, plan)))
         }
     };
     expected.retain(|bug| {

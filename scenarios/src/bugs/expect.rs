@@ -10,10 +10,15 @@ use crate::plan::{Expectation, ExpectedVerdict};
 
 /// The expected verdicts of a scenario, by release: `violated` if a bug reproduces in nearly every run, else `holds`.
 pub fn expectations(scenario: &str) -> Vec<Expectation> {
+    expectations_of(scenario, false)
+}
+
+/// As [`expectations`]. Only the user's entries apply to a scenario that shadows a built-in one.
+pub(crate) fn expectations_of(scenario: &str, shadows_built_in: bool) -> Vec<Expectation> {
     let is_scenario = |name: &String| name == scenario;
     let shown: Vec<_> = record()
         .iter()
-        .filter(|bug| bug.store == ETCD)
+        .filter(|bug| bug.store == ETCD && bug.can_name(shadows_built_in))
         .filter(|bug| bug.scenarios.iter().chain(&bug.sometimes).any(is_scenario))
         .collect();
     let ranges = shown.iter().flat_map(|bug| bug.releases.ranges());

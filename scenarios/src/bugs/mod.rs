@@ -21,6 +21,7 @@ use serde::Deserialize;
 
 pub use by_design::by_design;
 pub use expect::expectations;
+pub(crate) use expect::expectations_of;
 pub use lint::built_in_warnings;
 pub use plant::{Planting, describe, note, plant};
 pub use read::parse;
@@ -72,6 +73,11 @@ pub struct Bug {
     /// Kinds of finding, one of which must occur for attribution by scenario.
     #[serde(default)]
     pub marks: Vec<String>,
+    /// The most consecutive acknowledged writes that it loses at one crash, if there is a limit.
+    pub loses_max: Option<usize>,
+    /// Whether the entry comes from a user's file.
+    #[serde(skip)]
+    is_users: bool,
     /// Its signatures, any of which identifies it in every scenario.
     #[serde(default, deserialize_with = "read::signatures")]
     pub shows: Vec<Signature>,
@@ -168,6 +174,16 @@ impl Bug {
             _ => return None,
         };
         self.releases.range_of(&release)
+    }
+
+    /// Whether `names`, which is one of this entry's lists of scenarios, includes the plan's scenario.
+    pub fn lists(&self, names: &[String], plan: &Plan) -> bool {
+        self.can_name(plan.shadows_built_in) && names.contains(&plan.scenario)
+    }
+
+    /// Built-in entries refer to built-in scenarios, and not to a user's scenario that has the name of one.
+    fn can_name(&self, shadows_built_in: bool) -> bool {
+        self.is_users || !shadows_built_in
     }
 
     fn has_id(&self, id: &str) -> bool {
@@ -290,7 +306,10 @@ pub fn load(
                     .map(|message| format!("{file}:{}", Problem::at(&text, bug.span(), message))),
             );
             bugs.retain(|built_in| built_in.id != bug.get_ref().id);
-            bugs.push(bug.into_inner());
+            bugs.push(Bug {
+                is_users: true,
+                ..bug.into_inner()
+            });
         }
     }
     for id in forgotten {

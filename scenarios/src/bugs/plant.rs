@@ -63,7 +63,7 @@ pub fn note(plan: &mut Plan, bug: &Bug, by: PlantedBy) {
         PlantedBy::Skip { .. } => ("*".to_owned(), Vec::new()),
     };
     let scenarios = bug.scenarios_with(&by);
-    let row = scenarios.contains(&plan.scenario).then(|| Expectation {
+    let row = bug.lists(scenarios, plan).then(|| Expectation {
         versions,
         bug: id,
         verdict: ExpectedVerdict::Violated,

@@ -116,6 +116,10 @@ impl Violations {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Adds the violations to the findings of the check.
     pub(super) fn report(self, watch: &Watch<'_>, findings: &mut Findings) {
         for (property, finding) in self.findings(watch) {

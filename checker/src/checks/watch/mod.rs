@@ -27,9 +27,10 @@ use self::delivered::Deliveries;
 use self::known_events::{EventIndex, MemberRevisions};
 use self::prompt::{WatchActivity, prompt};
 use super::findings::{CheckResult, Findings};
-use crate::history::EventKind;
+use super::served::was_held;
 use crate::history::words::{count, ms};
-use crate::run::{Run, Watch};
+use crate::history::{EventKind, Request, Response};
+use crate::run::{Class, Run, Watch};
 use crate::verdict::Finding;
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
@@ -52,6 +53,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         missing(watch, &mut delivered, &known_events);
         prompt(watch, &mut delivered, (&known_events, &reached), &serving);
         active += usize::from(count_coverage(watch, &delivered, &serving, &mut findings));
+        if delivered.breaches.is_empty() {
+            report_unfinished(run, watch, &mut findings);
+        }
         delivered.breaches.report(watch, &mut findings);
         strays.report(watch, &mut findings);
     }
@@ -138,6 +142,35 @@ fn count_coverage(
     let why = "possibly compacted, or sent after a cancel request";
     findings.not_judged(delivered.previous_excused, "missing previous value", why);
     is_active
+}
+
+/// Reports a watch that was still behind when its client gave up waiting, although it broke no time limit. Unless a
+/// fault explains that, the guarantee cannot be said to hold.
+fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) {
+    let gave_up = match watch.op.response() {
+        Some(Response::WatchEnd { meanwhile, .. }) if meanwhile.gave_up > 0 => meanwhile.gave_up,
+        _ => return,
+    };
+    let member = watch.op.member;
+    let silent_since = watch.messages.last().map_or(watch.op.call, |last| last.at);
+    // The client's reads during the wait show whether the member was reachable.
+    let mut reads = run.traffic().iter().filter(|op| {
+        op.client == watch.op.client
+            && matches!(op.request, Request::Range(_))
+            && (silent_since..gave_up).contains(&op.call)
+    });
+    if reads.any(|read| read.class == Class::Ok) && !was_held(run, member) {
+        let title = format!("{} was still behind at the end of the run", watch.name());
+        let why = format!(
+            "It received nothing from {} to {}. That breaks no time limit: {member} served too few seconds, or the next message was large.",
+            ms(silent_since),
+            ms(gave_up)
+        );
+        findings.inconclusive(Finding::new(title, vec![why]).about(&[member]));
+    } else {
+        let why = "it was still catching up, or its member was unavailable or held";
+        findings.not_judged(1, "watch ending", why);
+    }
 }
 
 /// Whether the client counted a different number of messages than the history has. Messages after the end of the

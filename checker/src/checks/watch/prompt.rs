@@ -195,9 +195,12 @@ pub(super) fn prompt<'a>(
         {
             let first = request.first_key();
             let events = known_events.within(&first, &request.range_end, (reported + 1, i64::MAX));
-            let wanted = events.filter(|(.., fact)| match fact.kind {
-                EventKind::Put => !request.filter_put,
-                EventKind::Delete => !request.filter_delete,
+            let wanted = events.filter(|(revision, key, fact)| {
+                let is_filtered = match fact.kind {
+                    EventKind::Put => request.filter_put,
+                    EventKind::Delete => request.filter_delete,
+                };
+                !is_filtered && !known_events.may_be_compacted(*revision, key, fact.kind)
             });
             let first = wanted.min_by_key(|(revision, ..)| *revision);
             let applied = first.and_then(|(revision, key, fact)| {

@@ -154,3 +154,38 @@ fn what_a_client_asks_on_a_stream_is_answered_while_the_member_serves() {
     alone(taken_back(6, 0)).is_not_violated();
     alone(taken_back(2, 6)).is_not_violated();
 }
+
+#[test]
+fn a_watch_that_stays_behind_at_the_end_does_not_hold() {
+    // One of two events arrives. The client then reads once per second for as long as the member responds.
+    let ended = |served_seconds: u64| {
+        let mut script = Script::usual();
+        let id = script.invoke(Request::Watch(since(0)));
+        script.deliver(id, vec![created(8)]);
+        script.put("k/1", "first");
+        let events = script.events(9, 9);
+        script.deliver(id, vec![message(&events)]);
+        script.put("k/1", "second");
+        for _ in 0..served_seconds {
+            script.now += 1_000 * MS;
+            script.read("probe");
+        }
+        let meanwhile = Meanwhile {
+            gave_up: script.tick(),
+            ..Meanwhile::default()
+        };
+        let response = Response::WatchEnd {
+            messages: 2,
+            meanwhile,
+        };
+        script.end(id, Outcome::Ok { response });
+        script.records()
+    };
+    expect(&ended(7), Watch, Violated);
+    expect(&ended(2), Watch, Inconclusive);
+    let unreachable = expect(&ended(0), Watch, Holds);
+    assert!(
+        unreachable.summary.contains("1 watch ending"),
+        "{unreachable:#?}"
+    );
+}

@@ -32,7 +32,7 @@ Examples:
   gauntlet ci --suite full --store cmd-file:mine.toml --known mine-known.toml --shard 2/4
 
 Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected bug that
-did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran (with --strict: a scenario
+did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran on a store (with --strict: a scenario
 was skipped), 70 gauntlet or an upload failed. A violation fails the suite even if later runs pass.
 
 docs/ci.md has examples for GitHub, Prow, GitLab and Jenkins.";

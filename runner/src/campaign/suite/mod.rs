@@ -191,7 +191,7 @@ impl<'a> Work<'a> {
         let execute = |(_, cell): &mut Next<'_>| outcome_of(cell);
         let end = run(jobs, self.out, runs, execute, |(index, cell), outcome| {
             match index {
-                Some(index) => self.record(index, cell.subject, outcome)?,
+                Some(index) => self.record(index, &cell, outcome)?,
                 None => record_control(outcome, &mut self.suite.control)?,
             }
             self.uploader.retry_if_due();
@@ -207,9 +207,14 @@ impl<'a> Work<'a> {
     }
 
     /// Adds a run to its cell. Keeps the run directory only for a new violation, a harness failure or an inconclusive run.
-    fn record(&mut self, index: usize, subject: &Subject, mut outcome: Outcome) -> io::Result<()> {
-        let cell = &mut self.suite.cells[index];
-        let mut run = to_result(&outcome, subject);
+    fn record(
+        &mut self,
+        index: usize,
+        executed: &Cell<'_>,
+        mut outcome: Outcome,
+    ) -> io::Result<()> {
+        let (cell, subject) = (&mut self.suite.cells[index], executed.subject);
+        let mut run = to_result(&outcome, executed);
         for bug in outcome.story.iter().flat_map(|story| &story.bugs) {
             if !cell.bugs.iter().any(|listed| listed.name == bug.name) {
                 cell.bugs.push(bug.clone());
@@ -264,7 +269,7 @@ fn outcome_of(cell: &Cell<'_>) -> anyhow::Result<Outcome> {
     let outcome = cell.prepare().and_then(|mut ready| {
         if let Some(time_ms) = cell.overrides.time_ms {
             let time = typed_time(Duration::from_millis(time_ms));
-            ready.plan.typed = vec![ready.plan.scenario.clone(), time];
+            ready.plan.typed = vec![cell.scenario.argument().into(), time];
         }
         ready.run(&Progress::new("", true))
     });
@@ -304,7 +309,7 @@ pub fn store(subject: &Subject) -> Store {
     Store { spec, name, short }
 }
 
-fn to_result(outcome: &Outcome, subject: &Subject) -> Run {
+fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
     let missing = &outcome.missing_bugs;
     let result = match outcome.exit() {
         Exit::Holds | Exit::Known if !missing.is_empty() => Rating::Absent,
@@ -318,7 +323,10 @@ fn to_result(outcome: &Outcome, subject: &Subject) -> Run {
     let command = match &outcome.story {
         Some(story) => story.command.clone(),
         None => {
-            let (scenario, store) = (quoted(&outcome.scenario), quoted(&subject.pin.spec));
+            let (scenario, store) = (
+                quoted(cell.scenario.argument()),
+                quoted(&cell.subject.pin.spec),
+            );
             let seed = &outcome.seed;
             Some(format!(
                 "gauntlet run {scenario} --store {store} --seed {seed}"

@@ -20,12 +20,17 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
     of_releases
         .chain(planted)
         .filter_map(|(bug, state, scenarios)| {
-            let here = match &plan.scenario {
-                name if scenarios.contains(name) => Frequency::Always,
-                name if bug.sometimes.contains(name) => Frequency::Sometimes,
-                _ if bug.shows.is_empty() => return None,
-                _ => Frequency::Unknown,
+            let here = if bug.lists(scenarios, plan) {
+                Frequency::Always
+            } else if bug.lists(&bug.sometimes, plan) {
+                Frequency::Sometimes
+            } else if bug.shows.is_empty() {
+                return None;
+            } else {
+                Frequency::Unknown
             };
+            // The limit describes etcd. The embedded store's imitation of a bug can lose more.
+            let loses_max = bug.loses_max.filter(|_| state != PLANTED);
             Some(KnownBug {
                 name: bug.name(),
                 title: bug.title.clone(),
@@ -34,6 +39,7 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
                 shows: bug.shows.clone(),
                 here,
                 marks: bug.marks.clone(),
+                loses_max,
             })
         })
         .collect()

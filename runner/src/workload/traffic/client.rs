@@ -108,6 +108,7 @@ impl Client {
                             user: user.as_deref(),
                             session,
                             opened: None,
+                            drains: false,
                         };
                         watch(parts, who, vec![request], options).await.map(|_| ())
                     });
@@ -174,6 +175,9 @@ impl Client {
             )
             .await?;
         self.shared.counters.count(outcome.response().is_some());
+        if let Some(response) = outcome.response() {
+            self.shared.seen.writes.add(&request, response);
+        }
         if let Some(header) = outcome.response().and_then(|response| response.header()) {
             self.shared.seen.saw(header.revision);
             if let Request::Compact { revision, .. } = &request {

@@ -11,6 +11,7 @@ mod draw;
 mod gate;
 mod kubernetes;
 mod lists;
+mod recent_writes;
 mod tombstone;
 mod watcher;
 mod watchers;
@@ -41,11 +42,12 @@ impl Counters {
     }
 }
 
-/// The newest revision and compaction revision that any client has seen.
+/// The newest revision, compaction revision and writes that any client has seen.
 #[derive(Debug, Default)]
 pub struct Seen {
     revision: AtomicI64,
     compacted: AtomicI64,
+    writes: recent_writes::RecentWrites,
 }
 
 impl Seen {

@@ -1,5 +1,7 @@
 //! Runs the watches of one stream, and records each response with its arrival time.
 
+mod drain;
+
 use std::time::Duration;
 
 use api::pb::etcdserverpb as pb;
@@ -34,6 +36,8 @@ pub(super) struct WatchClient<'a> {
     pub(super) session: Session,
     /// Notified when a watch is open.
     pub(super) opened: Option<&'a tokio::sync::watch::Sender<bool>>,
+    /// Whether to wait for outstanding events when traffic ends. The client must send no other request then.
+    pub(super) drains: bool,
 }
 
 /// How a watch stream is used and read.
@@ -61,6 +65,9 @@ pub(super) struct WatchResult {
 struct StreamWatch {
     /// The ID of its invocation in the history.
     id: u64,
+    request: WatchRequest,
+    /// The store's revision when it confirmed the creation.
+    created_at: i64,
     /// The ID that the store assigned.
     watch_id: Option<i64>,
     messages: u64,
@@ -106,6 +113,9 @@ impl StreamWatch {
             0 => self.next.max(complete_revision(&response) + 1),
             _ => 0,
         };
+        if response.created {
+            self.created_at = response.header.revision;
+        }
         let canceled = response.canceled;
         response.meanwhile = std::mem::take(&mut self.meanwhile);
         if !canceled {
@@ -206,15 +216,19 @@ pub(super) async fn watch(
     for mut request in requests {
         request.stream = watches.all.first().map(|first| first.id);
         let (create, next) = (watch_create(&request), request.start_revision);
-        let request = Request::Watch(request);
-        let invoked = watches
-            .recorder
-            .invoke(who.client, who.member, who.user, request);
+        let invoked = watches.recorder.invoke(
+            who.client,
+            who.member,
+            who.user,
+            Request::Watch(request.clone()),
+        );
         let id = invoked.await?;
         // The channel has capacity for all create requests.
         let _ = messages.try_send(create);
         watches.all.push(StreamWatch {
             id,
+            request,
+            created_at: 0,
             watch_id: None,
             messages: 0,
             next,
@@ -222,7 +236,7 @@ pub(super) async fn watch(
             outcome: None,
         });
     }
-    let session = who.session;
+    let session = who.session.clone();
     let mut stub = session.watch_client();
     let began = Instant::now();
     let mut deadline = options.lives.map(|lives| began + lives);
@@ -324,7 +338,13 @@ pub(super) async fn watch(
                             }
                         }
                     }
-                    () = shared.wait_stopped() => break None,
+                    () = shared.wait_stopped() => {
+                        let is_slow = pausing || slow_until.is_some_and(|until| Instant::now() < until);
+                        if !who.drains || is_slow || leaving {
+                            break None;
+                        }
+                        break drain::drain(&mut watches, &mut stream, &who).await?;
+                    }
                 }
             }
         }

@@ -167,6 +167,7 @@ impl Watcher {
                 user: None,
                 session: self.client.session.clone(),
                 opened: Some(&self.opened),
+                drains: true,
             };
             let parts = (self.client.recorder.clone(), self.client.shared.clone());
             let began = tokio::time::Instant::now();

@@ -1,0 +1,111 @@
+//! Keeps a stream open after traffic ends, until its watches have received the events of acknowledged writes.
+//!
+//! The checker's time limit counts only seconds in which the member served requests. While the stream is behind, its
+//! client therefore keeps reading a key over the same connection. The first read that fails ends the wait.
+
+use std::time::Duration;
+
+use api::pb::etcdserverpb as pb;
+use checker::history::{Outcome, RangeRequest, Request, Response};
+use client::recorder::{Recorder, RecorderGone};
+use tokio::time::{Instant, sleep};
+
+use super::{StreamWatch, WatchClient, Watches};
+use crate::workload::traffic::Seen;
+
+/// How long the stream may be silent: the checker's 5 whole seconds, and a partial second at each end.
+const SILENCE_MAX: Duration = Duration::from_secs(7);
+
+/// The limit for a stream that keeps delivering a backlog.
+const WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// The delay before each read. A sound watch has normally caught up before the first.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
+const PROBE_LIMIT: Duration = Duration::from_secs(2);
+const PROBE_KEY: &str = "gauntlet/watch-probe";
+
+impl StreamWatch {
+    /// Whether an event up to revision `reached` is outstanding. Compacted revisions do not count.
+    fn is_behind(&self, seen: &Seen, reached: i64) -> bool {
+        let start = match self.request.start_revision {
+            ..=0 => self.created_at + 1,
+            start => start,
+        };
+        let (_, compacted) = seen.revisions();
+        let outstanding = start.max(self.next).max(compacted + 1)..=reached;
+        self.watch_id.is_some() && seen.writes.last_for(&self.request, outstanding).is_some()
+    }
+}
+
+/// Reads the stream until no watch is behind, or a limit is reached. Returns the stream's error, if it fails.
+pub(super) async fn drain(
+    watches: &mut Watches,
+    stream: &mut tonic::Streaming<pb::WatchResponse>,
+    who: &WatchClient<'_>,
+) -> Result<Option<Outcome>, RecorderGone> {
+    let (seen, recorder) = (watches.shared.seen.clone(), watches.recorder.clone());
+    let is_behind = |watches: &mut Watches, reached| {
+        watches.open().any(|watch| watch.is_behind(&seen, reached))
+    };
+    let began = Instant::now();
+    let mut last_message = began;
+    // Lost writes may have revisions that the member has not reached.
+    let mut reached = i64::MAX;
+    while last_message.elapsed() < SILENCE_MAX && began.elapsed() < WAIT_MAX {
+        let mut pause = std::pin::pin!(sleep(PROBE_INTERVAL));
+        let mut probe = std::pin::pin!(probe(&recorder, who));
+        let mut is_probing = false;
+        // A read that has begun is always completed, so that its outcome is recorded.
+        let probed = loop {
+            if !is_probing && !is_behind(watches, reached) {
+                return Ok(None);
+            }
+            tokio::select! {
+                () = &mut pause, if !is_probing => is_probing = true,
+                probed = &mut probe, if is_probing => break probed?,
+                message = stream.message() => match message {
+                    Ok(Some(message)) => {
+                        watches.take(message).await?;
+                        last_message = Instant::now();
+                    }
+                    end => {
+                        if is_probing {
+                            probe.await?;
+                        }
+                        return Ok(end.err().as_ref().map(client::rpc::error_outcome));
+                    }
+                },
+            }
+        };
+        match probed {
+            Some(revision) => reached = revision,
+            None => break,
+        }
+    }
+    let now = recorder.clock().now();
+    for watch in watches
+        .open()
+        .filter(|watch| watch.is_behind(&seen, reached))
+    {
+        watch.meanwhile.gave_up = now;
+    }
+    Ok(None)
+}
+
+/// Records a linearizable read, and returns the member's revision if it succeeded.
+async fn probe(recorder: &Recorder, who: &WatchClient<'_>) -> Result<Option<i64>, RecorderGone> {
+    let read = Request::Range(RangeRequest {
+        key: PROBE_KEY.into(),
+        ..RangeRequest::default()
+    });
+    let mut session = who.session.clone();
+    let call = async |request: &Request| session.call(request, PROBE_LIMIT).await;
+    let outcome = recorder
+        .operation(who.client, who.member, who.user, read, call)
+        .await?;
+    Ok(outcome
+        .response()
+        .and_then(Response::header)
+        .map(|header| header.revision))
+}
