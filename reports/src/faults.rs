@@ -145,6 +145,10 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
     }
 }
 
+/// How long a fault still counts after its member has recovered. A client that could not connect during an outage
+/// has no request in it, and meets the fault when it reconnects.
+const AFTERMATH_NS: u64 = 1_000_000_000;
+
 /// The overlap of a run's faults and its clients' requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultExposure {
@@ -163,16 +167,25 @@ impl FaultExposure {
         Self::between(
             &spans(&run.recorded.faults.list, healed),
             requests.collect(),
+            AFTERMATH_NS,
         )
     }
 
-    fn between(spans: &[FaultSpan<'_>], requests: Vec<Interval>) -> Self {
+    fn between(spans: &[FaultSpan<'_>], requests: Vec<Interval>, aftermath: u64) -> Self {
         // A step that follows another, such as a restart, ends a fault and is not one itself.
         let is_fault = |row: &About| !row.quiet && row.after.is_none();
         let disturbing = spans.iter().filter(|span| {
             span.state == FaultState::Done && about(span.action).is_some_and(is_fault)
         });
-        let faults: Vec<_> = disturbing.map(|span| (span.from, span.until)).collect();
+        let recovered = |fault: &FaultSpan<'_>| {
+            let next = spans.get(spans.partition_point(|span| span.from < fault.until));
+            let undo = next.filter(|span| span.from == fault.until);
+            let end = undo.and_then(|span| span.ended).unwrap_or(fault.until);
+            end.saturating_add(aftermath)
+        };
+        let faults: Vec<_> = disturbing
+            .map(|span| (span.from, recovered(span)))
+            .collect();
         Self {
             faults: count_overlapping(&faults, requests.clone()),
             requests: count_overlapping(&requests, faults),
@@ -241,11 +254,13 @@ mod tests {
         });
         let records: Vec<_> = records.collect();
         let exposure = |requests: &[Interval]| {
-            let found = FaultExposure::between(&spans(&records, 1_000), requests.to_vec());
+            let found = FaultExposure::between(&spans(&records, 1_000), requests.to_vec(), 50);
             (found.faults, found.requests)
         };
         assert_eq!(exposure(&[(90, 150), (400, 800)]), (0, 0));
         assert_eq!(exposure(&[(90, 150), (250, 260), (190, 205)]), (1, 2));
+        // The restart ends at 310.
+        assert_eq!(exposure(&[(305, 306), (360, 370), (361, 370)]), (1, 2));
         assert_eq!(exposure(&[(0, 950), (1, 2)]), (2, 1));
     }
 
