@@ -2,7 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs::File;
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -19,6 +20,13 @@ fn unread() -> Stdio {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     writer.into()
+}
+
+fn wait_for_first_run(gauntlet: &mut Child, runs: &Path) {
+    while !runs.join("latest/history.jsonl.gz").is_file() {
+        assert_eq!(gauntlet.try_wait().unwrap(), None, "no run was started");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 #[test]
@@ -88,14 +96,13 @@ fn a_signal_leaves_the_summary_of_the_runs_that_it_ends() {
     let runs = tempfile::tempdir().unwrap();
     let out = runs.path().to_str().unwrap();
     let summary = runs.path().join("summary.json");
-    std::fs::write(&summary, r#"[{"scenario": "of the call before"}]"#).unwrap();
+    let earlier = r#"[{"scenario": "earlier", "store": "embedded", "seed": "1", "verdict": "holds", "exit": 0}]"#;
+    std::fs::write(&summary, earlier).unwrap();
     let args = [
         "run", "steady", "--runs", "9", "--time", "60s", "--out", out,
     ];
     let mut child = gauntlet(&args).stderr(Stdio::null()).spawn().unwrap();
-    while !runs.path().join("latest/history.jsonl.gz").is_file() {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_for_first_run(&mut child, runs.path());
     let pid = Pid::from_raw(child.id().try_into().unwrap());
     kill(pid, Signal::SIGTERM).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(2));
@@ -110,9 +117,7 @@ fn a_suite_that_ends_before_its_planted_bug_was_caught_was_cut_short() {
     let runs = tempfile::tempdir().unwrap();
     let args = ["ci", "steady", "--out", runs.path().to_str().unwrap()];
     let mut child = gauntlet(&args).stdout(Stdio::null()).spawn().unwrap();
-    while !runs.path().join("latest/history.jsonl.gz").is_file() {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_for_first_run(&mut child, runs.path());
     let pid = Pid::from_raw(child.id().try_into().unwrap());
     kill(pid, Signal::SIGINT).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(2));

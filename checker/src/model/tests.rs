@@ -195,14 +195,14 @@ fn ranges_limits_counts_and_order() {
         keys(&read(&mut store, by_mod.clone())),
         ["b", "c", "d", "e", "a"]
     );
-    // With a limit then only the first keys are sorted, one more than it allows.
+    // The limit applies after sorting, with or without a sort order.
     store.apply(&put("b", "z")).unwrap();
     let first = RangeRequest { limit: 1, ..by_mod };
     let ascending = RangeRequest {
         sort_order: SortOrder::Ascend,
         ..first.clone()
     };
-    assert_eq!(keys(&read(&mut store, first)), ["a"]);
+    assert_eq!(keys(&read(&mut store, first)), ["c"]);
     assert_eq!(keys(&read(&mut store, ascending)), ["c"]);
 }
 

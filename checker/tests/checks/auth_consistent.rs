@@ -195,7 +195,7 @@ fn what_all_members_refuse_is_no_disagreement() {
     sim.judge_state();
     says(
         &expect(&sim.records(), AuthConsistent, Inconclusive),
-        &["any voter", "permission denied"],
+        &["every voter", "permission denied"],
     );
 }
 

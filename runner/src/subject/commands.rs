@@ -140,7 +140,7 @@ mod tests {
         for (text, refusal) in [
             (
                 "command = \"sh {etcd_flags}\"\nwithout = [\"all\"]\n",
-                "there is no \"all\"",
+                "unknown feature \"all\"",
             ),
             ("command = \"sh {etcd_flags}\"\nsingel = true\n", "singel"),
             (
