@@ -1,109 +1,153 @@
-//! Lists etcd's gRPC methods from the protobuf descriptors, and converts their messages from and to JSON.
+//! etcd's gRPC methods, and the conversion of their messages from and to JSON.
 
-use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::LazyLock;
 
 use prost::Message as _;
 use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor,
+    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor,
     ReflectMessage as _,
 };
 use serde_json::Value;
 use tonic::codegen::http::uri::PathAndQuery;
 
-/// A gRPC method, named like `KV/Put`.
-pub struct Call {
-    pub name: String,
-    pub path: PathAndQuery,
-    pub input: MessageDescriptor,
-    output: MessageDescriptor,
-    pub is_client_streaming: bool,
+macro_rules! calls {
+    ($($package:ident.$service:ident { $($method:ident)* })*) => {
+        /// A service of etcd's v3 API.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum GrpcService { $($service,)* }
+
+        /// A gRPC method of etcd's v3 API.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Call { $($($method,)*)* }
+
+        impl Call {
+            pub const ALL: &[Self] = &[$($(Self::$method,)*)*];
+
+            /// The name in files and messages, such as `KV/Put`.
+            pub fn name(self) -> &'static str {
+                match self { $($(Self::$method => concat!(stringify!($service), "/", stringify!($method)),)*)* }
+            }
+
+            pub fn service(self) -> GrpcService {
+                match self { $($(Self::$method)|* => GrpcService::$service,)* }
+            }
+
+            /// The HTTP/2 path, such as `/etcdserverpb.KV/Put`.
+            pub fn path(self) -> PathAndQuery {
+                PathAndQuery::from_static(match self {
+                    $($(Self::$method => concat!(
+                        "/", stringify!($package), ".", stringify!($service), "/", stringify!($method)
+                    ),)*)*
+                })
+            }
+        }
+    };
 }
 
-static CALLS: LazyLock<BTreeMap<String, Call>> = LazyLock::new(|| {
+// Sorted by name. The order determines which sequence a hunt generates from a seed.
+calls! {
+    etcdserverpb.Auth {
+        AuthDisable AuthEnable AuthStatus Authenticate
+        RoleAdd RoleDelete RoleGet RoleGrantPermission RoleList RoleRevokePermission
+        UserAdd UserChangePassword UserDelete UserGet UserGrantRole UserList UserRevokeRole
+    }
+    etcdserverpb.Cluster { MemberAdd MemberList MemberPromote MemberRemove MemberUpdate }
+    v3electionpb.Election { Campaign Leader Observe Proclaim Resign }
+    etcdserverpb.KV { Compact DeleteRange Put Range RangeStream Txn }
+    etcdserverpb.Lease { LeaseGrant LeaseKeepAlive LeaseLeases LeaseRevoke LeaseTimeToLive }
+    v3lockpb.Lock { Lock Unlock }
+    etcdserverpb.Maintenance { Alarm Defragment Downgrade Hash HashKV MoveLeader Snapshot Status }
+    etcdserverpb.Watch { Watch }
+}
+
+/// The descriptors of etcd's methods, in the order of [`Call::ALL`].
+static DESCRIPTORS: LazyLock<Vec<MethodDescriptor>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(api::pb::DESCRIPTORS)
         .unwrap_or_else(|error| unreachable!("compiled with this program: {error}"));
-    let services = pool
+    let mut methods: Vec<_> = pool
         .services()
-        .filter(|service| !service.package_name().starts_with("grpc"));
-    let calls = services.flat_map(|service| {
-        let methods: Vec<_> = service.methods().collect();
-        methods.into_iter().map(move |method| {
-            let path = format!("/{}/{}", service.full_name(), method.name());
-            let path = path.parse();
-            Call {
-                name: format!("{}/{}", service.name(), method.name()),
-                path: path.unwrap_or_else(|error| unreachable!("names are a path: {error}")),
-                input: method.input(),
-                output: method.output(),
-                is_client_streaming: method.is_client_streaming(),
-            }
-        })
+        .filter(|service| !service.package_name().starts_with("grpc"))
+        .flat_map(|service| Vec::from_iter(service.methods()))
+        .collect();
+    methods.sort_by_cached_key(|method| {
+        format!("{}/{}", method.parent_service().name(), method.name())
     });
-    calls.map(|call| (call.name.clone(), call)).collect()
+    methods
 });
 
-pub fn all() -> impl Iterator<Item = &'static Call> {
-    CALLS.values()
-}
-
 pub fn names() -> Vec<&'static str> {
-    all().map(|call| call.name.as_str()).collect()
+    Call::ALL.iter().map(|call| call.name()).collect()
 }
 
-pub fn find(name: &str) -> Option<&'static Call> {
-    CALLS.get(name)
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
 }
 
 impl Call {
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|call| call.name() == name)
+    }
+
+    fn descriptor(self) -> &'static MethodDescriptor {
+        &DESCRIPTORS[self as usize]
+    }
+
+    /// The type of the request message.
+    pub fn input(self) -> MessageDescriptor {
+        self.descriptor().input()
+    }
+
+    pub fn is_client_streaming(self) -> bool {
+        matches!(self, Self::LeaseKeepAlive | Self::Watch)
+    }
+
     /// Whether the response stream stays open indefinitely.
-    pub fn is_open_ended(&self) -> bool {
-        self.is_client_streaming || self.name == "Election/Observe"
+    pub fn is_open_ended(self) -> bool {
+        self.is_client_streaming() || self == Self::Observe
     }
 
     /// Whether the call may block until another client acts.
-    pub fn waits(&self) -> bool {
-        matches!(self.name.as_str(), "Lock/Lock" | "Election/Campaign")
+    pub fn waits(self) -> bool {
+        matches!(self, Self::Lock | Self::Campaign)
+    }
+
+    /// Whether the call belongs to the Lock or Election service, which write keys that their requests do not name.
+    pub fn is_lock_or_election(self) -> bool {
+        matches!(self.service(), GrpcService::Lock | GrpcService::Election)
     }
 
     /// Whether the call can modify keys.
-    pub fn writes(&self) -> bool {
-        let reads = [
-            "KV/Range",
-            "KV/RangeStream",
-            "Lease/LeaseLeases",
-            "Lease/LeaseTimeToLive",
-            "Election/Leader",
-        ];
-        let service = self.name.split('/').next().unwrap_or_default();
-        ["KV", "Lease", "Lock", "Election"].contains(&service)
-            && !reads.contains(&self.name.as_str())
-            && !self.is_open_ended()
+    pub fn writes(self) -> bool {
+        use Call::*;
+        matches!(
+            self,
+            Put | DeleteRange | Txn | Compact | LeaseGrant | LeaseRevoke
+        ) || matches!(self, Lock | Unlock | Campaign | Proclaim | Resign)
     }
 
-    pub fn encode(&self, request: &Value) -> Result<Vec<u8>, String> {
+    pub fn encode(self, request: &Value) -> Result<Vec<u8>, String> {
         Ok(self.message(request)?.encode_to_vec())
     }
 
     /// Like [`Self::encode`], but sends empty bytes and strings with length 0, which is equivalent to omitting them.
-    pub fn encode_with_empty_fields(&self, request: &Value) -> Result<Vec<u8>, String> {
+    pub fn encode_with_empty_fields(self, request: &Value) -> Result<Vec<u8>, String> {
         Ok(with_empty_fields(self.message(request)?))
     }
 
-    fn message(&self, request: &Value) -> Result<DynamicMessage, String> {
+    fn message(self, request: &Value) -> Result<DynamicMessage, String> {
         let nothing = Value::Object(serde_json::Map::new());
-        let request = match request {
-            Value::Null => &nothing,
-            given => given,
-        };
+        let request = if request.is_null() { &nothing } else { request };
         let options = DeserializeOptions::new().deny_unknown_fields(true);
-        DynamicMessage::deserialize_with_options(self.input.clone(), request, &options)
-            .map_err(|error| format!("{} does not accept this request: {error}", self.name))
+        DynamicMessage::deserialize_with_options(self.input(), request, &options)
+            .map_err(|error| format!("{self} does not accept this request: {error}"))
     }
 
     /// Decodes a response to JSON. Returns null if the bytes are invalid.
-    pub fn decode(&self, response: &[u8]) -> Value {
-        let message = DynamicMessage::decode(self.output.clone(), response);
+    pub fn decode(self, response: &[u8]) -> Value {
+        let message = DynamicMessage::decode(self.descriptor().output(), response);
         message.map_or(Value::Null, |message| {
             serde_json::to_value(message).unwrap_or_default()
         })
@@ -143,12 +187,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_table_matches_the_protobuf_descriptors() {
+        assert_eq!(Call::ALL.len(), DESCRIPTORS.len());
+        for &call in Call::ALL {
+            let method = call.descriptor();
+            let service = method.parent_service();
+            assert_eq!(call.name(), format!("{}/{}", service.name(), method.name()));
+            assert_eq!(
+                call.path().as_str(),
+                format!("/{}/{}", service.full_name(), method.name())
+            );
+            assert_eq!(
+                call.is_client_streaming(),
+                method.is_client_streaming(),
+                "{call}"
+            );
+            assert_eq!(Call::from_name(call.name()), Some(call));
+        }
+    }
+
+    #[test]
     fn empty_fields_change_the_bytes_and_not_the_request() {
         let range = json!({"key": "YQ==", "limit": "1"});
-        let bytes = find("KV/Range").unwrap().encode_with_empty_fields(&range);
+        let bytes = Call::Range.encode_with_empty_fields(&range);
         assert_eq!(bytes.unwrap(), [10, 1, b'a', 24, 1, 18, 0]);
 
-        let txn = find("KV/Txn").unwrap();
+        let txn = Call::Txn;
         let inner = json!({"requestTxn": {"failure": [{"requestRange": range}]}});
         let request =
             json!({"compare": [{"version": "0"}], "success": [inner, {"requestPut": {}}, {}]});
@@ -163,14 +227,13 @@ mod tests {
 
     #[test]
     fn requests_are_written_as_etcds_gateway_takes_them() {
-        let grant = find("Lease/LeaseGrant").unwrap();
+        let grant = Call::LeaseGrant;
         let bytes = grant.encode(&json!({"TTL": "60", "ID": "7"})).unwrap();
         assert_eq!(bytes, [8, 60, 16, 7]);
         let error = grant.encode(&json!({"TTLL": 1})).unwrap_err();
         assert!(error.contains("TTLL"), "{error}");
         let odd = json!({"sort_order": 99});
-        assert!(find("KV/Range").unwrap().encode(&odd).is_ok());
-        assert!(all().count() > 45 && find("Lock/Lock").unwrap().waits());
+        assert!(Call::Range.encode(&odd).is_ok());
     }
 
     #[test]

@@ -6,13 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use checker::history::Request;
 use checker::known::writes_with_rejectable_read;
-use client::calls;
+use client::calls::Call;
 use client::rpc::recorded;
 use scenarios::bugs::AvoidedRequests;
 use serde_json::{Value, json};
 
 use crate::draw;
-use crate::sequence::{Line, Placeholders, Sequence, Setup};
+use crate::sequence::{Line, LineAction, Placeholders, Sequence, Setup};
 
 /// A sequence of at most this many lines is assumed to have a single cause.
 pub(crate) const FEW: usize = 4;
@@ -30,7 +30,7 @@ static SAMPLE: LazyLock<Vec<RequestShape>> = LazyLock::new(|| {
 /// A normalized request. Key-value operations are flattened, so it does not matter how they are nested in transactions.
 #[derive(Clone, Debug)]
 pub struct RequestShape {
-    call: String,
+    action: LineAction,
     request: Value,
 }
 
@@ -38,14 +38,14 @@ impl RequestShape {
     pub(crate) fn of(line: &Line) -> Self {
         let Some(operation) = line.operation() else {
             return Self {
-                call: line.call.clone(),
+                action: line.action,
                 request: line.request.clone(),
             };
         };
         let mut parts = Vec::new();
         flatten(&json!({operation: line.request}), &mut parts);
         Self {
-            call: "KV/Txn".into(),
+            action: LineAction::Call(Call::Txn),
             request: parts.into(),
         }
     }
@@ -53,14 +53,14 @@ impl RequestShape {
     /// Whether `other` has all the fields of this shape. A shape without fields matches only requests without fields.
     pub(crate) fn is_in(&self, other: &Self) -> bool {
         let is_bare = |shape: &Self| size(&shape.request) <= 1;
-        self.call == other.call
+        self.action == other.action
             && has(&other.request, &self.request)
             && (!is_bare(self) || is_bare(other))
     }
 
     /// The percentage of sampled requests of the same call that match this shape.
     fn share(&self) -> usize {
-        let same = SAMPLE.iter().filter(|other| other.call == self.call);
+        let same = SAMPLE.iter().filter(|other| other.action == self.action);
         let all = same.clone().count().max(1);
         100 * same.filter(|other| self.is_in(other)).count() / all
     }
@@ -85,7 +85,7 @@ pub(crate) fn is_among(line: &Line, avoided: AvoidedRequests) -> bool {
 pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
     match avoided {
         AvoidedRequests::RejectableRead => {
-            line.call == "KV/Txn"
+            line.is_call(Call::Txn)
                 && recorded_txn(line).is_none()
                 && line.request.to_string().contains("requestRange")
         }
@@ -93,9 +93,9 @@ pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
 }
 
 fn recorded_txn(line: &Line) -> Option<Request> {
-    let call = calls::find(&line.call).filter(|call| call.name == "KV/Txn")?;
+    let call = line.call().filter(|call| *call == Call::Txn)?;
     let message = call.encode(&Placeholders::any().fill(&line.request)).ok()?;
-    recorded::request(&call.name, &message)
+    recorded::request(call, &message)
 }
 
 /// The likely trigger in a shrunk sequence: its rarest request, or the last one on a tie.
@@ -188,7 +188,7 @@ mod tests {
 
     fn put(number: u32, lease: Option<&str>) -> Line {
         let key = STANDARD.encode(format!("k{number:02}"));
-        let mut line = Line::new("KV/Put", json!({"key": key}));
+        let mut line = Line::new(Call::Put, json!({"key": key}));
         if let Some(lease) = lease {
             line.request["lease"] = lease.into();
         }
@@ -211,7 +211,7 @@ mod tests {
         assert!(is_in(put(7, Some("103")).in_txn().in_txn()));
         assert!(!is_in(put(7, None).in_txn()));
         assert!(!is_in(Line::new(
-            "KV/Put",
+            Call::Put,
             json!({"key": "AA==", "lease": "101"})
         )));
     }
@@ -226,7 +226,7 @@ mod tests {
             (json!([read("0"), write]), Some("bob"), true),
             (json!([read("7")]), None, false),
         ] {
-            let mut line = Line::new("KV/Txn", json!({"success": operations}));
+            let mut line = Line::new(Call::Txn, json!({"success": operations}));
             line.user = user.map(Into::into);
             assert_eq!(
                 is_among(&line, AvoidedRequests::RejectableRead),
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_request_without_fields_is_found_in_those_without() {
-        let shape = |request| RequestShape::of(&Line::new("Lease/LeaseRevoke", request));
+        let shape = |request| RequestShape::of(&Line::new(Call::LeaseRevoke, request));
         assert!(shape(json!({})).is_in(&shape(json!({"ID": "0"}))));
         assert!(!shape(json!({})).is_in(&shape(json!({"ID": "101"}))));
     }

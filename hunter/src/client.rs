@@ -10,8 +10,7 @@ use anyhow::Context as _;
 use api::errors::{ErrorClass, RequestKind, classify};
 use api::pb::etcdserverpb as pb;
 use checker::history::{ErrorOrigin, FaultPhase, Meanwhile, Outcome, Request, Response};
-use client::calls;
-use client::calls::Call;
+use client::calls::{Call, GrpcService};
 use client::recorder::Recorder;
 use client::rpc::{Credentials, Session, Until, error_outcome, recorded, watch_response};
 use failpoints::ports::PortLease;
@@ -134,7 +133,7 @@ fn definite(line: &Line, response: Result<Vec<Vec<u8>>, Status>) -> Option<TwinR
     let status = match response {
         Ok(messages) => {
             return Some(TwinResponse::Accepted(
-                calls::find(&line.call)?.decode(messages.first()?),
+                line.call()?.decode(messages.first()?),
             ));
         }
         Err(status) => status,
@@ -166,7 +165,7 @@ pub(crate) fn is_auth(status: &Status) -> bool {
 
 /// How many more voters can fail before quorum is lost, if the response lists the members. Voters that were added but never
 /// started count as failed. A negative result means no quorum, so requests are expected to hang.
-fn spare_voters(call: &Call, messages: &[Vec<u8>]) -> Option<i64> {
+fn spare_voters(call: Call, messages: &[Vec<u8>]) -> Option<i64> {
     let response = call.decode(messages.first()?);
     let members = response["members"].as_array()?.iter();
     let voters = members.filter(|member| member["isLearner"] != true);
@@ -191,7 +190,7 @@ impl Client {
             let response = self.send(line).await?;
             if let (Some(responses), Some(response)) = (&self.shared.responses, response) {
                 // A restart invalidates auth tokens by design, so both twins must log in again at the same points.
-                if response.is_ok() && line.call.starts_with("Auth/") {
+                if response.is_ok() && line.is_to(GrpcService::Auth) {
                     self.sessions.values_mut().for_each(Session::forget_token);
                 }
                 lock(responses)
@@ -208,7 +207,7 @@ impl Client {
 
     /// Sends a read-only request, and returns its response as JSON.
     pub(crate) async fn read(&mut self, line: &Line) -> anyhow::Result<Option<Value>> {
-        let call = calls::find(&line.call).context("no such call")?;
+        let call = line.call().context("a fault cannot be sent as a request")?;
         let response = self.ask(line).await?;
         Ok(response.and_then(|messages| Some(call.decode(messages.first()?))))
     }
@@ -220,7 +219,7 @@ impl Client {
 
     /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request or a watch.
     async fn send(&mut self, line: &Line) -> anyhow::Result<Option<Result<Vec<Vec<u8>>, Status>>> {
-        let call = calls::find(&line.call).context("no such call")?;
+        let call = line.call().context("a fault cannot be sent as a request")?;
         let away = *lock(&self.shared.away);
         let is_asked = away.is_some_and(|(away, _)| away == line.member);
         let is_there = line.member <= self.shared.members.load(Relaxed);
@@ -248,7 +247,7 @@ impl Client {
         }
         let session = self.session(&member, user).await?;
         let user = session.has_token().then_some(user);
-        let request = recorded::request(&call.name, &message);
+        let request = recorded::request(call, &message);
         let was_complete = *self.shared.complete.borrow() == HistoryState::Complete;
         let is_opaque = request.is_none() && call.writes();
         if is_opaque && self.shared.clients > 1 {
@@ -267,7 +266,7 @@ impl Client {
             }
             None => None,
         };
-        if call.name == "Watch/Watch" {
+        if call == Call::Watch {
             let (further, messages) = mpsc::channel(FURTHER_MAX);
             self.watches.push((line.member, further));
             let messages = tokio_stream::iter([message]).chain(ReceiverStream::new(messages));
@@ -279,36 +278,34 @@ impl Client {
             let _ = tokio::time::timeout(QUIET, begins).await;
             return Ok(None);
         }
-        let limit = match call.name.as_str() {
+        let limit = match call {
             // The target has no quorum, or the other members may have to elect a leader.
             _ if is_asked => QUIET,
             _ if away.is_some() || self.shared.crashing.load(Relaxed) => ELECTION_LIMIT,
-            "Maintenance/Defragment" | "Maintenance/Snapshot" => WHOLE_LIMIT,
+            Call::Defragment | Call::Snapshot => WHOLE_LIMIT,
             // A physical compaction responds only after deleting everything, and it pauses after each batch.
-            "KV/Compact" if filled["physical"] == true => WHOLE_LIMIT,
-            _ if call.waits() || call.is_open_ended() && !call.is_client_streaming => WAIT,
+            Call::Compact if filled["physical"] == true => WHOLE_LIMIT,
+            _ if call.waits() || call.is_open_ended() && !call.is_client_streaming() => WAIT,
             // Raft drops a configuration change that follows another too closely, by design.
-            "Cluster/MemberUpdate" if line.is_disruptive() => ELECTION_LIMIT,
+            Call::MemberUpdate if line.is_disruptive() => ELECTION_LIMIT,
             _ => LIMIT,
         };
-        if call.name == "Maintenance/Defragment" {
+        if call == Call::Defragment {
             self.shared.step(line.member, "defragment").await?;
         }
         let leaving = self.expect_removal(call, &filled).await?;
         let began = Instant::now();
-        let until = match (call.is_client_streaming, call.is_open_ended()) {
+        let until = match (call.is_client_streaming(), call.is_open_ended()) {
             // The stream stays open, but one request has one response.
             (true, _) => Until::First,
             (false, true) => Until::Quiet(QUIET),
             (false, false) => Until::End,
         };
-        let exchange = session.exchange(&call.path, message, until);
-        let response = match tokio::time::timeout(limit, exchange).await {
-            Ok(response) => response,
-            Err(_) => Err(Status::deadline_exceeded("gauntlet: no answer in time")),
-        };
-        let late =
-            matches!(&response, Err(status) if status.message() == "gauntlet: no answer in time");
+        let result =
+            tokio::time::timeout(limit, session.exchange(&call.path(), message, until)).await;
+        let late = result.is_err();
+        let response = result
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("gauntlet: no answer in time")));
         let broken = is_broken(&response);
         // A write to a single member that was killed cannot take effect later.
         if call.writes() && (late || broken && lock(&self.shared.names).0.contains_key("member2")) {
@@ -317,7 +314,7 @@ impl Client {
         if late && away.is_none() && !call.waits() && !call.is_open_ended() {
             lock(&self.shared.timed_out).push(line.clone());
         }
-        self.count(call, &response, began.elapsed());
+        self.count(call, &response, late, began.elapsed());
         if is_opaque {
             // A rejected request has changed nothing.
             self.shared.complete.send_replace(
@@ -330,7 +327,7 @@ impl Client {
         }
         let outcome = match &response {
             Ok(messages) => {
-                recorded::response(&call.name, messages).map(|response| Outcome::Ok { response })
+                recorded::response(call, messages).map(|response| Outcome::Ok { response })
             }
             Err(status) => Some(error_outcome(status)),
         };
@@ -356,7 +353,7 @@ impl Client {
             cluster.removed(&leaving).await?;
             self.shared.aborted.store(true, Relaxed);
         }
-        if call.name == "Cluster/MemberPromote"
+        if call == Call::MemberPromote
             && response.is_ok()
             && let Some(promoted) = self.named_in(&filled).await
         {
@@ -376,7 +373,7 @@ impl Client {
     /// Sends a watch message other than a create request on the member's newest watch stream. Returns whether it was sent.
     fn send_on_watch_stream(&mut self, line: &Line, message: &[u8]) -> bool {
         let creates = line.request.get("createRequest").is_some();
-        if line.call != "Watch/Watch" || creates {
+        if !line.is_call(Call::Watch) || creates {
             return false;
         }
         let mut newest = self.watches.iter().rev();
@@ -386,7 +383,7 @@ impl Client {
 
     /// Requests progress on each watch stream. The response proves that all earlier events were delivered.
     pub(crate) fn ask_for_progress(&mut self) -> anyhow::Result<()> {
-        let call = calls::find("Watch/Watch").context("Watch/Watch")?;
+        let call = Call::Watch;
         let message = call
             .encode(&serde_json::json!({"progressRequest": {}}))
             .map_err(anyhow::Error::msg)?;
@@ -396,51 +393,57 @@ impl Client {
         Ok(())
     }
 
-    fn count(&self, call: &Call, response: &Result<Vec<Vec<u8>>, Status>, took: Duration) {
+    fn count(
+        &self,
+        call: Call,
+        response: &Result<Vec<Vec<u8>>, Status>,
+        timed_out: bool,
+        took: Duration,
+    ) {
         let which = match response {
             Ok(_) => 0,
-            Err(status) if status.message().starts_with("gauntlet: ") => 2,
+            Err(_) if timed_out => 2,
             Err(_) => 1,
         };
         let mut tally = lock(&self.shared.tally);
-        let counts = tally.entry(call.name.clone()).or_default();
+        let counts = tally.entry(call.to_string()).or_default();
         counts[which] += 1;
         counts[3] += u64::try_from(took.as_micros()).unwrap_or(0);
     }
 
     /// Updates the placeholders and the session's state from a successful response.
-    fn learn(&self, call: &Call, request: &Value, messages: &[Vec<u8>]) {
+    fn learn(&self, call: Call, request: &Value, messages: &[Vec<u8>]) {
         // The header is the first field of every response, so any response type can decode it.
         let header = messages.first().and_then(|message| {
             let response = pb::CompactionResponse::decode(message.as_slice()).ok()?;
             response.header
         });
         let mut names = lock(&self.shared.names);
-        if let Some(header) = header.filter(|_| call.name.starts_with("KV/")) {
+        if let Some(header) = header.filter(|_| call.service() == GrpcService::KV) {
             names.0.insert("revision".into(), header.revision.into());
         }
-        match call.name.as_str() {
-            "KV/Compact" => {
+        match call {
+            Call::Compact => {
                 let revision = request["revision"]
                     .as_str()
                     .and_then(|text| text.parse().ok());
                 names.0.insert("compacted".into(), revision.unwrap_or(0));
             }
-            name if name.starts_with("Cluster/") => {
+            _ if call.service() == GrpcService::Cluster => {
                 let spare = spare_voters(call, messages).unwrap_or(1);
                 self.shared.aborted.fetch_or(spare < 0, Relaxed);
                 self.shared.quorum_at_risk.store(spare == 0, Relaxed);
                 let id = |of: &Value| of["ID"].as_str()?.parse::<i128>().ok();
                 let runs = id(request) != names.0.get("added").copied();
-                let moved = name == "Cluster/MemberUpdate" && runs;
+                let moved = call == Call::MemberUpdate && runs;
                 self.shared.peer_url_changed.fetch_or(moved, Relaxed);
                 let response = messages.first().map(|message| call.decode(message));
                 if let Some(added) = response.and_then(|response| id(&response["member"])) {
                     names.0.insert("added".into(), added);
                 }
             }
-            "Auth/AuthEnable" => self.shared.auth_is_on.store(true, Relaxed),
-            "Auth/AuthDisable" => self.shared.auth_is_on.store(false, Relaxed),
+            Call::AuthEnable => self.shared.auth_is_on.store(true, Relaxed),
+            Call::AuthDisable => self.shared.auth_is_on.store(false, Relaxed),
             _ => {}
         }
     }
@@ -452,8 +455,8 @@ impl Client {
 
     /// The member that this request removes, which is now expected to exit. Returns `None` for the last voter, whose
     /// removal must be rejected.
-    async fn expect_removal(&self, call: &Call, request: &Value) -> anyhow::Result<Option<String>> {
-        if call.name != "Cluster/MemberRemove" {
+    async fn expect_removal(&self, call: Call, request: &Value) -> anyhow::Result<Option<String>> {
+        if call != Call::MemberRemove {
             return Ok(None);
         }
         let cluster = self.admin.cluster();
@@ -524,7 +527,7 @@ impl Client {
 /// Opens a watch and records what arrives until the sequence is over, even after a cancellation.
 async fn follow(
     session: Session,
-    call: &'static Call,
+    call: Call,
     messages: impl Stream<Item = Vec<u8>> + Send + 'static,
     recorder: Recorder,
     id: Option<u64>,
@@ -537,7 +540,7 @@ async fn follow(
     let mut begun = Some(begun);
     let mut is_canceled = false;
     let reading = async {
-        let mut stream = session.stream(&call.path, messages).await?;
+        let mut stream = session.stream(&call.path(), messages).await?;
         while let Some(message) = stream.message().await? {
             let Ok(message) = pb::WatchResponse::decode(message.as_slice()) else {
                 break;

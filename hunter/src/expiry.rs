@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use client::calls::Call;
 use runner::run::judging::expiry::SHORT_TTL;
 use serde_json::{Value, json};
 
@@ -20,9 +21,9 @@ const ROUNDS_MAX: usize = 4;
 pub(crate) async fn revoke_short_leases(client: &mut Client) -> anyhow::Result<bool> {
     for _ in 0..ROUNDS_MAX {
         // The list is local, so a linearizable read must bring the member up to date first.
-        client.read(&Line::new("KV/Range", all_keys())).await?;
+        client.read(&Line::new(Call::Range, all_keys())).await?;
         let list = client
-            .read(&Line::new("Lease/LeaseLeases", Value::Null))
+            .read(&Line::new(Call::LeaseLeases, Value::Null))
             .await?;
         let mut is_clear = list.is_some();
         for lease in list
@@ -35,12 +36,12 @@ pub(crate) async fn revoke_short_leases(client: &mut Client) -> anyhow::Result<b
             }
             let id = json!({"ID": lease["ID"]});
             let response = client
-                .read(&Line::new("Lease/LeaseTimeToLive", id.clone()))
+                .read(&Line::new(Call::LeaseTimeToLive, id.clone()))
                 .await?;
             if response.as_ref().is_none_or(expires_soon) {
                 is_clear = false;
                 if response.is_some() {
-                    client.ask(&Line::new("Lease/LeaseRevoke", id)).await?;
+                    client.ask(&Line::new(Call::LeaseRevoke, id)).await?;
                 }
             }
         }

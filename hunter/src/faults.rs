@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use checker::history::Response;
 use checker::verdict::{FindingKind, Guarantee, Kind};
+use client::calls::Call;
 use client::rpc::recorded;
 use futures_util::future::join;
 use serde_json::json;
@@ -110,12 +111,12 @@ impl LiveSession<'_> {
         let member = format!("m{number}");
         let url = cluster.prepare(&member, true).await?;
         let request = json!({"peerURLs": [url], "isLearner": true});
-        let add = Line::new("Cluster/MemberAdd", request);
+        let add = Line::new(Call::MemberAdd, request);
         // `$added` must never name a running member: changing its URL or removing it would then look like a bug.
         let added = lock(&self.shared.names).0["added"];
         let response = self.clients[0].ask(&add).await?;
         lock(&self.shared.names).0.insert("added".into(), added);
-        let listed = response.and_then(|response| recorded::response(&add.call, &response));
+        let listed = response.and_then(|response| recorded::response(Call::MemberAdd, &response));
         let members = match listed {
             Some(Response::Cluster { members, .. }) => members,
             _ => Vec::new(),
@@ -175,7 +176,7 @@ impl LiveSession<'_> {
     async fn resume(&mut self, number: u32) -> anyhow::Result<()> {
         let read = Line {
             member: number,
-            ..Line::new("KV/Range", all_keys())
+            ..Line::new(Call::Range, all_keys())
         };
         let admin = self.admin;
         let resume = async {

@@ -215,7 +215,7 @@ mod tests {
         let by = |clients, lines| {
             Reproducer::Requests(Sequence {
                 setup: Setup::of(1, clients),
-                lines: vec![Line::new("KV/Put", serde_json::Value::Null); lines],
+                lines: vec![Line::new(client::calls::Call::Put, serde_json::Value::Null); lines],
             })
         };
         let confirmed = |repro| {

@@ -67,7 +67,7 @@ pub(crate) fn finish(
             if let Some(line) = sequence.last_request() {
                 finding.title = format!(
                     "A request to {} crashes a member: {}",
-                    line.call, finding.sign.says
+                    line.action, finding.sign.says
                 );
             }
         }

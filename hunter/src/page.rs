@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use client::calls::Call;
 use reports::quoted;
 use scenarios::bugs::NEWEST;
 
@@ -123,7 +124,8 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence) {
 /// Appends the state queries and the restart that end every session, if `call` is one of those queries.
 fn with_comparison(sequence: &Sequence, call: &str) -> Sequence {
     let mut sequence = sequence.clone();
-    let queries = state::queries_of(call, &sequence.lines);
+    let queries = Call::from_name(call)
+        .map_or_else(Vec::new, |call| state::queries_of(call, &sequence.lines));
     if !queries.is_empty() {
         for member in 1..=sequence.setup.members {
             sequence.lines.extend(queries.iter().map(|line| Line {

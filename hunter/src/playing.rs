@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
 use checker::history::Phase;
 use checker::known::AFTER_MEMBERSHIP_CHANGE;
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
-use client::calls;
+use client::calls::{Call, GrpcService};
 use client::rpc::{Session, Until};
 use futures_util::future::join_all;
 use runner::run::judging::{Evidence, runs_second_store};
@@ -249,7 +248,6 @@ impl<'a> LiveSession<'a> {
     /// Waits until a member serves. If it exits, quorum is lost or time is up, aborts the session and returns false.
     pub(crate) async fn serves(&mut self, member: &str) -> anyhow::Result<bool> {
         let began = Instant::now();
-        let read = calls::find("KV/Range").context("KV/Range")?;
         let is_learner = !self
             .admin
             .cluster()
@@ -257,10 +255,11 @@ impl<'a> LiveSession<'a> {
             .await
             .contains(&member.to_owned());
         let request = serde_json::json!({"key": "cmVhZHk=", "serializable": is_learner});
-        let request = read.encode(&request).map_err(anyhow::Error::msg)?;
+        let request = Call::Range.encode(&request).map_err(anyhow::Error::msg)?;
         let session = Session::new(&self.admin.cluster().client_endpoint(member).await?)?;
+        let path = Call::Range.path();
         while began.elapsed() < READY_LIMIT {
-            let asked = session.exchange(&read.path, request.clone(), Until::End);
+            let asked = session.exchange(&path, request.clone(), Until::End);
             match tokio::time::timeout(READY_TRY.max(began.elapsed()), asked).await {
                 Ok(Ok(_)) => return Ok(true),
                 // With auth enabled, the read is rejected only after it has reached quorum.
@@ -290,7 +289,7 @@ impl<'a> LiveSession<'a> {
         let Some(line) = timed_out.first() else {
             return Ok(());
         };
-        let call = &line.call;
+        let call = line.action;
         let members = self.admin.cluster().names().await;
         // With a wrong peer URL, members cannot reach each other, so the remaining requests would time out too.
         if self.is_over() || self.shared.peer_url_changed.load(Relaxed) || line.is_disruptive() {
@@ -335,12 +334,12 @@ impl<'a> LiveSession<'a> {
                 lock(&self.shared.tally)
                     .iter()
                     .any(|(call, [accepted, rejected, ..])| {
-                        call.starts_with("Cluster/")
-                            && call != "Cluster/MemberList"
-                            && accepted + rejected > 0
+                        Call::from_name(call).is_some_and(|call| {
+                            call.service() == GrpcService::Cluster && call != Call::MemberList
+                        }) && accepted + rejected > 0
                     });
             let kind = Kind {
-                request: call.clone(),
+                request: call.to_string(),
                 options: Vec::from_iter(follows_change.then(|| AFTER_MEMBERSHIP_CHANGE.to_owned())),
                 ..Kind::new(kind)
             };
@@ -430,7 +429,7 @@ impl<'a> LiveSession<'a> {
         broken: Guarantee,
         differences: Vec<Difference>,
         whose: [&str; 2],
-        named: &mut Vec<&'static str>,
+        named: &mut Vec<Call>,
     ) {
         for found in differences {
             if named.contains(&found.call) {
@@ -450,12 +449,12 @@ impl<'a> LiveSession<'a> {
                 format!("{who}: {text}")
             });
             let kind = match *call {
-                "KV/Range" => FindingKind::Revision,
-                "Maintenance/HashKV" => FindingKind::Hash,
+                Call::Range => FindingKind::Revision,
+                Call::HashKV => FindingKind::Hash,
                 _ => FindingKind::State,
             };
             let kind = Kind {
-                request: (*call).to_owned(),
+                request: call.to_string(),
                 field: field.clone(),
                 ..Kind::new(kind)
             };
@@ -488,7 +487,7 @@ impl<'a> LiveSession<'a> {
                 member,
                 ..Line::new(call, request)
             };
-            if call == "Maintenance/HashKV" {
+            if call == Call::HashKV {
                 if self.compacts_by_itself {
                     continue;
                 }
@@ -525,7 +524,7 @@ impl<'a> LiveSession<'a> {
         let again = serde_json::json!({"revision": last.to_string(), "physical": true});
         let line = Line {
             member,
-            ..Line::new("KV/Compact", again)
+            ..Line::new(Call::Compact, again)
         };
         self.clients[0].ask(&line).await.map(|_| ())
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checker::known::Symptom;
+use client::calls::GrpcService;
 use runner::campaign;
 use runner::campaign::shard::Shard;
 use runner::campaign::upload::Uploader;
@@ -403,7 +404,7 @@ impl<'a> Hunt<'a> {
                 let line = trigger(sequence)?;
                 let shape = RequestShape::of(line);
                 let is_needed =
-                    shape.is_common() && (line.call.starts_with("KV/") || !ends_sessions(finding));
+                    shape.is_common() && (line.is_to(GrpcService::KV) || !ends_sessions(finding));
                 let at_once = ends_sessions(finding) && ends_with_trigger(sequence);
                 (!is_needed).then_some((shape, if at_once { 99 } else { 50 }))
             },

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use client::calls;
+use client::calls::{Call, GrpcService};
 use client::rpc::Credentials;
 use reports::quoted;
 use scenarios::stores::flags;
 use semver::Version;
 use serde_json::Value;
 
-use crate::sequence::{Fault, Line, Placeholders, Sequence};
+use crate::sequence::{Fault, Line, LineAction, Placeholders, Sequence};
 
 const BEGIN: &str = r#"cd "$(mktemp -d)"; trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT
 base=${PORT:-23790}
@@ -79,12 +79,12 @@ pub(crate) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
     script.set("", "added", "0");
     script.set("", "peer1", "$((base + 1))");
     for line in &sequence.lines {
-        match line.fault() {
-            Some(fault) => script.fault(fault, line.member),
-            None => script.request(line),
+        match line.action {
+            LineAction::Fault(fault) => script.fault(fault, line.member),
+            LineAction::Call(call) => script.request(call, line),
         }
     }
-    if script.uses.contains("Watch/Watch") {
+    if sequence.lines.iter().any(|line| line.is_call(Call::Watch)) {
         script.add("wait $watch".into());
     }
     script.add(r#"sleep 1; grep -m1 -E '^panic|"level":"(panic|fatal)"' m*.log"#.into());
@@ -136,7 +136,7 @@ impl Script {
         }
     }
 
-    fn request(&mut self, line: &Line) {
+    fn request(&mut self, call: Call, line: &Line) {
         let n = line.member;
         match line.user.as_deref().unwrap_or("root") {
             _ if !self.logs_in => {}
@@ -150,28 +150,28 @@ impl Script {
                 ));
             }
         }
-        let rest = if line.call == "Watch/Watch" {
+        let rest = if call == Call::Watch {
             " & watch=$!; sleep 0.1"
         } else {
             ""
         };
-        let command = self.by_grpc.then(|| grpc(line)).flatten();
-        let command = command
-            .unwrap_or_else(|| format!("ask {n} {} {}", gateway(&line.call), word(&line.request)));
+        let command = self.by_grpc.then(|| grpc(call, line)).flatten();
+        let command =
+            command.unwrap_or_else(|| format!("ask {n} {} {}", gateway(call), word(&line.request)));
         self.add(format!("{command}{rest}"));
-        self.logs_in |= line.call == "Auth/AuthEnable";
+        self.logs_in |= call == Call::AuthEnable;
         if let Some((user, password)) = line.sets_password() {
             self.passwords.insert(user.into(), password.into());
         }
         const ACCEPTED: &str = "[[ $answer = *header* ]] && ";
-        if line.call == "KV/Compact" {
+        if call == Call::Compact {
             let revision = line.request["revision"].as_str().unwrap_or("0");
             self.set(ACCEPTED, "compacted", &with_variables(revision));
         }
-        if line.call == "Cluster/MemberAdd" {
+        if call == Call::MemberAdd {
             self.set(ACCEPTED, "added", "$(field ID)");
         }
-        if line.call.starts_with("KV/") {
+        if call.service() == GrpcService::KV {
             self.set(ACCEPTED, "revision", "$(field revision)");
         }
     }
@@ -206,13 +206,12 @@ impl Script {
 }
 
 /// The command that sends a request with its empty fields, as one gRPC message: a flag, its length, and its bytes.
-fn grpc(line: &Line) -> Option<String> {
-    let call = calls::find(&line.call)?;
+fn grpc(call: Call, line: &Line) -> Option<String> {
     let message = call.encode_with_empty_fields(&line.request).ok()?;
     let length = u32::try_from(message.len()).ok()?.to_be_bytes();
     let bytes = [&[0], &length[..], &message].concat();
     let escaped = String::from_iter(bytes.iter().map(|byte| format!("\\x{byte:02x}")));
-    Some(format!("grpc {} {} '{escaped}'", line.member, call.path))
+    Some(format!("grpc {} {} '{escaped}'", line.member, call.path()))
 }
 
 fn word(request: &Value) -> String {
@@ -235,29 +234,25 @@ fn with_variables(text: &str) -> String {
 }
 
 /// The path of a call in etcd's JSON gateway, relative to `/v3/`.
-fn gateway(call: &str) -> String {
-    let (service, method) = call.split_once('/').unwrap_or((call, ""));
-    let service = service.to_lowercase();
-    let rest = |prefix| method.strip_prefix(prefix).unwrap_or(method).to_lowercase();
-    match (service.as_str(), method) {
-        ("kv", "Compact") => "kv/compaction".into(),
-        ("watch", _) => "watch".into(),
-        ("lease", _) => format!("lease/{}", rest("Lease")),
-        ("cluster", _) => format!("cluster/member/{}", rest("Member")),
-        ("maintenance", "MoveLeader") => "maintenance/transfer-leadership".into(),
-        ("auth", "UserChangePassword") => "auth/user/changepw".into(),
-        ("auth", "UserGrantRole" | "RoleGrantPermission") => {
-            format!("auth/{}/grant", &method[..4].to_lowercase())
-        }
-        ("auth", "UserRevokeRole" | "RoleRevokePermission") => {
-            format!("auth/{}/revoke", &method[..4].to_lowercase())
-        }
-        ("auth", _) if method.starts_with("User") => format!("auth/user/{}", rest("User")),
-        ("auth", _) if method.starts_with("Role") => format!("auth/role/{}", rest("Role")),
-        ("auth", "Authenticate") => "auth/authenticate".into(),
-        ("auth", _) => format!("auth/{}", rest("Auth")),
-        _ => format!("{service}/{}", method.to_lowercase()),
-    }
+fn gateway(call: Call) -> String {
+    let path = match call {
+        Call::Compact => "kv/compaction",
+        Call::Watch => "watch",
+        Call::MoveLeader => "maintenance/transfer-leadership",
+        Call::Authenticate => "auth/authenticate",
+        Call::UserChangePassword => "auth/user/changepw",
+        Call::UserGrantRole => "auth/user/grant",
+        Call::UserRevokeRole => "auth/user/revoke",
+        Call::RoleGrantPermission => "auth/role/grant",
+        Call::RoleRevokePermission => "auth/role/revoke",
+        _ => call.name(),
+    };
+    path.replace("Lease/Lease", "Lease/")
+        .replace("Auth/Auth", "Auth/")
+        .replace("/Member", "/Member/")
+        .replace("/User", "/User/")
+        .replace("/Role", "/Role/")
+        .to_lowercase()
 }
 
 #[cfg(test)]
@@ -281,22 +276,22 @@ mod tests {
     #[test]
     fn the_gateway_has_calls_where_etcd_says() {
         for (call, path) in [
-            ("KV/DeleteRange", "kv/deleterange"),
-            ("KV/Compact", "kv/compaction"),
-            ("Watch/Watch", "watch"),
-            ("Lease/LeaseTimeToLive", "lease/timetolive"),
-            ("Lease/LeaseLeases", "lease/leases"),
-            ("Cluster/MemberPromote", "cluster/member/promote"),
-            ("Maintenance/HashKV", "maintenance/hashkv"),
-            ("Maintenance/MoveLeader", "maintenance/transfer-leadership"),
-            ("Auth/AuthEnable", "auth/enable"),
-            ("Auth/Authenticate", "auth/authenticate"),
-            ("Auth/UserChangePassword", "auth/user/changepw"),
-            ("Auth/UserGrantRole", "auth/user/grant"),
-            ("Auth/RoleRevokePermission", "auth/role/revoke"),
-            ("Auth/RoleAdd", "auth/role/add"),
-            ("Lock/Unlock", "lock/unlock"),
-            ("Election/Campaign", "election/campaign"),
+            (Call::DeleteRange, "kv/deleterange"),
+            (Call::Compact, "kv/compaction"),
+            (Call::Watch, "watch"),
+            (Call::LeaseTimeToLive, "lease/timetolive"),
+            (Call::LeaseLeases, "lease/leases"),
+            (Call::MemberPromote, "cluster/member/promote"),
+            (Call::HashKV, "maintenance/hashkv"),
+            (Call::MoveLeader, "maintenance/transfer-leadership"),
+            (Call::AuthEnable, "auth/enable"),
+            (Call::Authenticate, "auth/authenticate"),
+            (Call::UserChangePassword, "auth/user/changepw"),
+            (Call::UserGrantRole, "auth/user/grant"),
+            (Call::RoleRevokePermission, "auth/role/revoke"),
+            (Call::RoleAdd, "auth/role/add"),
+            (Call::Unlock, "lock/unlock"),
+            (Call::Campaign, "election/campaign"),
         ] {
             assert_eq!(gateway(call), path, "{call}");
         }

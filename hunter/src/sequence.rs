@@ -6,10 +6,11 @@
 //! `$port1` (an unused port). The first two accept an offset, as in `$revision-3`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use anyhow::Context as _;
-use client::calls;
-use serde::{Deserialize, Serialize};
+use client::calls::{Call, GrpcService};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
 /// The cluster and clients that a sequence runs on.
@@ -112,12 +113,43 @@ pub(crate) fn all_keys() -> Value {
     json!({"key": "AA==", "rangeEnd": "AA=="})
 }
 
-/// A request, or a fault.
+/// The `call` field of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LineAction {
+    Call(Call),
+    Fault(Fault),
+}
+
+impl LineAction {
+    fn from_name(name: &str) -> Option<Self> {
+        let fault = Fault::ALL.into_iter().find(|(other, _)| *other == name);
+        fault
+            .map(|(_, fault)| Self::Fault(fault))
+            .or_else(|| Call::from_name(name).map(Self::Call))
+    }
+}
+
+impl fmt::Display for LineAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Call(call) => call.name(),
+            Self::Fault(fault) => fault.name(),
+        })
+    }
+}
+
+impl Serialize for LineAction {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// A request, or a fault. It is parsed as `Line<String>` first, so that an unknown call gets its own error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Line {
-    /// A method such as `KV/Put`, or the name of a [`Fault`].
-    pub call: String,
+pub struct Line<A = LineAction> {
+    #[serde(rename = "call")]
+    pub action: A,
     /// The target member, counted from 1.
     #[serde(default = "first", skip_serializing_if = "is_first")]
     pub member: u32,
@@ -137,17 +169,17 @@ fn is_first(member: &u32) -> bool {
 }
 
 /// Calls that can be operations of a transaction, with their field names in `RequestOp`.
-pub(crate) const OPERATIONS: [(&str, &str); 4] = [
-    ("KV/Range", "requestRange"),
-    ("KV/Put", "requestPut"),
-    ("KV/DeleteRange", "requestDeleteRange"),
-    ("KV/Txn", "requestTxn"),
+pub(crate) const OPERATIONS: [(Call, &str); 4] = [
+    (Call::Range, "requestRange"),
+    (Call::Put, "requestPut"),
+    (Call::DeleteRange, "requestDeleteRange"),
+    (Call::Txn, "requestTxn"),
 ];
 
 impl Line {
-    pub fn new(call: &str, request: Value) -> Self {
+    pub fn new(call: Call, request: Value) -> Self {
         Self {
-            call: call.to_owned(),
+            action: LineAction::Call(call),
             member: 1,
             user: None,
             request,
@@ -156,20 +188,60 @@ impl Line {
 
     pub(crate) fn of_fault(fault: Fault, member: u32) -> Self {
         Self {
+            action: LineAction::Fault(fault),
             member,
-            ..Self::new(fault.name(), Value::Null)
+            user: None,
+            request: Value::Null,
+        }
+    }
+
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let Line::<String> {
+            action,
+            member,
+            user,
+            request,
+        } = serde_json::from_str(text)?;
+        let action = LineAction::from_name(&action)
+            .with_context(|| format!("there is no call {action:?}"))?;
+        if let LineAction::Call(call) = action {
+            call.encode(&Placeholders::any().fill(&request))
+                .map_err(anyhow::Error::msg)?;
+        }
+        Ok(Self {
+            action,
+            member,
+            user,
+            request,
+        })
+    }
+
+    pub fn call(&self) -> Option<Call> {
+        match self.action {
+            LineAction::Call(call) => Some(call),
+            LineAction::Fault(_) => None,
         }
     }
 
     pub fn fault(&self) -> Option<Fault> {
-        let mut all = Fault::ALL.into_iter();
-        all.find_map(|(name, fault)| (name == self.call).then_some(fault))
+        match self.action {
+            LineAction::Call(_) => None,
+            LineAction::Fault(fault) => Some(fault),
+        }
+    }
+
+    pub(crate) fn is_call(&self, call: Call) -> bool {
+        self.call() == Some(call)
+    }
+
+    pub(crate) fn is_to(&self, service: GrpcService) -> bool {
+        self.call().is_some_and(|call| call.service() == service)
     }
 
     /// The request's field name in `RequestOp`, if it can be part of a transaction.
     pub(crate) fn operation(&self) -> Option<&'static str> {
         let mut all = OPERATIONS.into_iter();
-        all.find_map(|(call, name)| (call == self.call).then_some(name))
+        all.find_map(|(call, name)| self.is_call(call).then_some(name))
     }
 
     /// Wraps the request in a transaction, if it can be part of one.
@@ -178,7 +250,7 @@ impl Line {
             return self;
         };
         Self {
-            call: "KV/Txn".into(),
+            action: LineAction::Call(Call::Txn),
             request: json!({"success": [{name: self.request}]}),
             ..self
         }
@@ -186,7 +258,7 @@ impl Line {
 
     /// The user and the new password, if this request sets one.
     pub(crate) fn sets_password(&self) -> Option<(&str, &str)> {
-        let sets = ["Auth/UserAdd", "Auth/UserChangePassword"].contains(&self.call.as_str());
+        let sets = matches!(self.call(), Some(Call::UserAdd | Call::UserChangePassword));
         let text = |field: &str| self.request[field].as_str().unwrap_or_default();
         sets.then(|| (text("name"), text("password")))
     }
@@ -196,9 +268,9 @@ impl Line {
     pub(crate) fn is_disruptive(&self) -> bool {
         let id = self.request["ID"].as_str();
         let of_running = id.is_some_and(|id| id.starts_with("$member"));
-        match self.call.as_str() {
-            "Cluster/MemberRemove" | "Cluster/MemberUpdate" => of_running,
-            "Cluster/MemberAdd" => self.request["isLearner"] != true,
+        match self.call() {
+            Some(Call::MemberRemove | Call::MemberUpdate) => of_running,
+            Some(Call::MemberAdd) => self.request["isLearner"] != true,
             _ => false,
         }
     }
@@ -261,17 +333,8 @@ impl Sequence {
             wrong(number)
         );
         let mut members = setup.members;
-        let names = Placeholders::any();
         let lines = lines.map(|(number, line)| {
-            let line: Line = serde_json::from_str(line).with_context(|| wrong(number))?;
-            let known = line.fault().is_some() || calls::find(&line.call).is_some();
-            anyhow::ensure!(known, "{}: there is no call {:?}", wrong(number), line.call);
-            if let Some(call) = calls::find(&line.call) {
-                let encoded = call.encode(&names.fill(&line.request));
-                encoded
-                    .map_err(anyhow::Error::msg)
-                    .with_context(|| wrong(number))?;
-            }
+            let line = Line::parse(line).with_context(|| wrong(number))?;
             members += u32::from(line.fault() == Some(Fault::Join));
             anyhow::ensure!(
                 (1..=members).contains(&line.member),
@@ -361,11 +424,11 @@ mod tests {
                 ..Setup::of(3, 1)
             },
             lines: vec![
-                Line::new("KV/Put", json!({"key": "YQ=="})),
+                Line::new(Call::Put, json!({"key": "YQ=="})),
                 Line {
                     member: 3,
                     user: Some("alice".into()),
-                    ..Line::new("Maintenance/Status", Value::Null)
+                    ..Line::new(Call::Status, Value::Null)
                 },
                 Line::of_fault(Fault::Restart, 1),
             ],

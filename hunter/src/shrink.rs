@@ -4,9 +4,10 @@ use std::collections::HashSet;
 use std::hash::BuildHasher as _;
 use std::time::Instant;
 
+use client::calls::{Call, GrpcService};
 use serde_json::{Value, json};
 
-use crate::sequence::{Fault, Line, OPERATIONS, Sequence, Setup};
+use crate::sequence::{Fault, Line, LineAction, OPERATIONS, Sequence, Setup};
 
 /// Fields that are never removed: without them a lease would expire, or a user could not log in.
 const NEEDED: [&str; 2] = ["TTL", "password"];
@@ -102,8 +103,8 @@ impl Search<'_> {
             |line| line.fault().is_some(),
             |line| line.fault() == Some(Fault::Wait),
             |line| {
-                !line.call.starts_with("KV/")
-                    && line.call != "Lease/LeaseGrant"
+                !line.is_to(GrpcService::KV)
+                    && !line.is_call(Call::LeaseGrant)
                     && line.fault().is_none()
             },
         ];
@@ -155,11 +156,11 @@ fn within(line: &Line) -> Vec<Line> {
             .iter()
             .find_map(|(call, name)| Some((*call, operation.get(name)?.clone())))
     });
-    let whole = branches.map(|branch| ("KV/Txn", json!({"success": branch})));
+    let whole = branches.map(|branch| (Call::Txn, json!({"success": branch})));
     alone
         .chain(whole)
         .map(|(call, request)| Line {
-            call: call.into(),
+            action: LineAction::Call(call),
             request,
             ..line.clone()
         })
@@ -225,7 +226,7 @@ mod tests {
 
     #[test]
     fn an_operation_is_taken_out_of_its_transactions() {
-        let put = Line::new("KV/Put", json!({"lease": 7}));
+        let put = Line::new(Call::Put, json!({"lease": 7}));
         let lines = vec![
             Line::of_fault(Fault::Join, 4),
             Line {
@@ -245,10 +246,10 @@ mod tests {
     #[test]
     fn two_requests_and_their_fields_are_left_of_many() {
         let mut lines: Vec<_> = (0..200)
-            .map(|number| Line::new("KV/Put", json!({"key": number, "value": "x"})))
+            .map(|number| Line::new(Call::Put, json!({"key": number, "value": "x"})))
             .collect();
         lines[150].request["lease"] = 7.into();
-        lines[199] = Line::new("KV/Txn", json!({"success": [{"a": 1}, {"b": 2, "c": 3}]}));
+        lines[199] = Line::new(Call::Txn, json!({"success": [{"a": 1}, {"b": 2, "c": 3}]}));
         let setup = Setup::of(1, 1);
         let mut tries = 0;
         let shows = |sequence: &Sequence| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use client::calls::Call;
 use serde_json::{Value, json};
 
 use crate::sequence::{Line, all_keys};
@@ -10,12 +11,12 @@ use runner::run::judging::expiry::depends_on_keys;
 /// Stands in for the response to a rejected query.
 pub(crate) const REFUSED: &str = "refused";
 
-/// The name of each call that was queried, with its response as JSON.
-pub(crate) type State = Vec<(&'static str, Value)>;
+/// Each call that was queried, with its response as JSON.
+pub(crate) type State = Vec<(Call, Value)>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Difference {
-    pub(crate) call: &'static str,
+    pub(crate) call: Call,
     /// The path of the field, without list indexes.
     pub(crate) field: String,
     pub(crate) one: Value,
@@ -23,53 +24,53 @@ pub(crate) struct Difference {
 }
 
 /// The initial queries for a member's state. [`further`] derives the rest from their responses.
-pub(crate) fn queries() -> [(&'static str, Value); 8] {
+pub(crate) fn queries() -> [(Call, Value); 8] {
     [
-        ("KV/Range", all_keys()),
-        ("Lease/LeaseLeases", Value::Null),
-        ("Auth/AuthStatus", Value::Null),
-        ("Auth/UserList", Value::Null),
-        ("Auth/RoleList", Value::Null),
-        ("Cluster/MemberList", Value::Null),
-        ("Maintenance/Alarm", Value::Null),
-        ("Maintenance/HashKV", Value::Null),
+        (Call::Range, all_keys()),
+        (Call::LeaseLeases, Value::Null),
+        (Call::AuthStatus, Value::Null),
+        (Call::UserList, Value::Null),
+        (Call::RoleList, Value::Null),
+        (Call::MemberList, Value::Null),
+        (Call::Alarm, Value::Null),
+        (Call::HashKV, Value::Null),
     ]
 }
 
 /// Each call that returns a list, with the call that returns the details of an element.
-const LISTS: [(&str, &str); 3] = [
-    ("Lease/LeaseLeases", "Lease/LeaseTimeToLive"),
-    ("Auth/UserList", "Auth/UserGet"),
-    ("Auth/RoleList", "Auth/RoleGet"),
+const LISTS: [(Call, Call); 3] = [
+    (Call::LeaseLeases, Call::LeaseTimeToLive),
+    (Call::UserList, Call::UserGet),
+    (Call::RoleList, Call::RoleGet),
 ];
 
 /// The detail queries for a list response: the keys of each lease, and the roles or permissions of each user or role.
-pub(crate) fn further(call: &str, response: &Value) -> Vec<(&'static str, Value)> {
+pub(crate) fn further(call: Call, response: &Value) -> Vec<(Call, Value)> {
     let each = |list: &str| response[list].as_array().cloned().unwrap_or_default();
     let lease = |lease: Value| {
         let request = json!({"ID": lease["ID"], "keys": true});
-        ("Lease/LeaseTimeToLive", request)
+        (Call::LeaseTimeToLive, request)
     };
     match call {
-        "Lease/LeaseLeases" => each("leases").into_iter().map(lease).collect(),
-        "Auth/UserList" => each("users")
+        Call::LeaseLeases => each("leases").into_iter().map(lease).collect(),
+        Call::UserList => each("users")
             .into_iter()
-            .map(|name| ("Auth/UserGet", json!({"name": name})))
+            .map(|name| (Call::UserGet, json!({"name": name})))
             .collect(),
-        "Auth/RoleList" => each("roles")
+        Call::RoleList => each("roles")
             .into_iter()
-            .map(|role| ("Auth/RoleGet", json!({"role": role})))
+            .map(|role| (Call::RoleGet, json!({"role": role})))
             .collect(),
         _ => Vec::new(),
     }
 }
 
 /// The queries of one call that read the state created by these lines.
-pub(crate) fn queries_of(call: &str, lines: &[Line]) -> Vec<Line> {
-    let requests_to = |by: &'static str| {
+pub(crate) fn queries_of(call: Call, lines: &[Line]) -> Vec<Line> {
+    let requests_to = |by: Call| {
         lines
             .iter()
-            .filter(move |line| line.call == by)
+            .filter(move |line| line.is_call(by))
             .map(|line| &line.request)
     };
     let names = |by| {
@@ -77,10 +78,10 @@ pub(crate) fn queries_of(call: &str, lines: &[Line]) -> Vec<Line> {
             .map(|request| request["name"].clone())
             .collect::<Value>()
     };
-    let leases: Vec<_> = requests_to("Lease/LeaseGrant").collect();
+    let leases: Vec<_> = requests_to(Call::LeaseGrant).collect();
     let lists =
-        json!({"leases": leases, "users": names("Auth/UserAdd"), "roles": names("Auth/RoleAdd")});
-    let further = LISTS.iter().flat_map(|(list, _)| further(list, &lists));
+        json!({"leases": leases, "users": names(Call::UserAdd), "roles": names(Call::RoleAdd)});
+    let further = LISTS.iter().flat_map(|(list, _)| further(*list, &lists));
     let all = queries().into_iter().chain(further);
     all.filter(|(of, _)| *of == call)
         .map(|(call, request)| Line::new(call, request))
@@ -88,14 +89,14 @@ pub(crate) fn queries_of(call: &str, lines: &[Line]) -> Vec<Line> {
 }
 
 /// Removes the volatile parts of a response: its header, a lease's remaining TTL, and the order of unordered lists.
-pub(crate) fn without_volatile_fields(call: &str, mut response: Value) -> Value {
+pub(crate) fn without_volatile_fields(call: Call, mut response: Value) -> Value {
     if let Some(fields) = response.as_object_mut() {
         fields.remove("header");
-        if call == "Lease/LeaseTimeToLive" {
+        if call == Call::LeaseTimeToLive {
             fields.remove("TTL");
         }
     }
-    if call != "KV/Range" {
+    if call != Call::Range {
         sort(&mut response);
     }
     response
@@ -104,9 +105,9 @@ pub(crate) fn without_volatile_fields(call: &str, mut response: Value) -> Value 
 /// Removes intended differences between releases. Only since 3.6 does HashKV return its revision, and does RoleGet list the
 /// root role's implicit permission.
 pub(crate) fn across_releases(line: &Line, response: &mut Value) {
-    let field = match line.call.as_str() {
-        "Maintenance/HashKV" => "hashRevision",
-        "Auth/RoleGet" if line.request["role"] == "root" => "perm",
+    let field = match line.call() {
+        Some(Call::HashKV) => "hashRevision",
+        Some(Call::RoleGet) if line.request["role"] == "root" => "perm",
         _ => return,
     };
     response[field] = Value::Null;
@@ -127,20 +128,20 @@ fn sort(value: &mut Value) {
 /// and keys, leases and hashes only if `keys_are_stable`.
 pub(crate) fn differences(one: &State, other: &State, keys_are_stable: bool) -> Vec<Difference> {
     // Without a linearizable read before them, a member's local responses may be stale.
-    let is_current = |state: &State| !state.contains(&("KV/Range", REFUSED.into()));
+    let is_current = |state: &State| !state.contains(&(Call::Range, REFUSED.into()));
     let mut found: Vec<Difference> = Vec::new();
-    let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
-    for (call, response) in one
+    let mut seen: BTreeMap<Call, usize> = BTreeMap::new();
+    for &(call, ref response) in one
         .iter()
-        .filter(|(call, _)| keys_are_stable || !depends_on_keys(call))
+        .filter(|(call, _)| keys_are_stable || !depends_on_keys(*call))
     {
         let number = seen.entry(call).or_default();
-        let same = other.iter().filter(|(of, _)| of == call);
+        let same = other.iter().filter(|(of, _)| *of == call);
         let beside = same.map(|(_, response)| response).nth(*number);
         *number += 1;
-        let list = LISTS.iter().find(|(_, of)| of == call);
-        let differs = |call: &str| found.iter().any(|known| known.call == call);
-        if differs(call) || list.is_some_and(|(list, _)| differs(list)) {
+        let list = LISTS.iter().find(|(_, of)| *of == call);
+        let differs = |call: Call| found.iter().any(|known| known.call == call);
+        if differs(call) || list.is_some_and(|(list, _)| differs(*list)) {
             continue;
         }
         let nothing = Value::Null;
@@ -199,7 +200,7 @@ mod tests {
     #[test]
     fn releases_may_show_the_role_root_differently_and_no_other() {
         for (role, differs) in [("root", false), ("reader", true)] {
-            let line = Line::new("Auth/RoleGet", json!({"role": role}));
+            let line = Line::new(Call::RoleGet, json!({"role": role}));
             let mut responses = [json!({}), json!({"perm": [{"permType": "READWRITE"}]})];
             responses
                 .iter_mut()
@@ -229,16 +230,16 @@ mod tests {
             let list = leases.iter().map(|id| json!({"ID": id}));
             let each = leases.iter().map(|id| json!({"ID": id, "keys": []}));
             let list = [(
-                "Lease/LeaseLeases",
+                Call::LeaseLeases,
                 json!({"leases": list.collect::<Vec<_>>()}),
             )];
-            let each = each.map(|response| ("Lease/LeaseTimeToLive", response));
-            let roles = [("Auth/RoleList", json!({"roles": ["root"]}))];
+            let each = each.map(|response| (Call::LeaseTimeToLive, response));
+            let roles = [(Call::RoleList, json!({"roles": ["root"]}))];
             list.into_iter().chain(each).chain(roles).collect()
         };
         let found = differences(&state(&["1", "2"]), &state(&["2"]), true);
         let calls: Vec<_> = found.iter().map(|difference| difference.call).collect();
-        assert_eq!(calls, ["Lease/LeaseLeases"]);
+        assert_eq!(calls, [Call::LeaseLeases]);
         assert_eq!(differences(&state(&["1"]), &state(&["1"]), true), []);
         assert_eq!(differences(&state(&["1", "2"]), &state(&["2"]), false), []);
     }
@@ -248,8 +249,8 @@ mod tests {
         let field = |range: Value, revision: Value| {
             let state = |revision| {
                 vec![
-                    ("KV/Range", range.clone()),
-                    ("Maintenance/HashKV", json!({"hashRevision": revision})),
+                    (Call::Range, range.clone()),
+                    (Call::HashKV, json!({"hashRevision": revision})),
                 ]
             };
             differences(&state(json!("9")), &state(revision), true)
@@ -268,7 +269,7 @@ mod tests {
     fn volatile_fields_are_ignored() {
         let response =
             json!({"header": {"revision": 3}, "TTL": 5, "grantedTTL": 9, "keys": ["b", "a"]});
-        let stable = without_volatile_fields("Lease/LeaseTimeToLive", response);
+        let stable = without_volatile_fields(Call::LeaseTimeToLive, response);
         assert_eq!(stable, json!({"grantedTTL": 9, "keys": ["a", "b"]}));
     }
 }

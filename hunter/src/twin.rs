@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
+use client::calls::{Call, GrpcService};
 use serde_json::{Value, json};
 
 use runner::run::judging::expiry::SHORT_TTL;
@@ -32,15 +33,19 @@ const RESTARTS_MAX: usize = 6;
 /// Whether the responses to this and later requests depend only on earlier requests, and not on time or on random IDs.
 pub(crate) fn is_repeatable(line: &Line) -> bool {
     let number = |field: &str| line.request[field].as_str()?.parse::<i64>().ok();
-    match line.call.as_str() {
-        "Lease/LeaseGrant" => {
+    let Some(call) = line.call() else {
+        return false;
+    };
+    match call {
+        Call::LeaseGrant => {
             number("ID").is_some_and(|id| id != 0) && number("TTL") >= Some(SHORT_TTL)
         }
-        "Maintenance/Alarm" | "Maintenance/Defragment" => true,
-        "KV/RangeStream" => false,
-        call => ["KV/", "Lease/", "Auth/"]
-            .iter()
-            .any(|service| call.starts_with(service)),
+        Call::Alarm | Call::Defragment => true,
+        Call::RangeStream => false,
+        _ => matches!(
+            call.service(),
+            GrpcService::KV | GrpcService::Lease | GrpcService::Auth
+        ),
     }
 }
 
@@ -126,8 +131,9 @@ impl Twin {
                     continue;
                 }
                 (TwinResponse::Accepted(one), TwinResponse::Accepted(other)) => {
-                    let other = comparable(&line.call, other, self.depth(line));
-                    match state::difference(&comparable(&line.call, one, 0), &other) {
+                    let call = line.call()?;
+                    let other = comparable(call, other, self.depth(line));
+                    match state::difference(&comparable(call, one, 0), &other) {
                         Some(difference) => difference,
                         None => continue,
                     }
@@ -152,7 +158,7 @@ impl Twin {
             Self::EmptyFields => (Guarantee::Linearizable, FindingKind::EmptyFields),
             Self::Store(_) => (Guarantee::Converges, FindingKind::OtherStore),
         };
-        let (call, when) = (&line.call, self.describe());
+        let (call, when) = (line.action, self.describe());
         let explanation = vec![
             format!("{call} {:.300}", line.request.to_string()),
             format!("originally: {:.300}", one.to_string()),
@@ -161,7 +167,7 @@ impl Twin {
         let title = format!("the response to {call} differs {when}: {field}");
         let mut finding = Finding::new(title, explanation);
         finding.kind = Some(Kind {
-            request: call.clone(),
+            request: call.to_string(),
             // Whichever response field differs, the cause is in how the request was decoded.
             field: if *self == Self::EmptyFields {
                 String::new()
@@ -179,9 +185,9 @@ fn reason(refusal: &str) -> String {
 }
 
 /// The part of a response that must be equal on both clusters, unwrapped from `depth` transactions.
-fn comparable(call: &str, response: &Value, depth: usize) -> Value {
+fn comparable(call: Call, response: &Value, depth: usize) -> Value {
     // Tokens and member IDs differ between clusters.
-    if call == "Auth/Authenticate" || call.starts_with("Maintenance/") {
+    if call == Call::Authenticate || call.service() == GrpcService::Maintenance {
         return Value::Null;
     }
     let inner = (0..depth).try_fold(response, |txn, _| {
@@ -189,7 +195,7 @@ fn comparable(call: &str, response: &Value, depth: usize) -> Value {
     });
     let mut inner = inner.cloned().unwrap_or_default();
     remove_headers(&mut inner);
-    if call.starts_with("KV/") {
+    if call.service() == GrpcService::KV {
         inner["revision"] = response["header"]["revision"].clone();
         return inner;
     }
@@ -212,7 +218,7 @@ mod tests {
     use super::*;
 
     fn delete() -> Line {
-        Line::new("KV/DeleteRange", json!({"key": "YQ=="}))
+        Line::new(Call::DeleteRange, json!({"key": "YQ=="}))
     }
 
     fn field(twin: &Twin, lines: &[Line], first: Responses, second: Responses) -> Option<String> {
@@ -244,7 +250,7 @@ mod tests {
         let second = || Responses::from([(0, yes()), (1, no())]);
         let grant = |ttl| {
             [
-                Line::new("Lease/LeaseGrant", json!({"ID": "1", "TTL": ttl})),
+                Line::new(Call::LeaseGrant, json!({"ID": "1", "TTL": ttl})),
                 delete(),
             ]
         };

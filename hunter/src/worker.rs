@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use checker::verdict::{Exit, Verdict};
+use client::calls::{Call, GrpcService};
 use runner::campaign::{Cell, create_output_dir, planting, resolve};
 use runner::run::judging;
 use scenarios::stores::Feature;
@@ -20,19 +21,22 @@ use crate::{draw, twin};
 
 const REQUESTS: usize = 400;
 
-/// Call name prefixes with the feature that they need. They are not generated for a store that lacks the feature.
-const NEEDS: &[(&str, Feature)] = &[
-    ("Auth/", Feature::Auth),
-    ("Cluster/", Feature::Membership),
-    ("KV/Compact", Feature::Compact),
-    ("KV/RangeStream", Feature::RangeStream),
-    ("KV/Txn", Feature::Txn),
-    ("Lease/", Feature::Lease),
-    ("Maintenance/Alarm", Feature::Alarm),
-    ("Maintenance/Defragment", Feature::Defragment),
-    ("Maintenance/Downgrade", Feature::Downgrade),
-    ("Watch/", Feature::Watch),
-];
+/// The feature that a call needs. The call is not generated for a store that lacks it.
+fn required_feature(call: Call) -> Option<Feature> {
+    Some(match (call.service(), call) {
+        (GrpcService::Auth, _) => Feature::Auth,
+        (GrpcService::Cluster, _) => Feature::Membership,
+        (GrpcService::Lease, _) => Feature::Lease,
+        (GrpcService::Watch, _) => Feature::Watch,
+        (_, Call::Compact) => Feature::Compact,
+        (_, Call::RangeStream) => Feature::RangeStream,
+        (_, Call::Txn) => Feature::Txn,
+        (_, Call::Alarm) => Feature::Alarm,
+        (_, Call::Defragment) => Feature::Defragment,
+        (_, Call::Downgrade) => Feature::Downgrade,
+        _ => return None,
+    })
+}
 
 pub struct SessionResult {
     pub by: Reproducer,
@@ -175,9 +179,7 @@ pub(crate) fn requests(
             let shape = RequestShape::of(line);
             avoid.iter().any(|(trigger, _)| trigger.is_in(&shape))
                 || masking.iter().any(|avoided| is_masking(line, *avoided))
-                || NEEDS
-                    .iter()
-                    .any(|(call, feature)| line.call.starts_with(call) && lacks(*feature))
+                || line.call().and_then(required_feature).is_some_and(lacks)
         }
     };
     let sequence = draw::sequence(seed, setup, REQUESTS, unwanted);

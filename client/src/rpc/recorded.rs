@@ -9,52 +9,53 @@ use prost::Message;
 
 use super::decode;
 use super::session::password_name_of;
+use crate::calls::{Call, GrpcService};
 
 fn read<M: Message + Default>(bytes: &[u8]) -> Option<M> {
     M::decode(bytes).ok()
 }
 
-/// Decodes the request of a call such as `KV/Put`. Returns `None` if the history format cannot represent it.
-pub fn request(call: &str, bytes: &[u8]) -> Option<Request> {
+/// Decodes the request of a call. Returns `None` if the history format cannot represent it.
+pub fn request(call: Call, bytes: &[u8]) -> Option<Request> {
     Some(match call {
-        "KV/Range" | "KV/RangeStream" => Request::Range(RangeRequest {
-            stream: call == "KV/RangeStream",
+        Call::Range | Call::RangeStream => Request::Range(RangeRequest {
+            stream: call == Call::RangeStream,
             ..range(read(bytes)?)?
         }),
-        "KV/Put" => Request::Put(put(read(bytes)?)),
-        "KV/DeleteRange" => Request::Delete(delete(read(bytes)?)),
-        "KV/Txn" => Request::Txn(txn(read(bytes)?)?),
-        "KV/Compact" => {
+        Call::Put => Request::Put(put(read(bytes)?)),
+        Call::DeleteRange => Request::Delete(delete(read(bytes)?)),
+        Call::Txn => Request::Txn(txn(read(bytes)?)?),
+        Call::Compact => {
             let pb::CompactionRequest { revision, physical } = read(bytes)?;
             Request::Compact { revision, physical }
         }
-        "Lease/LeaseGrant" => {
+        Call::LeaseGrant => {
             let pb::LeaseGrantRequest { ttl, id } = read(bytes)?;
             Request::LeaseGrant { id, ttl }
         }
-        "Lease/LeaseRevoke" => {
+        Call::LeaseRevoke => {
             let pb::LeaseRevokeRequest { id } = read(bytes)?;
             Request::LeaseRevoke { id }
         }
-        "Lease/LeaseKeepAlive" => {
+        Call::LeaseKeepAlive => {
             let pb::LeaseKeepAliveRequest { id } = read(bytes)?;
             Request::LeaseKeepAlive { id }
         }
-        "Lease/LeaseTimeToLive" => {
+        Call::LeaseTimeToLive => {
             let pb::LeaseTimeToLiveRequest { id, keys } = read(bytes)?;
             keys.then_some(Request::LeaseTimeToLive { id })?
         }
-        "Lease/LeaseLeases" => Request::LeaseList,
-        "Watch/Watch" => Request::Watch(watch(read(bytes)?)?),
+        Call::LeaseLeases => Request::LeaseList,
+        Call::Watch => Request::Watch(watch(read(bytes)?)?),
         _ => Request::Auth(auth(call, bytes)?),
     })
 }
 
-fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
+fn auth(call: Call, bytes: &[u8]) -> Option<AuthRequest> {
     Some(match call {
-        "Auth/AuthEnable" => AuthRequest::Enable,
-        "Auth/AuthDisable" => AuthRequest::Disable,
-        "Auth/UserAdd" => {
+        Call::AuthEnable => AuthRequest::Enable,
+        Call::AuthDisable => AuthRequest::Disable,
+        Call::UserAdd => {
             let add: pb::AuthUserAddRequest = read(bytes)?;
             let without = add.options.is_some_and(|options| options.no_password);
             AuthRequest::UserAdd {
@@ -66,11 +67,11 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
                 },
             }
         }
-        "Auth/UserDelete" => {
+        Call::UserDelete => {
             let pb::AuthUserDeleteRequest { name: user } = read(bytes)?;
             AuthRequest::UserDelete { user }
         }
-        "Auth/UserChangePassword" => {
+        Call::UserChangePassword => {
             let change: pb::AuthUserChangePasswordRequest = read(bytes)?;
             AuthRequest::UserChangePassword {
                 user: change.name,
@@ -81,23 +82,23 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
                 },
             }
         }
-        "Auth/UserGrantRole" => {
+        Call::UserGrantRole => {
             let pb::AuthUserGrantRoleRequest { user, role } = read(bytes)?;
             AuthRequest::UserGrantRole { user, role }
         }
-        "Auth/UserRevokeRole" => {
+        Call::UserRevokeRole => {
             let pb::AuthUserRevokeRoleRequest { name: user, role } = read(bytes)?;
             AuthRequest::UserRevokeRole { user, role }
         }
-        "Auth/RoleAdd" => {
+        Call::RoleAdd => {
             let pb::AuthRoleAddRequest { name: role } = read(bytes)?;
             AuthRequest::RoleAdd { role }
         }
-        "Auth/RoleDelete" => {
+        Call::RoleDelete => {
             let pb::AuthRoleDeleteRequest { role } = read(bytes)?;
             AuthRequest::RoleDelete { role }
         }
-        "Auth/RoleGrantPermission" => {
+        Call::RoleGrantPermission => {
             use authpb::permission::Type;
             let grant: pb::AuthRoleGrantPermissionRequest = read(bytes)?;
             let permission = grant.perm?;
@@ -112,7 +113,7 @@ fn auth(call: &str, bytes: &[u8]) -> Option<AuthRequest> {
                 range_end: permission.range_end.into(),
             }
         }
-        "Auth/RoleRevokePermission" => {
+        Call::RoleRevokePermission => {
             let revoke: pb::AuthRoleRevokePermissionRequest = read(bytes)?;
             AuthRequest::RoleRevokePermission {
                 role: revoke.role,
@@ -264,8 +265,8 @@ pub fn log_in(message: &[u8]) -> Option<(checker::history::ResponseHeader, Strin
 }
 
 /// Decodes the response of a call from its messages.
-pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
-    if call == "KV/RangeStream" {
+pub fn response(call: Call, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
+    if call == Call::RangeStream {
         let mut whole = pb::RangeResponse::default();
         for message in messages {
             let part: pb::RangeStreamResponse = read(message.as_ref())?;
@@ -278,14 +279,14 @@ pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
     }
     let bytes = messages.first()?.as_ref();
     Some(match call {
-        "KV/Range" => Response::Range(decode::range(read(bytes)?)),
-        "KV/Put" => Response::Put(decode::put(read(bytes)?)),
-        "KV/DeleteRange" => Response::Delete(decode::delete(read(bytes)?)),
-        "KV/Txn" => Response::Txn(decode::txn(read(bytes)?)),
-        "KV/Compact" => Response::Compact {
+        Call::Range => Response::Range(decode::range(read(bytes)?)),
+        Call::Put => Response::Put(decode::put(read(bytes)?)),
+        Call::DeleteRange => Response::Delete(decode::delete(read(bytes)?)),
+        Call::Txn => Response::Txn(decode::txn(read(bytes)?)),
+        Call::Compact => Response::Compact {
             header: decode::header(read::<pb::CompactionResponse>(bytes)?.header),
         },
-        "Lease/LeaseGrant" => {
+        Call::LeaseGrant => {
             let response: pb::LeaseGrantResponse = read(bytes)?;
             Response::LeaseGrant {
                 header: decode::header(response.header),
@@ -293,10 +294,10 @@ pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
                 ttl: response.ttl,
             }
         }
-        "Lease/LeaseRevoke" => Response::LeaseRevoke {
+        Call::LeaseRevoke => Response::LeaseRevoke {
             header: decode::header(read::<pb::LeaseRevokeResponse>(bytes)?.header),
         },
-        "Lease/LeaseKeepAlive" => {
+        Call::LeaseKeepAlive => {
             let response: pb::LeaseKeepAliveResponse = read(bytes)?;
             Response::LeaseKeepAlive {
                 header: decode::header(response.header),
@@ -304,7 +305,7 @@ pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
                 ttl: response.ttl,
             }
         }
-        "Lease/LeaseTimeToLive" => {
+        Call::LeaseTimeToLive => {
             let response: pb::LeaseTimeToLiveResponse = read(bytes)?;
             Response::LeaseTimeToLive {
                 header: decode::header(response.header),
@@ -314,7 +315,7 @@ pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
                 keys: response.keys.into_iter().map(Bytes::from).collect(),
             }
         }
-        "Lease/LeaseLeases" => {
+        Call::LeaseLeases => {
             let response: pb::LeaseLeasesResponse = read(bytes)?;
             let leases = response
                 .leases
@@ -325,7 +326,7 @@ pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
                 leases: leases.collect(),
             }
         }
-        "Cluster/MemberAdd" => {
+        Call::MemberAdd => {
             let response: pb::MemberAddResponse = read(bytes)?;
             Response::Cluster {
                 header: decode::header(response.header),
@@ -333,7 +334,7 @@ pub fn response(call: &str, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
             }
         }
         // Every Auth response has the header as its first field.
-        _ if call.starts_with("Auth/") => Response::Auth {
+        _ if call.service() == GrpcService::Auth => Response::Auth {
             header: decode::header(read::<pb::AuthEnableResponse>(bytes)?.header),
         },
         _ => return None,
@@ -376,9 +377,9 @@ mod tests {
             ..TxnRequest::default()
         };
         let bytes = encode::txn(&outer).encode_to_vec();
-        assert_eq!(request("KV/Txn", &bytes), Some(Request::Txn(outer)));
+        assert_eq!(request(Call::Txn, &bytes), Some(Request::Txn(outer)));
         let bytes = encode::range(&get).encode_to_vec();
-        assert_eq!(request("KV/Range", &bytes), Some(Request::Range(get)));
+        assert_eq!(request(Call::Range, &bytes), Some(Request::Range(get)));
     }
 
     #[test]
@@ -387,12 +388,12 @@ mod tests {
             sort_order: 99,
             ..pb::RangeRequest::default()
         };
-        assert_eq!(request("KV/Range", &odd.encode_to_vec()), None);
+        assert_eq!(request(Call::Range, &odd.encode_to_vec()), None);
         let nothing = pb::TxnRequest {
             success: vec![pb::RequestOp::default()],
             ..pb::TxnRequest::default()
         };
-        assert_eq!(request("KV/Txn", &nothing.encode_to_vec()), None);
-        assert_eq!(request("Maintenance/Status", &[]), None);
+        assert_eq!(request(Call::Txn, &nothing.encode_to_vec()), None);
+        assert_eq!(request(Call::Status, &[]), None);
     }
 }

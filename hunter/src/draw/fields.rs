@@ -1,5 +1,6 @@
 //! Generates request fields from the protobuf descriptors. A field's name determines the values to choose from.
 
+use client::calls::GrpcService;
 use client::rpc::Credentials;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value};
@@ -122,7 +123,7 @@ impl Generator {
     fn list(&mut self, field: &FieldDescriptor, of: &MessageDescriptor, depth: usize) -> Value {
         // Keep lists short: a user with few permissions is rejected if any one element is denied.
         let longest = match field.name() {
-            _ if self.focus == "Auth/" => 1,
+            _ if self.focus == Some(GrpcService::Auth) => 1,
             "success" => 3,
             _ => 2,
         };

@@ -1,6 +1,6 @@
 //! Generates follow-up requests, and faults with their recovery.
 
-use client::calls;
+use client::calls::{Call, GrpcService};
 use serde_json::{Value, json};
 
 use super::{COMMIT_LATE, COMPACT_SLOWLY, FEW_KEYS, Generator, TAKEN_URL, base64};
@@ -20,20 +20,23 @@ fn from_compacted() -> Value {
 fn deletes(line: &Line) -> bool {
     let operations = |branch: &str| line.request[branch].as_array().into_iter().flatten();
     let mut all = operations("success").chain(operations("failure"));
-    line.call == "KV/DeleteRange"
+    line.is_call(Call::DeleteRange)
         || all.any(|operation| operation.get("requestDeleteRange").is_some())
 }
 
 impl Generator {
     /// Follow-up requests that quickly reveal whether a request worked, each with the number of lines to wait before it.
     pub(super) fn follow(&mut self, line: &Line) -> Vec<(usize, Line)> {
-        let to_same = |call: &str, request| Line {
+        let Some(call) = line.call() else {
+            return Vec::new();
+        };
+        let to_same = |call: Call, request| Line {
             member: line.member,
             ..Line::new(call, request)
         };
         let mut follow = Vec::new();
-        match line.call.as_str() {
-            "Maintenance/Alarm" if line.request["action"] == "ACTIVATE" => {
+        match call {
+            Call::Alarm if line.request["action"] == "ACTIVATE" => {
                 // Until the alarm is deactivated, writes are rejected; with a CORRUPT alarm, reads are too.
                 let longest = if line.request["alarm"] == "NOSPACE" {
                     30
@@ -43,46 +46,46 @@ impl Generator {
                 let mut back = line.request.clone();
                 back["action"] = "DEACTIVATE".into();
                 let after = self.stream.below(longest) as usize;
-                return vec![(after, to_same("Maintenance/Alarm", back))];
+                return vec![(after, to_same(Call::Alarm, back))];
             }
-            "Cluster/MemberAdd" if !line.is_disruptive() => return self.about_added(),
-            "Watch/Watch" if line.request.get("createRequest").is_none() => {}
-            "Watch/Watch" if self.per_cent(40) => {
-                follow.push(to_same("Watch/Watch", json!({"progressRequest": {}})));
+            Call::MemberAdd if !line.is_disruptive() => return self.about_added(),
+            Call::Watch if line.request.get("createRequest").is_none() => {}
+            Call::Watch if self.per_cent(40) => {
+                follow.push(to_same(Call::Watch, json!({"progressRequest": {}})));
             }
-            "Auth/AuthEnable" | "Auth/RoleGrantPermission" => {
+            Call::AuthEnable | Call::RoleGrantPermission => {
                 follow.extend((0..4).map(|_| self.of_user()));
             }
             // Compact while the watch may still be catching up.
-            "Watch/Watch" if self.per_cent(10) => {
-                follow.push(to_same("KV/Compact", json!({"revision": "$revision"})));
+            Call::Watch if self.per_cent(10) => {
+                follow.push(to_same(Call::Compact, json!({"revision": "$revision"})));
             }
             _ if deletes(line) && self.per_cent(15) => {
                 let compact = json!({"revision": "$revision", "physical": self.per_cent(30)});
-                follow.push(to_same("KV/Compact", compact));
-                follow.push(to_same("Watch/Watch", from_compacted()));
-                follow.push(to_same("KV/Range", all_keys()));
+                follow.push(to_same(Call::Compact, compact));
+                follow.push(to_same(Call::Watch, from_compacted()));
+                follow.push(to_same(Call::Range, all_keys()));
             }
-            "KV/Compact" if self.per_cent(30) => {
-                follow.push(to_same("Watch/Watch", from_compacted()));
+            Call::Compact if self.per_cent(30) => {
+                follow.push(to_same(Call::Watch, from_compacted()));
             }
             _ => {}
         }
         // Restore the keys after a deletion: batching and pagination need many keys.
         if self.keys.len() > FEW_KEYS && deletes(line) && self.per_cent(30) {
-            follow.push(to_same("KV/Txn", self.put_of_all()));
-            follow.extend(["KV/Range", "KV/RangeStream"].map(|call| self.of_all(call)));
+            follow.push(to_same(Call::Txn, self.put_of_all()));
+            follow.extend([Call::Range, Call::RangeStream].map(|call| self.of_all(call)));
         }
         // These calls keep working after they respond, so a crash right after them may interrupt that work.
-        let rewrites = ["Maintenance/Defragment", "KV/Compact"].contains(&line.call.as_str());
+        let rewrites = matches!(call, Call::Defragment | Call::Compact);
         let has = |flag: &str| self.setup.flags.iter().any(|other| other == flag);
         let (is_slow, is_late) = (has(COMPACT_SLOWLY), has(COMMIT_LATE));
         if rewrites && self.per_cent(if is_slow || is_late { 30 } else { 8 }) {
-            if is_slow && line.call == "KV/Compact" && self.per_cent(50) {
+            if is_slow && call == Call::Compact && self.per_cent(50) {
                 follow.push(Line::of_fault(Fault::Wait, 1));
             }
             follow.push(self.crash(line.member));
-            follow.push(to_same("Watch/Watch", from_compacted()));
+            follow.push(to_same(Call::Watch, from_compacted()));
         }
         follow.into_iter().map(|line| (0, line)).collect()
     }
@@ -95,8 +98,8 @@ impl Generator {
     }
 
     /// A read of all keys, with random options.
-    fn of_all(&mut self, call: &str) -> Line {
-        let mut line = self.line_of(call);
+    fn of_all(&mut self, call: Call) -> Line {
+        let mut line = self.line(call);
         for field in ["key", "rangeEnd"] {
             line.request[field] = all_keys()[field].clone();
         }
@@ -105,23 +108,19 @@ impl Generator {
 
     /// Requests about a learner that was added but never started. The last usually removes it, since etcd allows only one.
     fn about_added(&mut self) -> Vec<(usize, Line)> {
-        let calls = [
-            "Cluster/MemberUpdate",
-            "Cluster/MemberPromote",
-            "Maintenance/MoveLeader",
-        ];
+        let calls = [Call::MemberUpdate, Call::MemberPromote, Call::MoveLeader];
         let mut calls = Vec::from_iter(calls.into_iter().filter(|_| self.per_cent(40)));
-        calls.extend(self.per_cent(70).then_some("Cluster/MemberRemove"));
+        calls.extend(self.per_cent(70).then_some(Call::MemberRemove));
         let mut after = 0;
-        let about = |call: &str| {
-            let mut line = self.line_of(call);
-            let id = if call.starts_with("Cluster/") {
+        let about = |call: Call| {
+            let mut line = self.line(call);
+            let id = if call.service() == GrpcService::Cluster {
                 "ID"
             } else {
                 "targetID"
             };
             line.request[id] = "$added".into();
-            if call == "Cluster/MemberUpdate" && self.per_cent(50) {
+            if call == Call::MemberUpdate && self.per_cent(50) {
                 line.request["peerURLs"] = json!([TAKEN_URL]);
             }
             after += 1 + self.stream.below(10) as usize;
@@ -133,30 +132,26 @@ impl Generator {
     /// Requests to send after a campaign, which only succeed if the election has a leader.
     pub(super) fn about_elected(&mut self, campaign: &Line) -> Vec<Line> {
         let election = json!({"name": campaign.request["name"]});
-        let calls = ["Election/Leader", "Election/Observe"];
+        let calls = [Call::Leader, Call::Observe];
         let asked = calls.map(|call| Line {
             request: election.clone(),
-            ..self.line_of(call)
+            ..self.line(call)
         });
         asked.into()
-    }
-
-    fn line_of(&mut self, call: &str) -> Line {
-        self.line(calls::find(call).unwrap_or_else(|| unreachable!("etcd has {call}")))
     }
 
     /// A request for the hot key range by a non-root user, who may have permission for part of it.
     fn of_user(&mut self) -> Line {
         let calls = [
-            "KV/Range",
-            "KV/Put",
-            "KV/DeleteRange",
-            "KV/Txn",
-            "Watch/Watch",
+            Call::Range,
+            Call::Put,
+            Call::DeleteRange,
+            Call::Txn,
+            Call::Watch,
         ];
-        let call = self.pick(&calls);
+        let call = *self.pick(&calls.each_ref());
         self.on_hot_key = true;
-        let line = self.line_of(call);
+        let line = self.line(call);
         self.on_hot_key = false;
         Line {
             user: Some(self.pick(&["alice", "bob"]).to_owned()),
@@ -201,7 +196,7 @@ impl Generator {
             None => lines.push((0, Line::of_fault(Fault::Wait, 1))),
         }
         lines.push((end + 5, Line::of_fault(Fault::Heal, member)));
-        let read = Line::new("KV/Range", all_keys());
+        let read = Line::new(Call::Range, all_keys());
         lines.push((end + 5, Line { member, ..read }));
         lines
     }
@@ -214,7 +209,7 @@ impl Generator {
         let killed = 1 + self.stream.below(u64::from(member)) as u32;
         vec![
             (0, Line::of_fault(Fault::Join, member)),
-            (promoted, Line::new("Cluster/MemberPromote", promote)),
+            (promoted, Line::new(Call::MemberPromote, promote)),
             (promoted + 10, self.crash(killed)),
         ]
     }

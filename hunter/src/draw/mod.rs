@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use client::calls;
-use client::calls::Call;
+use client::calls::{Call, GrpcService};
 use client::rpc::{Credentials, recorded};
 use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
-use crate::sequence::{Fault, Line, Placeholders, Sequence, Setup, Twin};
+use crate::sequence::{Fault, Line, LineAction, Placeholders, Sequence, Setup, Twin};
 use crate::{state, twin};
 
 /// Users and roles; the first of each is root.
@@ -81,24 +80,24 @@ const COMMIT_LATE: &str = "--backend-batch-interval=10s";
 const COMMIT_AT_ONCE: &str = "--backend-batch-limit=1";
 
 /// Relative frequencies of calls. Unlisted calls have weight 2.
-const WEIGHTS: &[(&str, u64)] = &[
-    ("KV/Txn", 60),
-    ("KV/Put", 70),
-    ("KV/Range", 30),
-    ("KV/DeleteRange", 12),
-    ("KV/Compact", 8),
-    ("KV/RangeStream", 6),
-    ("Watch/Watch", 10),
-    ("Lease/LeaseGrant", 8),
-    ("Lease/LeaseRevoke", 5),
-    ("Lease/LeaseTimeToLive", 4),
-    ("Lease/LeaseKeepAlive", 4),
-    ("Maintenance/Alarm", 3),
-    ("Maintenance/Defragment", 3),
-    ("Maintenance/Snapshot", 1),
-    ("Auth/AuthDisable", 1),
-    ("Cluster/MemberRemove", 1),
-    ("Cluster/MemberAdd", 1),
+const WEIGHTS: &[(Call, u64)] = &[
+    (Call::Txn, 60),
+    (Call::Put, 70),
+    (Call::Range, 30),
+    (Call::DeleteRange, 12),
+    (Call::Compact, 8),
+    (Call::RangeStream, 6),
+    (Call::Watch, 10),
+    (Call::LeaseGrant, 8),
+    (Call::LeaseRevoke, 5),
+    (Call::LeaseTimeToLive, 4),
+    (Call::LeaseKeepAlive, 4),
+    (Call::Alarm, 3),
+    (Call::Defragment, 3),
+    (Call::Snapshot, 1),
+    (Call::AuthDisable, 1),
+    (Call::MemberRemove, 1),
+    (Call::MemberAdd, 1),
 ];
 
 /// A low `--snapshot-count`, so that a member that was unavailable needs a snapshot to catch up.
@@ -106,7 +105,10 @@ const SNAPSHOT_COUNT: u64 = 20;
 const CATCH_UP: &str = "--snapshot-catchup-entries=5";
 
 /// Services that a sequence may focus on, since their bugs need many requests to the same service.
-const FOCUS: [&str; 6] = ["KV/", "Watch/", "Lease/", "Auth/", "Maintenance/", ""];
+const FOCUS: [GrpcService; 5] = {
+    use GrpcService::*;
+    [KV, Watch, Lease, Auth, Maintenance]
+};
 
 /// The number of half-second waits in a session that tests lease expiry: slightly longer than a store may take.
 const WAITS: usize = 16;
@@ -123,8 +125,8 @@ struct Generator {
     members: u32,
     /// The member that most recently recovered or joined.
     back: Option<u32>,
-    /// The name prefix of the calls that this sequence favours.
-    focus: &'static str,
+    /// The service that this sequence favours, if any.
+    focus: Option<GrpcService>,
     /// Whether the sequence uses short leases and waits for them to expire.
     waits: bool,
     on_hot_key: bool,
@@ -197,13 +199,15 @@ pub(crate) fn sequence(
     } else {
         FEW_KEYS as u64
     };
-    let focus = FOCUS[stream.below(FOCUS.len() as u64) as usize];
+    let focus = FOCUS
+        .get(stream.below(FOCUS.len() as u64 + 1) as usize)
+        .copied();
     let mut one_of = |values: [u64; 4]| values[stream.below(4) as usize];
     let (unusual_share, first_share) = (one_of([0, 5, 10, 25]), one_of([25, 25, 50, 75]));
     let fault_every = one_of([50, 100, 100, 300]);
     let hot_txn_share = one_of([0, 25, 50, 75]);
     let mut generator = Generator {
-        waits: focus == "Lease/" && stream.below(3) != 0,
+        waits: focus == Some(GrpcService::Lease) && stream.below(3) != 0,
         focus,
         first: stream.below(keys - 1) as usize,
         stream,
@@ -257,8 +261,9 @@ pub(crate) fn sequence(
             continue;
         }
         if !is_recorded(&line, &names) {
-            let elected =
-                (line.call == "Election/Campaign").then(|| generator.about_elected(&line));
+            let elected = line
+                .is_call(Call::Campaign)
+                .then(|| generator.about_elected(&line));
             last.push(line);
             last.extend(elected.into_iter().flatten().filter(|line| !unwanted(line)));
             continue;
@@ -290,8 +295,8 @@ pub(crate) fn sequence(
 
 /// Whether the history can represent a request, or does not need to because it modifies no keys.
 fn is_recorded(line: &Line, names: &Placeholders) -> bool {
-    calls::find(&line.call).is_none_or(|call| {
-        let is_recorded = |message: Vec<u8>| recorded::request(&call.name, &message).is_some();
+    line.call().is_none_or(|call| {
+        let is_recorded = |message: Vec<u8>| recorded::request(call, &message).is_some();
         !call.writes()
             || call
                 .encode(&names.fill(&line.request))
@@ -323,7 +328,7 @@ impl Generator {
     }
 
     /// Picks a call at random by weight. `sum` is the total weight.
-    fn any_of(&mut self, calls: &[(&'static Call, u64)], sum: u64) -> Option<&'static Call> {
+    fn any_of(&mut self, calls: &[(Call, u64)], sum: u64) -> Option<Call> {
         let mut at = self.stream.below(sum);
         let drawn = calls.iter().find(|(_, weight)| {
             let here = at < *weight;
@@ -345,12 +350,16 @@ impl Generator {
         }
     }
 
-    fn weight(&self, call: &str) -> u64 {
+    fn weight(&self, call: Call) -> u64 {
         let listed = WEIGHTS.iter().find(|(of, _)| *of == call);
         let weight = listed.map_or(2, |(_, weight)| *weight);
         // There are many other calls of the auth service.
-        let times = if self.focus == "Auth/" { 2 } else { 5 };
-        if !self.focus.is_empty() && call.starts_with(self.focus) {
+        let times = if self.focus == Some(GrpcService::Auth) {
+            2
+        } else {
+            5
+        };
+        if self.focus == Some(call.service()) {
             times * weight
         } else {
             weight
@@ -362,16 +371,16 @@ impl Generator {
         let mut lines = Vec::new();
         for id in &LEASES[..2] {
             let grant = json!({"ID": id.to_string(), "TTL": self.ttl()});
-            lines.push(Line::new("Lease/LeaseGrant", grant));
+            lines.push(Line::new(Call::LeaseGrant, grant));
         }
         for number in 0..5 {
             let mut put = json!({"key": base64(&self.keys[number]), "value": self.value()});
             if number == 0 {
                 put["lease"] = LEASES[0].to_string().into();
             }
-            lines.push(Line::new("KV/Put", put));
+            lines.push(Line::new(Call::Put, put));
         }
-        if self.focus == "Auth/" || self.per_cent(20) {
+        if self.focus == Some(GrpcService::Auth) || self.per_cent(20) {
             self.accounts(&mut lines);
         }
         lines
@@ -380,7 +389,7 @@ impl Generator {
     fn accounts(&mut self, lines: &mut Vec<Line>) {
         for (user, role) in USERS.into_iter().zip(ROLES) {
             let password = Credentials::of(user).password().to_owned();
-            lines.push(Line::new("Auth/RoleAdd", json!({"name": role})));
+            lines.push(Line::new(Call::RoleAdd, json!({"name": role})));
             if role != "root" {
                 let access = match role {
                     "reader" => "READ",
@@ -393,60 +402,66 @@ impl Generator {
                 };
                 let permission = json!({"permType": access, "key": from, "rangeEnd": to});
                 let grant = json!({"name": role, "perm": permission});
-                lines.push(Line::new("Auth/RoleGrantPermission", grant));
+                lines.push(Line::new(Call::RoleGrantPermission, grant));
             }
             let add = json!({"name": user, "password": password});
-            lines.push(Line::new("Auth/UserAdd", add));
+            lines.push(Line::new(Call::UserAdd, add));
             let grant = json!({"user": user, "role": role});
-            lines.push(Line::new("Auth/UserGrantRole", grant));
+            lines.push(Line::new(Call::UserGrantRole, grant));
         }
-        let chance = if self.focus == "Auth/" { 90 } else { 60 };
+        let chance = if self.focus == Some(GrpcService::Auth) {
+            90
+        } else {
+            60
+        };
         if self.per_cent(chance) {
-            lines.push(Line::new("Auth/AuthEnable", Value::Null));
+            lines.push(Line::new(Call::AuthEnable, Value::Null));
         }
     }
 
     /// This sequence's calls with their weights. A random subset is omitted, so that the rest reach deeper states.
-    fn some_calls(&mut self) -> Vec<(&'static Call, u64)> {
+    fn some_calls(&mut self) -> Vec<(Call, u64)> {
         let mut some = Vec::new();
         let locks = self.per_cent(20);
-        for call in calls::all() {
-            let name = call.name.as_str();
-            let is_lock = name.starts_with("Lock/") || name.starts_with("Election/");
-            let dropped = self.per_cent(25) && !["KV/Put", "KV/Txn"].contains(&name);
-            if !dropped && (locks || !is_lock) {
-                some.push((call, self.weight(name)));
+        for &call in Call::ALL {
+            let dropped = self.per_cent(25) && !matches!(call, Call::Put | Call::Txn);
+            if !dropped && (locks || !call.is_lock_or_election()) {
+                some.push((call, self.weight(call)));
             }
         }
         some
     }
 
-    fn line(&mut self, call: &Call) -> Line {
+    fn line(&mut self, call: Call) -> Line {
         self.unusual = self.per_cent(self.unusual_share);
-        let request = match call.name.as_str() {
-            "Watch/Watch" if !self.unusual => {
-                let create = call
-                    .input
+        let input = call.input();
+        let request = match call {
+            Call::Watch if !self.unusual => {
+                let create = input
                     .get_field_by_name("create_request")
-                    .map(|field| self.field(&field, &call.input, 0));
+                    .map(|field| self.field(&field, &input, 0));
                 json!({"createRequest": create})
             }
             // All operations use one key, so each depends on the one before it.
-            "KV/Txn" if !self.on_hot_key && self.per_cent(self.hot_txn_share) => {
+            Call::Txn if !self.on_hot_key && self.per_cent(self.hot_txn_share) => {
                 self.on_hot_key = true;
-                let txn = self.message(&call.input, 0);
+                let txn = self.message(&input, 0);
                 self.on_hot_key = false;
                 txn
             }
-            _ => self.message(&call.input, 0),
+            _ => self.message(&input, 0),
         };
-        let others = if self.focus == "Auth/" { 60 } else { 25 };
+        let others = if self.focus == Some(GrpcService::Auth) {
+            60
+        } else {
+            25
+        };
         let user = self.per_cent(others).then(|| {
             let user = self.pick(&["alice", "bob", ""]);
             user.to_owned()
         });
         Line {
-            call: call.name.clone(),
+            action: LineAction::Call(call),
             member: self.member(),
             user,
             request,
@@ -468,19 +483,16 @@ mod tests {
         let mut drawn = BTreeSet::new();
         for seed in 0..120 {
             for line in sequence(seed, Setup::of(1, 1), 300, |_| false).lines {
-                if line.fault().is_some() {
-                    continue;
-                }
-                let call = calls::find(&line.call).unwrap();
+                let Some(call) = line.call() else { continue };
                 let request = names.fill(&line.request);
                 if let Err(error) = call.encode(&request) {
                     panic!("{error}: {request}");
                 }
-                each_field(&call.input, &line.request, &mut drawn);
+                each_field(&call.input(), &line.request, &mut drawn);
             }
         }
         let mut all = BTreeSet::new();
-        let mut left = Vec::from_iter(calls::all().map(|call| call.input.clone()));
+        let mut left = Vec::from_iter(Call::ALL.iter().map(|call| call.input()));
         while let Some(message) = left.pop() {
             for field in message.fields() {
                 if all.insert(field.full_name().to_owned()) {
@@ -526,7 +538,7 @@ mod tests {
             .windows(2)
             .filter(|two| two[0].fault() == Some(Fault::Heal));
         let (all, asked) = healed.fold((0, 0), |(all, asked), two| {
-            let read = Line::new("KV/Range", super::super::sequence::all_keys());
+            let read = Line::new(Call::Range, super::super::sequence::all_keys());
             let member = two[0].member;
             (
                 all + 1,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::watch_request::RequestUnion;
 use checker::history::{ErrorOrigin, Meanwhile, Outcome, Request, Response, WatchResponse};
-use client::calls;
+use client::calls::{Call, GrpcService};
 use client::rpc::{recorded, watch_response};
 use failpoints::network::{Conversation, Side};
 use prost::Message as _;
@@ -44,8 +44,7 @@ struct ConnectionState {
 
 /// A call in flight.
 struct CallStream {
-    /// For example `KV/Put`.
-    call: String,
+    call: Call,
     user: Option<String>,
     request_frames: MessageDecoder,
     response_frames: MessageDecoder,
@@ -171,8 +170,7 @@ impl Connection {
             let (_, value) = fields.find(|(field, _)| field == name)?;
             Some(value.as_str())
         };
-        let call = of(":path")?.rsplit_once('.')?.1.to_owned();
-        calls::find(&call)?;
+        let call = Call::from_name(of(":path")?.rsplit_once('.')?.1)?;
         let token = of("token").or_else(|| of("authorization"));
         Some(CallStream {
             user: token.and_then(|token| self.tap.user_of(token)),
@@ -187,8 +185,8 @@ impl Connection {
     }
 
     async fn on_request(&self, stream: &mut CallStream, message: &[u8]) {
-        let mut request = recorded::request(&stream.call, message);
-        if stream.call == "Auth/Authenticate"
+        let mut request = recorded::request(stream.call, message);
+        if stream.call == Call::Authenticate
             && let Ok(login) = pb::AuthenticateRequest::decode(message)
         {
             stream.login_user = Some(login.name.clone());
@@ -198,7 +196,7 @@ impl Connection {
             });
         }
         let user = stream.user.as_deref();
-        if stream.call == "Watch/Watch" {
+        if stream.call == Call::Watch {
             let decoded = pb::WatchRequest::decode(message).unwrap_or_default();
             let watches = &mut stream.watches;
             match decoded.request_union {
@@ -232,25 +230,23 @@ impl Connection {
                 let operation = self.tap.on_request(None, &self.member, user, request).await;
                 stream.pending.extend(operation);
             }
-            None if stream.call.starts_with("Lock/") || stream.call.starts_with("Election/") => {
-                self.tap.end(SERVICES);
-            }
-            None if is_write(&stream.call) => self.tap.end(UNKNOWN),
+            None if stream.call.is_lock_or_election() => self.tap.end(SERVICES),
+            None if is_write(stream.call) => self.tap.end(UNKNOWN),
             None => {}
         }
     }
 
     async fn on_response(&self, stream: &mut CallStream, message: Bytes) {
-        match stream.call.as_str() {
-            "Watch/Watch" => {
+        match stream.call {
+            Call::Watch => {
                 if let Ok(message) = pb::WatchResponse::decode(message) {
                     self.on_watch_response(&mut stream.watches, watch_response(message))
                         .await;
                 }
             }
-            "Lease/LeaseKeepAlive" => {
+            Call::LeaseKeepAlive => {
                 if let Some(operation) = stream.pending.pop_front()
-                    && let Some(response) = recorded::response(&stream.call, &[message])
+                    && let Some(response) = recorded::response(stream.call, &[message])
                 {
                     self.tap
                         .on_outcome(operation, Outcome::Ok { response })
@@ -398,7 +394,7 @@ async fn ended(tap: &Tap, stream: CallStream, end: &CallEnd) {
 
 fn decode_response(tap: &Tap, stream: &CallStream) -> Option<Response> {
     let Some(user) = &stream.login_user else {
-        return recorded::response(&stream.call, &stream.responses);
+        return recorded::response(stream.call, &stream.responses);
     };
     let (header, token) = recorded::log_in(stream.responses.first()?)?;
     Some(Response::Authenticate {
@@ -408,12 +404,13 @@ fn decode_response(tap: &Tap, stream: &CallStream) -> Option<Response> {
 }
 
 /// Whether the call can modify keys, users or members.
-fn is_write(call: &str) -> bool {
-    let reads = ["Get", "List", "Status"];
-    let is_read = reads.iter().any(|name| call.ends_with(name));
-    let of_users = call.starts_with("Auth/") && !is_read;
-    let of_members = call.starts_with("Cluster/") && !is_read;
-    of_users || of_members || calls::find(call).is_some_and(calls::Call::writes)
+fn is_write(call: Call) -> bool {
+    use Call::*;
+    let is_read = matches!(
+        call,
+        AuthStatus | RoleGet | RoleList | UserGet | UserList | MemberList
+    );
+    call.writes() || matches!(call.service(), GrpcService::Auth | GrpcService::Cluster) && !is_read
 }
 
 /// Extracts the gRPC status code and decodes the percent-encoded message.
@@ -483,9 +480,10 @@ mod tests {
 
     #[test]
     fn an_unrepresentable_read_does_not_stop_the_recording() {
-        let reads: Vec<_> = calls::all()
-            .filter(|call| !is_write(&call.name))
-            .map(|call| call.name.as_str())
+        let reads: Vec<_> = Call::ALL
+            .iter()
+            .filter(|call| !is_write(**call))
+            .map(|call| call.name())
             .collect();
         let expected = "Auth/AuthStatus Auth/RoleGet Auth/RoleList Auth/UserGet Auth/UserList \
             Cluster/MemberList Election/Leader Election/Observe KV/Range KV/RangeStream Lease/LeaseKeepAlive \

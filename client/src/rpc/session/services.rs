@@ -9,13 +9,10 @@ use checker::history::{
 };
 use prost::Message;
 use tonic::Status;
-use tonic::codegen::http::uri::PathAndQuery;
 
 use super::{ResponseFuture, Session, password_by_name};
+use crate::calls::Call;
 use crate::rpc::{Until, decode, encode, recorded};
-
-/// The protobuf package of all services except Lock and Election.
-const ETCD: &str = "etcdserverpb";
 
 impl Session {
     pub fn send<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a> {
@@ -47,28 +44,29 @@ impl Session {
         let (call, message) = match *request {
             Request::Range(ref r) if r.stream => {
                 let message = encode::range(r).encode_to_vec();
-                let path = path(ETCD, "KV/RangeStream")?;
-                let parts = self.exchange(&path, message, Until::End).await?;
-                return decode_response("KV/RangeStream", &parts);
+                let parts = self
+                    .exchange(&Call::RangeStream.path(), message, Until::End)
+                    .await?;
+                return decode_response(Call::RangeStream, &parts);
             }
             Request::Range(ref r) if r.values_dropped => {
                 let mut response: pb::RangeResponse =
-                    self.call_etcd("KV/Range", encode::range(r)).await?;
+                    self.call_unary(Call::Range, encode::range(r)).await?;
                 response.kvs.iter_mut().for_each(|kv| kv.value.clear());
                 return Ok(Response::Range(decode::range(response)));
             }
-            Request::Range(ref r) => ("KV/Range", encode::range(r).encode_to_vec()),
-            Request::Put(ref r) => ("KV/Put", encode::put(r).encode_to_vec()),
-            Request::Delete(ref r) => ("KV/DeleteRange", encode::delete(r).encode_to_vec()),
-            Request::Txn(ref r) => ("KV/Txn", encode::txn(r).encode_to_vec()),
+            Request::Range(ref r) => (Call::Range, encode::range(r).encode_to_vec()),
+            Request::Put(ref r) => (Call::Put, encode::put(r).encode_to_vec()),
+            Request::Delete(ref r) => (Call::DeleteRange, encode::delete(r).encode_to_vec()),
+            Request::Txn(ref r) => (Call::Txn, encode::txn(r).encode_to_vec()),
             Request::Compact { revision, physical } => {
                 let message = pb::CompactionRequest { revision, physical };
-                ("KV/Compact", message.encode_to_vec())
+                (Call::Compact, message.encode_to_vec())
             }
             Request::LeaseGrant { id, ttl } => {
                 let message = pb::LeaseGrantRequest { id, ttl };
                 let response: pb::LeaseGrantResponse =
-                    self.call_etcd("Lease/LeaseGrant", message).await?;
+                    self.call_unary(Call::LeaseGrant, message).await?;
                 if !response.error.is_empty() {
                     return Err(Status::unknown(response.error));
                 }
@@ -79,49 +77,45 @@ impl Session {
                 });
             }
             Request::LeaseRevoke { id } => (
-                "Lease/LeaseRevoke",
+                Call::LeaseRevoke,
                 pb::LeaseRevokeRequest { id }.encode_to_vec(),
             ),
             Request::LeaseKeepAlive { id } => {
                 let message = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
-                let path = path(ETCD, "Lease/LeaseKeepAlive")?;
-                let responses = self.exchange(&path, message, Until::First).await?;
+                let responses = self
+                    .exchange(&Call::LeaseKeepAlive.path(), message, Until::First)
+                    .await?;
                 if responses.is_empty() {
                     return Err(Status::unknown(
                         "the keep-alive stream closed without a response",
                     ));
                 }
-                return decode_response("Lease/LeaseKeepAlive", &responses);
+                return decode_response(Call::LeaseKeepAlive, &responses);
             }
             Request::LeaseTimeToLive { id } => {
                 let message = pb::LeaseTimeToLiveRequest { id, keys: true };
-                ("Lease/LeaseTimeToLive", message.encode_to_vec())
+                (Call::LeaseTimeToLive, message.encode_to_vec())
             }
-            Request::LeaseList => ("Lease/LeaseLeases", Vec::new()),
+            Request::LeaseList => (Call::LeaseLeases, Vec::new()),
             _ => return Err(wrong_service(request)),
         };
-        decode_response(call, &[self.unary(ETCD, call, message).await?])
+        decode_response(call, &[self.unary(call, message).await?])
     }
 
-    /// Makes a unary call to an `etcdserverpb` service, such as `KV/Range`.
-    async fn call_etcd<A: Message + Default>(
+    /// Makes a unary call, and decodes its response.
+    async fn call_unary<A: Message + Default>(
         &self,
-        call: &str,
+        call: Call,
         message: impl Message,
     ) -> Result<A, Status> {
-        read(&self.unary(ETCD, call, message.encode_to_vec()).await?)
+        read(&self.unary(call, message.encode_to_vec()).await?)
     }
 
     /// All unary calls are sent as bytes, because the generated clients would instantiate tonic's generics for each
     /// call.
-    fn unary<'a>(
-        &'a self,
-        package: &'a str,
-        call: &'a str,
-        message: Vec<u8>,
-    ) -> ResponseFuture<'a, Result<Vec<u8>, Status>> {
+    fn unary(&self, call: Call, message: Vec<u8>) -> ResponseFuture<'_, Result<Vec<u8>, Status>> {
         Box::pin(async move {
-            let (request, path) = (self.with_token(message), path(package, call)?);
+            let (request, path) = (self.with_token(message), call.path());
             let response = self.client().await?.unary(request, path, Bytes).await?;
             Ok(response.into_inner())
         })
@@ -137,11 +131,11 @@ impl Session {
         let header = if txn.by == Service::Election {
             let value = put.value.as_slice().to_vec();
             let message = v3electionpb::CampaignRequest { name, lease, value };
-            let response = self.unary("v3electionpb", "Election/Campaign", message.encode_to_vec());
+            let response = self.unary(Call::Campaign, message.encode_to_vec());
             read::<v3electionpb::CampaignResponse>(&response.await?)?.header
         } else {
             let message = v3lockpb::LockRequest { name, lease };
-            let response = self.unary("v3lockpb", "Lock/Lock", message.encode_to_vec());
+            let response = self.unary(Call::Lock, message.encode_to_vec());
             read::<v3lockpb::LockResponse>(&response.await?)?.header
         };
         Ok(Response::Txn(TxnResponse {
@@ -156,32 +150,32 @@ impl Session {
             AccountsRequest::Users => {
                 let message = pb::AuthUserListRequest {};
                 let response: pb::AuthUserListResponse =
-                    self.call_etcd("Auth/UserList", message).await?;
+                    self.call_unary(Call::UserList, message).await?;
                 (response.header, response.users)
             }
             AccountsRequest::User { user: name } => {
                 let message = pb::AuthUserGetRequest { name };
                 let response: pb::AuthUserGetResponse =
-                    self.call_etcd("Auth/UserGet", message).await?;
+                    self.call_unary(Call::UserGet, message).await?;
                 (response.header, response.roles)
             }
             AccountsRequest::Roles => {
                 let message = pb::AuthRoleListRequest {};
                 let response: pb::AuthRoleListResponse =
-                    self.call_etcd("Auth/RoleList", message).await?;
+                    self.call_unary(Call::RoleList, message).await?;
                 (response.header, response.roles)
             }
             AccountsRequest::Role { role } => {
                 let message = pb::AuthRoleGetRequest { role };
                 let response: pb::AuthRoleGetResponse =
-                    self.call_etcd("Auth/RoleGet", message).await?;
+                    self.call_unary(Call::RoleGet, message).await?;
                 let permissions = response.perm.into_iter().map(decode::permission);
                 (response.header, permissions.collect())
             }
             AccountsRequest::Status => {
                 let message = pb::AuthStatusRequest {};
                 let response: pb::AuthStatusResponse =
-                    self.call_etcd("Auth/AuthStatus", message).await?;
+                    self.call_unary(Call::AuthStatus, message).await?;
                 let on = if response.enabled { "on" } else { "off" };
                 (response.header, vec![on.to_owned()])
             }
@@ -195,13 +189,10 @@ impl Session {
 
     async fn send_auth(&self, change: &AuthRequest) -> Result<Response, Status> {
         let (call, message) = match change.clone() {
-            AuthRequest::Enable => ("Auth/AuthEnable", pb::AuthEnableRequest {}.encode_to_vec()),
-            AuthRequest::Disable => (
-                "Auth/AuthDisable",
-                pb::AuthDisableRequest {}.encode_to_vec(),
-            ),
+            AuthRequest::Enable => (Call::AuthEnable, pb::AuthEnableRequest {}.encode_to_vec()),
+            AuthRequest::Disable => (Call::AuthDisable, pb::AuthDisableRequest {}.encode_to_vec()),
             AuthRequest::UserAdd { user, password } => (
-                "Auth/UserAdd",
+                Call::UserAdd,
                 match password.as_str() {
                     "" => pb::AuthUserAddRequest {
                         name: user,
@@ -217,11 +208,11 @@ impl Session {
                 .encode_to_vec(),
             ),
             AuthRequest::UserDelete { user } => (
-                "Auth/UserDelete",
+                Call::UserDelete,
                 pb::AuthUserDeleteRequest { name: user }.encode_to_vec(),
             ),
             AuthRequest::UserChangePassword { user, password } => (
-                "Auth/UserChangePassword",
+                Call::UserChangePassword,
                 pb::AuthUserChangePasswordRequest {
                     name: user,
                     password: password_by_name(&password),
@@ -230,19 +221,19 @@ impl Session {
                 .encode_to_vec(),
             ),
             AuthRequest::UserGrantRole { user, role } => (
-                "Auth/UserGrantRole",
+                Call::UserGrantRole,
                 pb::AuthUserGrantRoleRequest { user, role }.encode_to_vec(),
             ),
             AuthRequest::UserRevokeRole { user, role } => (
-                "Auth/UserRevokeRole",
+                Call::UserRevokeRole,
                 pb::AuthUserRevokeRoleRequest { name: user, role }.encode_to_vec(),
             ),
             AuthRequest::RoleAdd { role } => (
-                "Auth/RoleAdd",
+                Call::RoleAdd,
                 pb::AuthRoleAddRequest { name: role }.encode_to_vec(),
             ),
             AuthRequest::RoleDelete { role } => (
-                "Auth/RoleDelete",
+                Call::RoleDelete,
                 pb::AuthRoleDeleteRequest { role }.encode_to_vec(),
             ),
             AuthRequest::RoleGrantPermission {
@@ -251,7 +242,7 @@ impl Session {
                 key,
                 range_end,
             } => (
-                "Auth/RoleGrantPermission",
+                Call::RoleGrantPermission,
                 pb::AuthRoleGrantPermissionRequest {
                     name: role,
                     perm: Some(authpb::Permission {
@@ -272,7 +263,7 @@ impl Session {
                 key,
                 range_end,
             } => (
-                "Auth/RoleRevokePermission",
+                Call::RoleRevokePermission,
                 pb::AuthRoleRevokePermissionRequest {
                     role,
                     key: key.to_vec(),
@@ -281,13 +272,13 @@ impl Session {
                 .encode_to_vec(),
             ),
         };
-        decode_response(call, &[self.unary(ETCD, call, message).await?])
+        decode_response(call, &[self.unary(call, message).await?])
     }
 
     async fn send_cluster(&self, call: &ClusterRequest) -> Result<Response, Status> {
         macro_rules! members_of {
-            ($call:literal, $message:expr, $response:ident) => {{
-                let response: pb::$response = self.call_etcd($call, $message).await?;
+            ($call:expr, $message:expr, $response:ident) => {{
+                let response: pb::$response = self.call_unary($call, $message).await?;
                 (response.header, response.members)
             }};
         }
@@ -296,29 +287,29 @@ impl Session {
                 let message = pb::MemberListRequest {
                     linearizable: *linearizable,
                 };
-                members_of!("Cluster/MemberList", message, MemberListResponse)
+                members_of!(Call::MemberList, message, MemberListResponse)
             }
             ClusterRequest::Add { peer_urls, learner } => {
                 let message = pb::MemberAddRequest {
                     peer_urls: peer_urls.clone(),
                     is_learner: *learner,
                 };
-                members_of!("Cluster/MemberAdd", message, MemberAddResponse)
+                members_of!(Call::MemberAdd, message, MemberAddResponse)
             }
             ClusterRequest::Remove { id } => {
                 let message = pb::MemberRemoveRequest { id: *id };
-                members_of!("Cluster/MemberRemove", message, MemberRemoveResponse)
+                members_of!(Call::MemberRemove, message, MemberRemoveResponse)
             }
             ClusterRequest::Promote { id } => {
                 let message = pb::MemberPromoteRequest { id: *id };
-                members_of!("Cluster/MemberPromote", message, MemberPromoteResponse)
+                members_of!(Call::MemberPromote, message, MemberPromoteResponse)
             }
             ClusterRequest::Update { id, peer_urls } => {
                 let message = pb::MemberUpdateRequest {
                     id: *id,
                     peer_urls: peer_urls.clone(),
                 };
-                members_of!("Cluster/MemberUpdate", message, MemberUpdateResponse)
+                members_of!(Call::MemberUpdate, message, MemberUpdateResponse)
             }
         };
         Ok(Response::Cluster {
@@ -331,22 +322,19 @@ impl Session {
         Ok(match call {
             MaintenanceRequest::Status => {
                 let message = pb::StatusRequest {};
-                let response: pb::StatusResponse =
-                    self.call_etcd("Maintenance/Status", message).await?;
+                let response: pb::StatusResponse = self.call_unary(Call::Status, message).await?;
                 Response::Status(Box::new(decode::status(response)))
             }
             MaintenanceRequest::HashKv { revision } => {
                 let message = pb::HashKvRequest {
                     revision: *revision,
                 };
-                let response: pb::HashKvResponse =
-                    self.call_etcd("Maintenance/HashKV", message).await?;
+                let response: pb::HashKvResponse = self.call_unary(Call::HashKV, message).await?;
                 Response::HashKv(decode::hash_kv(response))
             }
             MaintenanceRequest::Hash => {
                 let message = pb::HashRequest {};
-                let response: pb::HashResponse =
-                    self.call_etcd("Maintenance/Hash", message).await?;
+                let response: pb::HashResponse = self.call_unary(Call::Hash, message).await?;
                 Response::HashKv(HashKvResponse {
                     header: decode::header(response.header),
                     hash: response.hash,
@@ -356,7 +344,7 @@ impl Session {
             MaintenanceRequest::Defragment => {
                 let message = pb::DefragmentRequest {};
                 let response: pb::DefragmentResponse =
-                    self.call_etcd("Maintenance/Defragment", message).await?;
+                    self.call_unary(Call::Defragment, message).await?;
                 Response::Defragment {
                     header: decode::header(response.header),
                 }
@@ -364,7 +352,7 @@ impl Session {
             MaintenanceRequest::MoveLeader { target } => {
                 let message = pb::MoveLeaderRequest { target_id: *target };
                 let response: pb::MoveLeaderResponse =
-                    self.call_etcd("Maintenance/MoveLeader", message).await?;
+                    self.call_unary(Call::MoveLeader, message).await?;
                 Response::MoveLeader {
                     header: decode::header(response.header),
                 }
@@ -391,8 +379,9 @@ impl Session {
                 self.downgrade(DowngradeAction::Cancel, "").await?
             }
             MaintenanceRequest::Snapshot => {
-                let path = path(ETCD, "Maintenance/Snapshot")?;
-                let mut stream = self.stream(&path, tokio_stream::once(Vec::new())).await?;
+                let mut stream = self
+                    .stream(&Call::Snapshot.path(), tokio_stream::once(Vec::new()))
+                    .await?;
                 let (mut first, mut bytes) = (None, 0);
                 while let Some(part) = stream.message().await? {
                     let part: pb::SnapshotResponse = read(&part)?;
@@ -412,8 +401,7 @@ impl Session {
             action: action.into(),
             version: version.to_owned(),
         };
-        let response: pb::DowngradeResponse =
-            self.call_etcd("Maintenance/Downgrade", message).await?;
+        let response: pb::DowngradeResponse = self.call_unary(Call::Downgrade, message).await?;
         Ok(Response::Downgrade {
             header: decode::header(response.header),
             version: response.version,
@@ -431,7 +419,7 @@ impl Session {
             member_id: member,
             alarm: kind.into(),
         };
-        let response: pb::AlarmResponse = self.call_etcd("Maintenance/Alarm", message).await?;
+        let response: pb::AlarmResponse = self.call_unary(Call::Alarm, message).await?;
         let alarms = response
             .alarms
             .iter()
@@ -444,16 +432,11 @@ impl Session {
     }
 }
 
-fn path(package: &str, call: &str) -> Result<PathAndQuery, Status> {
-    PathAndQuery::try_from(format!("/{package}.{call}"))
-        .map_err(|error| Status::internal(error.to_string()))
-}
-
 fn read<A: Message + Default>(response: &[u8]) -> Result<A, Status> {
     A::decode(response).map_err(|error| Status::internal(error.to_string()))
 }
 
-fn decode_response(call: &str, messages: &[Vec<u8>]) -> Result<Response, Status> {
+fn decode_response(call: Call, messages: &[Vec<u8>]) -> Result<Response, Status> {
     recorded::response(call, messages)
         .ok_or_else(|| Status::internal(format!("cannot decode the response to {call}")))
 }

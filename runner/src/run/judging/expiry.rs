@@ -3,6 +3,7 @@
 use checker::history::{Request, Response};
 use checker::run::{Class, Op, Run};
 use checker::verdict::{Finding, FindingKind};
+use client::calls::{Call, GrpcService};
 
 use super::Evidence;
 
@@ -10,8 +11,8 @@ use super::Evidence;
 pub const SHORT_TTL: i64 = 60;
 
 /// Whether a lease's expiry, or any other write, can change the response of this method.
-pub fn depends_on_keys(call: &str) -> bool {
-    call.starts_with("KV/") || call.starts_with("Lease/") || call == "Maintenance/HashKV"
+pub fn depends_on_keys(call: Call) -> bool {
+    matches!(call.service(), GrpcService::KV | GrpcService::Lease) || call == Call::HashKV
 }
 
 /// Drops state differences that a lease's expiry can explain. Hunts before format 1.8 stored these as evidence.
@@ -29,7 +30,8 @@ fn is_state_of_keys(finding: &Finding) -> bool {
     ) && finding
         .kind
         .as_ref()
-        .is_some_and(|kind| depends_on_keys(&kind.request))
+        .and_then(|kind| Call::from_name(&kind.request))
+        .is_some_and(depends_on_keys)
 }
 
 /// Whether the comparison that ended at `end` saw a short lease, which was not revoked.
