@@ -1,6 +1,5 @@
 //! Injects the faults of a sequence.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use checker::history::Response;
@@ -25,7 +24,7 @@ impl LiveSession<'_> {
         requests: &[(usize, &Line)],
         (number, line): (usize, &Line),
     ) -> anyhow::Result<()> {
-        let is_away = lock(&self.shared.away).is_some_and(|(away, _)| away == line.member);
+        let is_away = self.shared.status().is_away(line.member);
         let crashes = line.fault() == Some(Fault::Crash) && !is_away;
         let under_way = if crashes { self.clients.len() } else { 0 };
         let (before, under_way) = requests.split_at(requests.len().saturating_sub(under_way));
@@ -49,18 +48,14 @@ impl LiveSession<'_> {
         let member = format!("m{}", line.member);
         let cluster = self.admin.cluster();
         self.shared.step(line.member, "kill").await?;
-        self.shared.crashing.store(true, Relaxed);
+        lock(&self.shared.status).begin_crash();
         let kill = async {
             tokio::time::sleep(Duration::from_micros(micros)).await;
             cluster.kill(&member).await
         };
         let (sent, killed) = join(self.send(requests), kill).await;
-        self.shared.crashing.store(false, Relaxed);
+        lock(&self.shared.status).end_crash(killed.is_ok());
         lock(&self.shared.timed_out).clear();
-        // The member had already exited.
-        if killed.is_err() {
-            self.shared.aborted.store(true, Relaxed);
-        }
         sent
     }
 
@@ -70,14 +65,12 @@ impl LiveSession<'_> {
         };
         let member = format!("m{}", line.member);
         let cluster = self.admin.cluster();
-        let away = *lock(&self.shared.away);
-        let is_there = line.member <= self.shared.members.load(Relaxed);
+        let status = self.shared.status();
         match fault {
             Fault::Wait => tokio::time::sleep(WAIT).await,
             Fault::Heal => self.heal().await?,
             Fault::Join => self.join().await?,
-            _ if !is_there => {}
-            _ if away.is_some_and(|(away, _)| away == line.member) => {}
+            _ if line.member > status.members() || status.is_away(line.member) => {}
             Fault::Crash if !cluster.is_running(&member).await => {
                 cluster.restart(&member, None).await?;
                 self.await_recovery(&member).await?;
@@ -86,7 +79,7 @@ impl LiveSession<'_> {
                 self.shared.step(line.member, "kill").await?;
                 self.restart(&member).await?;
             }
-            _ if away.is_some() || !self.can_spare_one() => {}
+            _ if !status.can_spare_member() => {}
             Fault::Kill | Fault::Pause | Fault::Cut => {
                 self.shared.step(line.member, fault.name()).await?;
                 let done = match fault {
@@ -95,10 +88,10 @@ impl LiveSession<'_> {
                     _ => cluster.cut(&member).await,
                 };
                 if done.is_err() {
-                    self.shared.aborted.store(true, Relaxed);
+                    lock(&self.shared.status).abort();
                     return Ok(());
                 }
-                *lock(&self.shared.away) = Some((line.member, fault));
+                lock(&self.shared.status).begin_outage(line.member, fault);
             }
         }
         Ok(())
@@ -107,7 +100,7 @@ impl LiveSession<'_> {
     /// Adds a learner and starts it, if the cluster accepts it.
     async fn join(&mut self) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
-        let number = self.shared.members.load(Relaxed) + 1;
+        let number = self.shared.status().members() + 1;
         let member = format!("m{number}");
         let url = cluster.prepare(&member, true).await?;
         let request = json!({"peerURLs": [url], "isLearner": true});
@@ -134,7 +127,7 @@ impl LiveSession<'_> {
                 return Ok(());
             }
             // The new member exited because it contacted a member that did not know about it yet.
-            self.shared.aborted.store(false, Relaxed);
+            lock(&self.shared.status).retry_join();
             cluster.restart(&member, None).await?;
         }
         cluster.wait_until_known(&member).await?;
@@ -142,18 +135,12 @@ impl LiveSession<'_> {
         lock(&self.shared.names)
             .0
             .insert(format!("member{number}"), id.into());
-        self.shared.members.store(number, Relaxed);
+        lock(&self.shared.status).member_joined();
         Ok(())
     }
 
-    /// Whether the other members would keep quorum and reach each other if one failed.
-    fn can_spare_one(&self) -> bool {
-        let shared = &self.shared;
-        !shared.quorum_at_risk.load(Relaxed) && !shared.peer_url_changed.load(Relaxed)
-    }
-
     pub(crate) async fn heal(&mut self) -> anyhow::Result<()> {
-        let Some((number, fault)) = lock(&self.shared.away).take() else {
+        let Some((number, fault)) = lock(&self.shared.status).end_outage() else {
             return Ok(());
         };
         let member = format!("m{number}");
@@ -191,7 +178,7 @@ impl LiveSession<'_> {
         let cluster = self.admin.cluster();
         if cluster.kill(member).await.is_err() {
             // The member had already exited.
-            self.shared.aborted.store(true, Relaxed);
+            lock(&self.shared.status).abort();
             return Ok(());
         }
         cluster.restart(member, None).await?;
@@ -200,10 +187,10 @@ impl LiveSession<'_> {
 
     /// Waits until the other members serve: a write to a member that does not know the new leader may be lost.
     async fn others_serve(&mut self, member: &str) -> anyhow::Result<()> {
-        let away = lock(&self.shared.away).map(|(away, _)| format!("m{away}"));
+        let status = self.shared.status();
         let cluster = self.admin.cluster();
         for other in cluster.names().await {
-            let is_here = other != member && Some(&other) != away.as_ref();
+            let is_here = other != member && !status.is_away(other[1..].parse()?);
             if is_here && cluster.is_running(&other).await {
                 self.serves(&other).await?;
             }
@@ -216,7 +203,7 @@ impl LiveSession<'_> {
         for client in &mut self.clients {
             client.sessions.clear();
         }
-        let peer_url_changed = self.shared.peer_url_changed.load(Relaxed);
+        let peer_url_changed = self.shared.status().peer_url_changed();
         let waits = self.admin.cluster().waits().await;
         let serves = self.serves(member).await?;
         if serves && !peer_url_changed {

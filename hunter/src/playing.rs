@@ -1,8 +1,6 @@
 //! Runs a sequence on a started cluster, and collects violations that the history cannot show: hangs and state differences.
 
 use std::collections::HashMap;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -17,7 +15,9 @@ use runner::workload::admin::Admin;
 use runner::workload::wind_down::enter;
 use tokio::sync::watch;
 
-use crate::client::{Client, HistoryState, POLL, QUIET, Shared, Tally, is_auth, lock};
+use crate::client::{
+    Client, HistoryState, POLL, QUIET, SessionStatus, Shared, Tally, is_auth, lock,
+};
 use crate::expiry::NO_EXPIRY_WITHIN;
 use crate::sequence::{Line, Placeholders, Sequence};
 use crate::state::{Difference, State};
@@ -85,26 +85,19 @@ impl<'a> LiveSession<'a> {
         let shared = Arc::new(Shared {
             recorder: admin.recorder().clone(),
             clients: sequence.setup.clients,
-            members: AtomicU32::new(sequence.setup.members),
+            status: Mutex::new(SessionStatus::new(sequence.setup.members)),
             sent: Mutex::default(),
             responses: (mode == CheckMode::Responses).then(Mutex::default),
             passwords: Mutex::default(),
             names: Mutex::new(names),
             tally: Mutex::default(),
             timed_out: Mutex::default(),
-            auth_is_on: AtomicBool::new(false),
-            late: AtomicBool::new(false),
             empty_fields: sequence.setup.empty_fields,
             complete: watch::Sender::new(if sequence.setup.empty_fields {
                 HistoryState::Incomplete
             } else {
                 HistoryState::Complete
             }),
-            peer_url_changed: AtomicBool::new(false),
-            aborted: AtomicBool::new(false),
-            quorum_at_risk: AtomicBool::new(sequence.setup.members == 1),
-            crashing: AtomicBool::new(false),
-            away: Mutex::default(),
             stop: watch::Sender::new(false),
             watches: Mutex::default(),
             _ports: ports,
@@ -242,7 +235,7 @@ impl<'a> LiveSession<'a> {
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.shared.aborted.load(Relaxed)
+        self.shared.status().is_aborted()
     }
 
     /// Waits until a member serves. If it exits, quorum is lost or time is up, aborts the session and returns false.
@@ -274,12 +267,12 @@ impl<'a> LiveSession<'a> {
             }
             let cluster = self.admin.cluster();
             if !cluster.is_running(member).await || !cluster.has_quorum().await {
-                self.shared.aborted.store(true, Relaxed);
+                lock(&self.shared.status).abort();
                 return Ok(false);
             }
             tokio::time::sleep(POLL).await;
         }
-        self.shared.aborted.store(true, Relaxed);
+        lock(&self.shared.status).abort();
         Ok(false)
     }
 
@@ -292,8 +285,8 @@ impl<'a> LiveSession<'a> {
         let call = line.action;
         let members = self.admin.cluster().names().await;
         // With a wrong peer URL, members cannot reach each other, so the remaining requests would time out too.
-        if self.is_over() || self.shared.peer_url_changed.load(Relaxed) || line.is_disruptive() {
-            self.shared.aborted.store(true, Relaxed);
+        if self.is_over() || self.shared.status().peer_url_changed() || line.is_disruptive() {
+            lock(&self.shared.status).abort();
             return Ok(());
         }
         self.heal().await?;
@@ -310,7 +303,7 @@ impl<'a> LiveSession<'a> {
             }
         }
         if !waits.starved().is_empty() {
-            self.shared.aborted.store(true, Relaxed);
+            lock(&self.shared.status).abort();
             return Ok(());
         }
         let (kind, title) = if serve {
@@ -391,7 +384,9 @@ impl<'a> LiveSession<'a> {
         let shared = self.shared.clone();
         // A request that timed out can take effect, and a lease can expire, between two reads.
         let keys_are_stable = || {
-            has_no_short_lease && began.elapsed() < NO_EXPIRY_WITHIN && !shared.late.load(Relaxed)
+            has_no_short_lease
+                && began.elapsed() < NO_EXPIRY_WITHIN
+                && !shared.status().has_unknown_write()
         };
         // Learners reject most of these queries.
         let members = self.admin.cluster().voters().await;

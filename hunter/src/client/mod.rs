@@ -1,47 +1,42 @@
 //! Sends one client's requests, and records those that the history format can represent.
 
+mod status;
+mod watches;
+
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use api::errors::{ErrorClass, RequestKind, classify};
 use api::pb::etcdserverpb as pb;
-use checker::history::{ErrorOrigin, FaultPhase, Meanwhile, Outcome, Request, Response};
+use checker::history::{ErrorOrigin, FaultPhase, Outcome, Request};
 use client::calls::{Call, GrpcService};
 use client::recorder::Recorder;
-use client::rpc::{Credentials, Session, Until, error_outcome, recorded, watch_response};
+use client::rpc::{Credentials, Session, Until, error_outcome, recorded};
 use failpoints::ports::PortLease;
 use prost::Message as _;
 use runner::workload::admin::Admin;
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use crate::sequence::{Fault, Line, Placeholders};
+pub(crate) use self::status::SessionStatus;
+use crate::sequence::{Line, Placeholders};
 use crate::twin::{Responses, TwinResponse};
 
-/// Request timeouts: the default, and for requests that process the whole database.
-const LIMIT: Duration = Duration::from_secs(3);
-const WHOLE_LIMIT: Duration = Duration::from_secs(20);
-/// How long to wait for a lock, and for the next response on an open stream.
-const WAIT: Duration = Duration::from_millis(100);
+/// How long a stream must be silent to count as drained.
 pub(crate) const QUIET: Duration = Duration::from_millis(30);
-/// The request timeout while a member is unavailable or being killed.
-const ELECTION_LIMIT: Duration = Duration::from_millis(500);
 /// How long a process may take to exit after its connections close.
 const END_LIMIT: Duration = Duration::from_millis(500);
-/// The capacity of a watch stream's queue of outgoing messages.
-const FURTHER_MAX: usize = 16;
 pub(crate) const POLL: Duration = Duration::from_millis(3);
 
 /// For each call: the number of accepted, rejected and timed-out requests, and their total time in microseconds.
 pub(crate) type Tally = BTreeMap<String, [u64; 4]>;
+
+/// The messages of a response, or the error.
+type RawResponse = Result<Vec<Vec<u8>>, Status>;
 
 /// Whether the history contains every request that modified keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,25 +52,11 @@ pub(crate) struct Shared {
     pub(crate) clients: u32,
     /// Empty fields are sent with length 0.
     pub(crate) empty_fields: bool,
-    /// The number of members that have ever been in the cluster.
-    pub(crate) members: AtomicU32,
+    pub(crate) status: Mutex<SessionStatus>,
     pub(crate) names: Mutex<Placeholders>,
     pub(crate) tally: Mutex<Tally>,
     pub(crate) timed_out: Mutex<Vec<Line>>,
-    pub(crate) auth_is_on: AtomicBool,
-    /// Set when a write's outcome is unknown: it may take effect at any later time.
-    pub(crate) late: AtomicBool,
     pub(crate) complete: watch::Sender<HistoryState>,
-    /// Set when a running member's peer URL was changed to an address that it does not listen on.
-    pub(crate) peer_url_changed: AtomicBool,
-    /// Set when a member exits or quorum is lost; stops the sequence.
-    pub(crate) aborted: AtomicBool,
-    /// Set when losing one more voter would lose quorum.
-    pub(crate) quorum_at_risk: AtomicBool,
-    /// Set while a member is being killed, when failed requests are expected.
-    pub(crate) crashing: AtomicBool,
-    /// The member that is currently killed, paused or partitioned.
-    pub(crate) away: Mutex<Option<(u32, Fault)>>,
     /// The indexes of the lines that were sent, in sending order.
     pub(crate) sent: Mutex<Vec<usize>>,
     /// The responses, if they are to be compared with a twin's.
@@ -89,6 +70,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn status(&self) -> SessionStatus {
+        *lock(&self.status)
+    }
+
     /// Records a fault in the same form as a plan's step, which known-bug signatures rely on.
     pub(crate) async fn step(&self, member: u32, action: &str) -> anyhow::Result<()> {
         let member = [format!("m{member}")];
@@ -129,7 +114,7 @@ fn is_unknown(status: &Status) -> bool {
 }
 
 /// Converts a response for comparison with a twin's. Returns `None` if it could depend on timing.
-fn definite(line: &Line, response: Result<Vec<Vec<u8>>, Status>) -> Option<TwinResponse> {
+fn definite(line: &Line, response: RawResponse) -> Option<TwinResponse> {
     let status = match response {
         Ok(messages) => {
             return Some(TwinResponse::Accepted(
@@ -163,16 +148,44 @@ pub(crate) fn is_auth(status: &Status) -> bool {
         || api::errors::is_user_empty(code, message)
 }
 
-/// How many more voters can fail before quorum is lost, if the response lists the members. Voters that were added but never
-/// started count as failed. A negative result means no quorum, so requests are expected to hang.
-fn spare_voters(call: Call, messages: &[Vec<u8>]) -> Option<i64> {
-    let response = call.decode(messages.first()?);
-    let members = response["members"].as_array()?.iter();
-    let voters = members.filter(|member| member["isLearner"] != true);
-    let (started, all) = voters.fold((0, 0), |(started, all), member| {
-        (started + i64::from(member["name"].is_string()), all + 1)
-    });
-    Some(started - (all / 2 + 1))
+/// The member that is expected to exit if `target` is removed. Removing the last voter must be rejected.
+fn leaving_member(target: Option<String>, voters: &[String]) -> Option<String> {
+    target.filter(|name| voters.iter().any(|voter| voter != name))
+}
+
+/// The result of sending a request.
+struct Reply {
+    response: RawResponse,
+    /// The client's timeout expired, as opposed to a deadline in the store.
+    timed_out: bool,
+}
+
+impl Reply {
+    /// Whether a write may or may not have taken effect.
+    fn is_indefinite(&self) -> bool {
+        self.timed_out || is_broken(&self.response)
+    }
+
+    fn outcome(&self, call: Call) -> Outcome {
+        match &self.response {
+            Ok(messages) => match recorded::response(call, messages) {
+                Some(response) => Outcome::Ok { response },
+                None => Outcome::Error {
+                    code: Code::Unknown as i32,
+                    message: "gauntlet: no answer".into(),
+                    origin: ErrorOrigin::Client,
+                },
+            },
+            Err(status) => match error_outcome(status) {
+                Outcome::Error { code, message, .. } if self.timed_out => Outcome::Error {
+                    code,
+                    message,
+                    origin: ErrorOrigin::Deadline,
+                },
+                outcome => outcome,
+            },
+        }
+    }
 }
 
 impl Client {
@@ -182,7 +195,7 @@ impl Client {
         lines: &mut impl Iterator<Item = &'l (usize, &'l Line)>,
     ) -> anyhow::Result<()> {
         let keep_sending =
-            |shared: &Shared| !shared.aborted.load(Relaxed) && lock(&shared.timed_out).is_empty();
+            |shared: &Shared| !shared.status().is_aborted() && lock(&shared.timed_out).is_empty();
         while keep_sending(&self.shared)
             && let Some((number, line)) = lines.next()
         {
@@ -218,14 +231,10 @@ impl Client {
     }
 
     /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request or a watch.
-    async fn send(&mut self, line: &Line) -> anyhow::Result<Option<Result<Vec<Vec<u8>>, Status>>> {
+    async fn send(&mut self, line: &Line) -> anyhow::Result<Option<RawResponse>> {
         let call = line.call().context("a fault cannot be sent as a request")?;
-        let away = *lock(&self.shared.away);
-        let is_asked = away.is_some_and(|(away, _)| away == line.member);
-        let is_there = line.member <= self.shared.members.load(Relaxed);
-        // Skip a single client's writes to a partitioned member: they could apply later and prevent the state comparison.
-        let is_skipped = |fault| fault != Fault::Cut || call.writes() && self.shared.clients == 1;
-        if !is_there || is_asked && away.is_some_and(|(_, fault)| is_skipped(fault)) {
+        let status = self.shared.status();
+        if status.skips(call, line.member, self.shared.clients) {
             return Ok(None);
         }
         let member = format!("m{}", line.member);
@@ -236,15 +245,10 @@ impl Client {
             call.encode(&filled)
         };
         let message = message.map_err(anyhow::Error::msg)?;
-        let auth = self.shared.auth_is_on.load(Relaxed);
-        let user = match &line.user {
-            _ if !auth => "",
-            Some(user) => user,
-            None => "root",
-        };
         if self.send_on_watch_stream(line, &message) {
             return Ok(None);
         }
+        let user = status.user(line);
         let session = self.session(&member, user).await?;
         let user = session.has_token().then_some(user);
         let request = recorded::request(call, &message);
@@ -257,152 +261,104 @@ impl Client {
         if is_opaque {
             self.shared.complete.send_replace(HistoryState::Unsure);
         }
-        let request = request.filter(|_| was_complete);
         let recorder = self.shared.recorder.clone();
-        let id = match request {
-            Some(request) => {
-                let invoked = recorder.invoke(self.number, &member, user, request);
-                Some(invoked.await?)
-            }
+        let id = match request.filter(|_| was_complete) {
+            Some(request) => Some(recorder.invoke(self.number, &member, user, request).await?),
             None => None,
         };
         if call == Call::Watch {
-            let (further, messages) = mpsc::channel(FURTHER_MAX);
-            self.watches.push((line.member, further));
-            let messages = tokio_stream::iter([message]).chain(ReceiverStream::new(messages));
-            let (begun, begins) = oneshot::channel();
-            let shared = self.shared.clone();
-            let watch = follow(session, call, messages, recorder, id, begun, shared);
-            lock(&self.shared.watches).spawn(watch);
-            // Wait for the watch to be created before the next request is sent.
-            let _ = tokio::time::timeout(QUIET, begins).await;
+            self.open_watch(session, line.member, message, id).await;
             return Ok(None);
         }
-        let limit = match call {
-            // The target has no quorum, or the other members may have to elect a leader.
-            _ if is_asked => QUIET,
-            _ if away.is_some() || self.shared.crashing.load(Relaxed) => ELECTION_LIMIT,
-            Call::Defragment | Call::Snapshot => WHOLE_LIMIT,
-            // A physical compaction responds only after deleting everything, and it pauses after each batch.
-            Call::Compact if filled["physical"] == true => WHOLE_LIMIT,
-            _ if call.waits() || call.is_open_ended() && !call.is_client_streaming() => WAIT,
-            // Raft drops a configuration change that follows another too closely, by design.
-            Call::MemberUpdate if line.is_disruptive() => ELECTION_LIMIT,
-            _ => LIMIT,
-        };
-        if call == Call::Defragment {
-            self.shared.step(line.member, "defragment").await?;
-        }
         let leaving = self.expect_removal(call, &filled).await?;
-        let began = Instant::now();
-        let until = match (call.is_client_streaming(), call.is_open_ended()) {
-            // The stream stays open, but one request has one response.
-            (true, _) => Until::First,
-            (false, true) => Until::Quiet(QUIET),
-            (false, false) => Until::End,
-        };
-        let result =
-            tokio::time::timeout(limit, session.exchange(&call.path(), message, until)).await;
-        let late = result.is_err();
-        let response = result
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("gauntlet: no answer in time")));
-        let broken = is_broken(&response);
-        // A write to a single member that was killed cannot take effect later.
-        if call.writes() && (late || broken && lock(&self.shared.names).0.contains_key("member2")) {
-            self.shared.late.store(true, Relaxed);
-        }
-        if late && away.is_none() && !call.waits() && !call.is_open_ended() {
-            lock(&self.shared.timed_out).push(line.clone());
-        }
-        self.count(call, &response, late, began.elapsed());
+        let reply = self.exchange(&session, call, line, message).await?;
         if is_opaque {
             // A rejected request has changed nothing.
-            self.shared.complete.send_replace(
-                if was_complete && response.is_err() && !late && !broken {
-                    HistoryState::Complete
-                } else {
-                    HistoryState::Incomplete
-                },
-            );
-        }
-        let outcome = match &response {
-            Ok(messages) => {
-                recorded::response(call, messages).map(|response| Outcome::Ok { response })
-            }
-            Err(status) => Some(error_outcome(status)),
-        };
-        if let Some(id) = id {
-            let outcome = outcome.unwrap_or_else(|| Outcome::Error {
-                code: Code::Unknown as i32,
-                message: "gauntlet: no answer".into(),
-                origin: ErrorOrigin::Client,
+            let is_complete = was_complete && reply.response.is_err() && !reply.is_indefinite();
+            self.shared.complete.send_replace(if is_complete {
+                HistoryState::Complete
+            } else {
+                HistoryState::Incomplete
             });
-            let outcome = match outcome {
-                Outcome::Error { code, message, .. } if late => Outcome::Error {
-                    code,
-                    message,
-                    origin: ErrorOrigin::Deadline,
-                },
-                other => other,
-            };
-            self.shared.recorder.returned(id, outcome).await?;
         }
-        let cluster = self.admin.cluster();
-        // The removal may succeed without a response: a member that removes itself can exit before it responds.
-        if let Some(leaving) = leaving.filter(|_| response.as_ref().err().is_none_or(is_unknown)) {
-            cluster.removed(&leaving).await?;
-            self.shared.aborted.store(true, Relaxed);
+        if let Some(id) = id {
+            recorder.returned(id, reply.outcome(call)).await?;
         }
-        if call == Call::MemberPromote
-            && response.is_ok()
-            && let Some(promoted) = self.named_in(&filled).await
-        {
-            cluster.promoted(&promoted).await?;
-        }
+        let response = reply.response;
+        self.update_cluster(call, &filled, leaving, &response)
+            .await?;
         match &response {
-            Ok(messages) => self.learn(call, &filled, messages),
+            Ok(messages) => self.learn(call, line, &filled, messages),
             Err(status) => self.handle_error(status, &member).await,
-        }
-        if let Some((user, password)) = line.sets_password().filter(|_| response.is_ok()) {
-            let owner = Credentials::with_password(password);
-            lock(&self.shared.passwords).extend(owner.map(|owner| (user.to_owned(), owner)));
         }
         Ok(Some(response))
     }
 
-    /// Sends a watch message other than a create request on the member's newest watch stream. Returns whether it was sent.
-    fn send_on_watch_stream(&mut self, line: &Line, message: &[u8]) -> bool {
-        let creates = line.request.get("createRequest").is_some();
-        if !line.is_call(Call::Watch) || creates {
-            return false;
+    /// Sends an encoded request and waits for its response. Counts it, and notes an unknown write or an unexpected timeout.
+    async fn exchange(
+        &self,
+        session: &Session,
+        call: Call,
+        line: &Line,
+        message: Vec<u8>,
+    ) -> anyhow::Result<Reply> {
+        let status = self.shared.status();
+        if call == Call::Defragment {
+            self.shared.step(line.member, "defragment").await?;
         }
-        let mut newest = self.watches.iter().rev();
-        let stream = newest.find(|(member, _)| *member == line.member);
-        stream.is_some_and(|(_, stream)| stream.try_send(message.to_vec()).is_ok())
+        let until = match call {
+            // The stream stays open, but one request has one response.
+            _ if call.is_client_streaming() => Until::First,
+            _ if call.is_open_ended() => Until::Quiet(QUIET),
+            _ => Until::End,
+        };
+        let (limit, began) = (status.request_timeout(call, line), Instant::now());
+        let result =
+            tokio::time::timeout(limit, session.exchange(&call.path(), message, until)).await;
+        let reply = Reply {
+            timed_out: result.is_err(),
+            response: result
+                .unwrap_or_else(|_| Err(Status::deadline_exceeded("gauntlet: no answer in time"))),
+        };
+        // A write to a single member that was killed cannot take effect later.
+        let has_peers = || lock(&self.shared.names).0.contains_key("member2");
+        if call.writes() && (reply.timed_out || is_broken(&reply.response) && has_peers()) {
+            lock(&self.shared.status).write_outcome_unknown();
+        }
+        if reply.timed_out && !status.expects_timeout(call) {
+            lock(&self.shared.timed_out).push(line.clone());
+        }
+        self.count(call, &reply, began.elapsed());
+        Ok(reply)
     }
 
-    /// Requests progress on each watch stream. The response proves that all earlier events were delivered.
-    pub(crate) fn ask_for_progress(&mut self) -> anyhow::Result<()> {
-        let call = Call::Watch;
-        let message = call
-            .encode(&serde_json::json!({"progressRequest": {}}))
-            .map_err(anyhow::Error::msg)?;
-        for (_, stream) in self.watches.drain(..) {
-            let _ = stream.try_send(message.clone());
+    /// Tells the cluster about a member that this request has removed or promoted.
+    async fn update_cluster(
+        &self,
+        call: Call,
+        request: &Value,
+        leaving: Option<String>,
+        response: &RawResponse,
+    ) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        // The removal may succeed without a response: a member that removes itself can exit before it responds.
+        if let Some(leaving) = leaving.filter(|_| response.as_ref().err().is_none_or(is_unknown)) {
+            cluster.removed(&leaving).await?;
+            lock(&self.shared.status).abort();
+        }
+        if call == Call::MemberPromote
+            && response.is_ok()
+            && let Some(promoted) = self.named_in(request).await
+        {
+            cluster.promoted(&promoted).await?;
         }
         Ok(())
     }
 
-    fn count(
-        &self,
-        call: Call,
-        response: &Result<Vec<Vec<u8>>, Status>,
-        timed_out: bool,
-        took: Duration,
-    ) {
-        let which = match response {
+    fn count(&self, call: Call, reply: &Reply, took: Duration) {
+        let which = match reply.response {
             Ok(_) => 0,
-            Err(_) if timed_out => 2,
+            Err(_) if reply.timed_out => 2,
             Err(_) => 1,
         };
         let mut tally = lock(&self.shared.tally);
@@ -412,7 +368,11 @@ impl Client {
     }
 
     /// Updates the placeholders and the session's state from a successful response.
-    fn learn(&self, call: Call, request: &Value, messages: &[Vec<u8>]) {
+    fn learn(&self, call: Call, line: &Line, request: &Value, messages: &[Vec<u8>]) {
+        if let Some((user, password)) = line.sets_password() {
+            let owner = Credentials::with_password(password);
+            lock(&self.shared.passwords).extend(owner.map(|owner| (user.to_owned(), owner)));
+        }
         // The header is the first field of every response, so any response type can decode it.
         let header = messages.first().and_then(|message| {
             let response = pb::CompactionResponse::decode(message.as_slice()).ok()?;
@@ -430,20 +390,18 @@ impl Client {
                 names.0.insert("compacted".into(), revision.unwrap_or(0));
             }
             _ if call.service() == GrpcService::Cluster => {
-                let spare = spare_voters(call, messages).unwrap_or(1);
-                self.shared.aborted.fetch_or(spare < 0, Relaxed);
-                self.shared.quorum_at_risk.store(spare == 0, Relaxed);
+                let response = messages
+                    .first()
+                    .map_or(Value::Null, |message| call.decode(message));
                 let id = |of: &Value| of["ID"].as_str()?.parse::<i128>().ok();
-                let runs = id(request) != names.0.get("added").copied();
-                let moved = call == Call::MemberUpdate && runs;
-                self.shared.peer_url_changed.fetch_or(moved, Relaxed);
-                let response = messages.first().map(|message| call.decode(message));
-                if let Some(added) = response.and_then(|response| id(&response["member"])) {
+                let targets_running = id(request) != names.0.get("added").copied();
+                lock(&self.shared.status).membership_reported(call, &response, targets_running);
+                if let Some(added) = id(&response["member"]) {
                     names.0.insert("added".into(), added);
                 }
             }
-            Call::AuthEnable => self.shared.auth_is_on.store(true, Relaxed),
-            Call::AuthDisable => self.shared.auth_is_on.store(false, Relaxed),
+            Call::AuthEnable => lock(&self.shared.status).set_auth_enabled(true),
+            Call::AuthDisable => lock(&self.shared.status).set_auth_enabled(false),
             _ => {}
         }
     }
@@ -453,16 +411,14 @@ impl Client {
         self.admin.cluster().name_of(id).await
     }
 
-    /// The member that this request removes, which is now expected to exit. Returns `None` for the last voter, whose
-    /// removal must be rejected.
+    /// Tells the cluster to expect the exit of the member that this request removes, and returns that member.
     async fn expect_removal(&self, call: Call, request: &Value) -> anyhow::Result<Option<String>> {
         if call != Call::MemberRemove {
             return Ok(None);
         }
         let cluster = self.admin.cluster();
         let voters = cluster.voters().await;
-        let named = self.named_in(request).await;
-        let leaving = named.filter(|name| voters.iter().any(|voter| voter != name));
+        let leaving = leaving_member(self.named_in(request).await, &voters);
         if let Some(name) = &leaving {
             cluster.expect_end(name).await?;
         }
@@ -477,15 +433,14 @@ impl Client {
         {
             self.sessions.retain(|(of, _), _| of != member);
         }
-        let crashing = self.shared.crashing.load(Relaxed);
-        if !is_broken::<()>(&Err(status.clone())) || crashing {
+        if !is_broken::<()>(&Err(status.clone())) || self.shared.status().expects_exit() {
             return;
         }
         let cluster = self.admin.cluster();
         let began = Instant::now();
         while began.elapsed() < END_LIMIT {
             if !cluster.is_running(member).await {
-                self.shared.aborted.store(true, Relaxed);
+                lock(&self.shared.status).abort();
                 return;
             }
             tokio::time::sleep(POLL).await;
@@ -504,8 +459,7 @@ impl Client {
             let password = owner
                 .unwrap_or_else(|| Credentials::of(user))
                 .password_name();
-            let is_away = lock(&self.shared.away).is_some();
-            let limit = if is_away { WAIT } else { LIMIT };
+            let limit = self.shared.status().login_timeout();
             let user = user.to_owned();
             let request = Request::Authenticate { user, password };
             let recorder = self.shared.recorder.clone();
@@ -524,66 +478,34 @@ impl Client {
     }
 }
 
-/// Opens a watch and records what arrives until the sequence is over, even after a cancellation.
-async fn follow(
-    session: Session,
-    call: Call,
-    messages: impl Stream<Item = Vec<u8>> + Send + 'static,
-    recorder: Recorder,
-    id: Option<u64>,
-    begun: oneshot::Sender<()>,
-    shared: Arc<Shared>,
-) {
-    let mut stop = shared.stop.subscribe();
-    let mut complete = shared.complete.subscribe();
-    let mut count = 0;
-    let mut begun = Some(begun);
-    let mut is_canceled = false;
-    let reading = async {
-        let mut stream = session.stream(&call.path(), messages).await?;
-        while let Some(message) = stream.message().await? {
-            let Ok(message) = pb::WatchResponse::decode(message.as_slice()) else {
-                break;
-            };
-            let canceled = message.canceled;
-            count += 1;
-            if let Some(begun) = begun.take() {
-                let _ = begun.send(());
-            }
-            let known = complete.wait_for(|records| *records != HistoryState::Unsure);
-            let is_whole = known
-                .await
-                .is_ok_and(|records| *records == HistoryState::Complete);
-            if let Some(id) = id.filter(|_| is_whole) {
-                let _ = recorder.delivered(id, watch_response(message)).await;
-            }
-            if canceled
-                && !std::mem::replace(&mut is_canceled, true)
-                && let Some(id) = id
-            {
-                let _ = recorder.returned(id, watch_end(count)).await;
-            }
-        }
-        Ok::<_, Status>(())
-    };
-    let end = tokio::select! {
-        end = reading => end,
-        _ = stop.wait_for(|stop| *stop) => Ok(()),
-    };
-    let Some(id) = id.filter(|_| !is_canceled) else {
-        return;
-    };
-    let outcome = match end {
-        Ok(()) => watch_end(count),
-        Err(status) => error_outcome(&status),
-    };
-    let _ = recorder.returned(id, outcome).await;
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn watch_end(messages: u64) -> Outcome {
-    let response = Response::WatchEnd {
-        messages,
-        meanwhile: Meanwhile::default(),
-    };
-    Outcome::Ok { response }
+    #[test]
+    fn a_removed_member_may_exit_unless_it_is_the_last_voter() {
+        let voters = ["m1".to_owned(), "m2".to_owned()];
+        let leaves = |name: &str, voters| leaving_member(Some(name.into()), voters).is_some();
+        assert!(leaves("m1", &voters) && leaves("m2", &voters[..1]));
+        assert!(!leaves("m1", &voters[..1]));
+    }
+
+    #[test]
+    fn only_the_clients_own_timeout_is_recorded_as_its_deadline() {
+        for timed_out in [true, false] {
+            let response = Err(Status::deadline_exceeded("etcdserver: too slow"));
+            let reply = Reply {
+                response,
+                timed_out,
+            };
+            let is_deadline = matches!(
+                reply.outcome(Call::Put),
+                Outcome::Error {
+                    origin: ErrorOrigin::Deadline,
+                    ..
+                }
+            );
+            assert_eq!((is_deadline, reply.is_indefinite()), (timed_out, timed_out));
+        }
+    }
 }
