@@ -5,7 +5,9 @@ use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use flate2::Compression;
 use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
 use zip::ZipWriter;
 use zip::write::SimpleFileOptions;
 
@@ -311,7 +313,7 @@ fn the_corpora() {
 
 #[test]
 fn a_pass_says_how_many_lines_of_a_log_were_events() {
-    let log = "INFO jepsen.core - Running\n0 :invoke :write 1\n0 :ok :write 1\n";
+    let log = "INFO jepsen.core - Running\n0 :invoke :read nil\n0 :ok :read nil\n";
     let dir = files(&[("jepsen.log", log)]);
     let output = gauntlet(&["check", "."], dir.path());
     assert_eq!(code(&output), 0, "{}", stderr(&output));
@@ -341,4 +343,68 @@ fn a_false_alarm_after_a_resumed_compaction_is_a_known_bug() {
         judgement["known"].to_string().contains("15919"),
         "{judgement}"
     );
+}
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).expect("memory");
+    encoder.finish().expect("memory")
+}
+
+fn tar_of(name: &str, content: &[u8]) -> Vec<u8> {
+    let mut archive = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
+    header.set_size(content.len() as u64);
+    archive
+        .append_data(&mut header, name, content)
+        .expect("memory");
+    archive.into_inner().expect("memory")
+}
+
+/// Without its last bytes, a gzip stream still has all of its text.
+#[test]
+fn a_truncated_stream_or_archive_is_inconclusive() {
+    let dir = files(&[]);
+    let check = |bytes: &[u8]| {
+        std::fs::write(dir.path().join("input"), bytes).expect("a file");
+        gauntlet(&["check", "input"], dir.path())
+    };
+    let log = "7 :invoke :read nil\n7 :ok :read nil\n";
+    let compact = "{\"c\":0,\"call\":1,\"ret\":2,\"op\":\"put\",\"k\":\"a\",\"v\":1,\"rev\":2}\n";
+    let tar = tar_of("history.edn", FRESH_EDN.as_bytes());
+    let mut zip = ZipWriter::new(std::io::Cursor::new(Vec::new()));
+    zip.start_file("history.edn", SimpleFileOptions::default())
+        .expect("memory");
+    zip.write_all(FRESH_EDN.as_bytes()).expect("memory");
+    let edn = gzip(FRESH_EDN.as_bytes());
+    for (name, whole, lost) in [
+        ("log", gzip(log.as_bytes()), 3),
+        ("compact", gzip(compact.as_bytes()), 8),
+        ("edn", edn.clone(), 1),
+        ("only a header", edn.clone(), edn.len() - 10),
+        ("xz", include_bytes!("check_file/fresh.edn.xz").to_vec(), 4),
+        (
+            "xz block",
+            include_bytes!("check_file/fresh.edn.xz").to_vec(),
+            60,
+        ),
+        ("tar without its end", tar.clone(), 1024),
+        ("tar within a file", tar.clone(), 1500),
+        ("tar.gz", gzip(&tar), 2),
+        ("zip", zip.finish().expect("memory").into_inner(), 30),
+    ] {
+        assert_eq!(code(&check(&whole)), 0, "{name}");
+        let output = check(&whole[..whole.len() - lost]);
+        let printed = format!("{}{}", stdout(&output), stderr(&output));
+        assert_eq!(code(&output), 2, "{name}: {printed}");
+        assert!(printed.contains("truncated"), "{name}: {printed}");
+    }
+    let cut = &edn[..edn.len() - 5];
+    assert_eq!(code(&check(&tar_of("history.edn.gz", cut))), 2);
+    assert_eq!(code(&check(cut)), 2);
+    let args = ["history", "convert", "input", "out", "--to", "jepsen-edn"];
+    assert!(stdout(&gauntlet(&args, dir.path())).contains("cut short"));
+    assert_eq!(code(&gauntlet(&["check", "out"], dir.path())), 2);
+    let stale = gzip(STALE_LOG.as_bytes());
+    assert_eq!(code(&check(&stale[..stale.len() - 5])), 1);
 }

@@ -161,7 +161,7 @@ fn runs_of_released_mains_are_served_wherever_they_lie() {
 #[test]
 fn histories_of_other_tools_are_reported_in_the_fields_of_both_mains() {
     let dir = tempfile::tempdir().unwrap();
-    let log = "INFO  jepsen.util - 0 :invoke :write 1\nINFO  jepsen.util - 0 :ok :write 1\n";
+    let log = "INFO  jepsen.util - 0 :invoke :read nil\nINFO  jepsen.util - 0 :ok :read nil\n";
     std::fs::write(dir.path().join("jepsen.log"), log).unwrap();
     let judged = reported(dir.path(), &["check", "jepsen.log", "--json"], 0);
     let judged: Value = serde_json::from_str(&judged).unwrap();
@@ -271,7 +271,7 @@ fn programs_find_what_the_crates_show_first() {
 
     let register = generic::check(&models::Register, &[], &generic::Options::default());
     assert!(matches!(register, generic::Verdict::Holds { .. }));
-    let log = "INFO  jepsen.util - 0 :invoke :write 1\nINFO  jepsen.util - 0 :ok :write 1\n";
+    let log = "INFO  jepsen.util - 0 :invoke :read nil\nINFO  jepsen.util - 0 :ok :read nil\n";
     let read = read_bytes(log.as_bytes(), Format::JepsenLog).unwrap();
     let found = judge_file(&read, &Options::default()).unwrap();
     assert_eq!(found.verdict(), verdict::Verdict::Holds);

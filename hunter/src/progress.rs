@@ -52,6 +52,14 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Reads the progress of the last hunt in this directory, without resuming it. `None` if there is no such file.
+    pub fn read(out: &Path) -> anyhow::Result<Option<Self>> {
+        match checker::history::read_text(&out.join(FILE)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            text => Ok(Some(serde_json::from_str(&text?)?)),
+        }
+    }
+
     /// Resumes the stopped hunt in this directory if its stores and settings match, and otherwise starts a new one.
     pub fn open(
         out: &Path,
@@ -62,9 +70,7 @@ impl Progress {
         drawn: u64,
     ) -> anyhow::Result<Self> {
         let path = out.join(FILE);
-        let stopped = std::fs::read(&path)
-            .ok()
-            .and_then(|text| serde_json::from_slice::<Self>(&text).ok());
+        let stopped = Self::read(out).ok().flatten();
         let same = |saved: &Self| {
             !saved.finished
                 && saved.stores == stores

@@ -123,5 +123,10 @@ fn unpack(path: &Path) -> Result<TempDir, Error> {
             entry.unpack_in(dir.path()).map_err(io)?;
         }
     }
+    // A tar archive ends with two blocks of zeros, and reading stops after the first.
+    if archive.into_inner().read(&mut [0]).map_err(io)? == 0 {
+        let why = "the archive is truncated, so members or files may be missing: copy it again";
+        return Err(io(std::io::Error::other(why)));
+    }
     Ok(dir)
 }

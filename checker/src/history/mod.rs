@@ -30,7 +30,7 @@ pub use observed::{
     Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, Purpose,
 };
 pub use operation_id::OperationId;
-pub use plain::{is_tar, plain};
+pub use plain::{is_tar, plain, truncated_at};
 pub use reader::{ReadError, Reader, StreamRecord, read_all};
 pub use request::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, Compare, CompareResult, CompareTarget,

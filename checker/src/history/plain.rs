@@ -32,30 +32,64 @@ pub fn is_tar(start: &[u8]) -> bool {
     start.get(257..262) == Some(b"ustar")
 }
 
-/// Returns an input as UTF-8 text, decompressing gzip and xz. A truncated archive is read as far as possible. Fails if
-/// the input cannot be read or has an unsupported format, which the error names.
+/// Returns an input as UTF-8 text, decompressing gzip and xz. A truncated stream is read as far as possible: see
+/// [`truncated_at`]. Fails if the input cannot be read or has an unsupported format, which the error names.
 pub fn plain<'a>(input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     let (start, input) = peek(input)?;
-    let bytes = Rc::new(Cell::new(0));
-    let packed = CountingReader(input, bytes.clone());
-    let unpacked: Box<dyn Read + 'a> = match &*start {
-        [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(BufReader::new(packed))),
-        [0xfd, b'7', b'z', b'X', b'Z', 0] => {
-            let packed = BufReader::new(packed);
-            Box::new(XzReader::new_mem_limit(packed, true, XZ_MEMORY_KIB))
-        }
-        _ => return in_utf8(&start, packed.0),
+    let Some(codec) = Codec::detect(&start) else {
+        return in_utf8(&start, input);
     };
-    let (start, input) = peek(BufReader::with_capacity(
-        1 << 16,
+    let (start, input) = peek(BufReader::with_capacity(1 << 16, codec.decode(input)))?;
+    in_utf8(&start, input)
+}
+
+/// The line at which a gzip or xz stream ends prematurely. `None` if the stream is complete or the input is not
+/// compressed. Fails if the stream is damaged.
+pub fn truncated_at(input: impl BufRead) -> io::Result<Option<u64>> {
+    let (start, input) = peek(input)?;
+    let Some(codec) = Codec::detect(&start) else {
+        return Ok(None);
+    };
+    let mut content = BufReader::with_capacity(1 << 16, codec.decode(input));
+    let mut line = 1;
+    while let bytes @ [_, ..] = content.fill_buf()? {
+        let length = bytes.len();
+        line += bytes.iter().filter(|byte| **byte == b'\n').count() as u64;
+        content.consume(length);
+    }
+    Ok(content.get_ref().is_truncated.then_some(line))
+}
+
+#[derive(Clone, Copy)]
+enum Codec {
+    Gzip,
+    Xz,
+}
+
+impl Codec {
+    fn detect(start: &[u8]) -> Option<Self> {
+        match start {
+            [0x1f, 0x8b, ..] => Some(Self::Gzip),
+            [0xfd, b'7', b'z', b'X', b'Z', 0] => Some(Self::Xz),
+            _ => None,
+        }
+    }
+
+    fn decode<'a>(self, input: impl Read + 'a) -> Unpacked<Box<dyn Read + 'a>> {
+        let packed = Rc::new(Cell::new(0));
+        let input = BufReader::new(CountingReader(input, packed.clone()));
+        let content: Box<dyn Read + 'a> = match self {
+            Self::Gzip => Box::new(MultiGzDecoder::new(input)),
+            Self::Xz => Box::new(XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB)),
+        };
         Unpacked {
-            content: unpacked,
-            packed: bytes,
+            content,
+            packed,
             bytes: 0,
             is_finished: false,
-        },
-    ))?;
-    in_utf8(&start, input)
+            is_truncated: false,
+        }
+    }
 }
 
 fn in_utf8<'a>(start: &[u8], mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
@@ -109,6 +143,7 @@ struct Unpacked<R> {
     bytes: u64,
     /// Set after an error, since another read from the decoder may hang.
     is_finished: bool,
+    is_truncated: bool,
 }
 
 impl<R: Read> Read for Unpacked<R> {
@@ -120,7 +155,7 @@ impl<R: Read> Read for Unpacked<R> {
             Ok(read) => read,
             Err(error) if error.kind() == ErrorKind::Interrupted => return Err(error),
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                self.is_finished = true;
+                (self.is_finished, self.is_truncated) = (true, true);
                 0
             }
             Err(error) => {

@@ -2,6 +2,7 @@
 //!
 //! The new file gets a valid checksum whatever it holds, so everything that is lost or doubtful must be reported.
 
+mod effects;
 mod leaves;
 mod rows;
 #[cfg(test)]

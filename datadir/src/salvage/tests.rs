@@ -2,7 +2,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use api::pb::etcdserverpb::PutRequest;
+use api::pb::etcdserverpb::{self as pb, PutRequest};
 use api::pb::mvccpb::KeyValue;
 use api::pb::storagepb::{self, InternalRequest, RequestHeader};
 use prost::Message as _;
@@ -17,6 +17,7 @@ use crate::writer::PAGE;
 type Pair = (Vec<u8>, Vec<u8>);
 
 const CONSISTENT_INDEX: u64 = 20;
+const STORED_LEASE: i64 = 77;
 
 fn put(revision: i64) -> Pair {
     let length = if revision % 100 == 7 { 9000 } else { 50 };
@@ -47,6 +48,15 @@ impl Fixture {
         for (key, value) in &rows {
             writer.add(key, value).unwrap();
         }
+        writer.bucket("lease").unwrap();
+        let lease = storagepb::Lease {
+            id: STORED_LEASE,
+            ttl: 60,
+            remaining_ttl: 0,
+        };
+        writer
+            .add(&lease.id.to_be_bytes(), &lease.encode_to_vec())
+            .unwrap();
         writer.bucket("meta").unwrap();
         writer
             .add(b"consistent_index", &CONSISTENT_INDEX.to_be_bytes())
@@ -281,6 +291,93 @@ fn writes_after_the_consistent_index_are_named() {
     fs::remove_file(fixture.path("member/wal/0.wal")).unwrap();
     let empty = left_in_wal(&fixture.open(&fixture.bytes).unwrap());
     assert!(empty[0].contains("The WAL cannot be read"), "{empty:?}");
+}
+
+/// The fixture has no term in its meta bucket, like a database of etcd 3.4.
+#[test]
+fn entries_that_do_not_advance_the_index_are_missing_only_if_their_effect_is() {
+    use pb::compare::{CompareTarget, TargetUnion};
+    let request = |fill: &dyn Fn(&mut InternalRequest)| {
+        let mut request = InternalRequest {
+            header: Some(RequestHeader::default()),
+            ..InternalRequest::default()
+        };
+        fill(&mut request);
+        request
+    };
+    let grant = |id| request(&|r| r.lease_grant = Some(pb::LeaseGrantRequest { id, ttl: 60 }));
+    let revoke = |id| request(&|r| r.lease_revoke = Some(pb::LeaseRevokeRequest { id }));
+    let compact = |revision| {
+        request(&|r| {
+            r.compaction = Some(pb::CompactionRequest {
+                revision,
+                physical: false,
+            })
+        })
+    };
+    let alarm = |action| {
+        request(&|r| {
+            r.alarm = Some(pb::AlarmRequest {
+                action,
+                member_id: 1,
+                alarm: 1,
+            })
+        })
+    };
+    let delete = |key: &'static str, end: &'static str| {
+        let delete = pb::DeleteRangeRequest {
+            key: key.into(),
+            range_end: end.into(),
+            prev_kv: false,
+        };
+        request(&|r| r.delete_range = Some(delete.clone()))
+    };
+    let put_if_modified_at = |revision| {
+        let txn = pb::TxnRequest {
+            compare: vec![pb::Compare {
+                key: "key9".into(),
+                target: CompareTarget::Mod.into(),
+                target_union: Some(TargetUnion::ModRevision(revision)),
+                ..Default::default()
+            }],
+            success: vec![pb::RequestOp {
+                request: Some(pb::request_op::Request::RequestPut(PutRequest::default())),
+            }],
+            failure: Vec::new(),
+        };
+        request(&|r| r.txn = Some(txn.clone()))
+    };
+    let fixture = Fixture::new((2..12).map(put).collect(), 5);
+    for (tail, is_missing) in [
+        (vec![grant(STORED_LEASE), compact(5), alarm(0)], false),
+        (vec![grant(3), revoke(3), revoke(4)], false),
+        (vec![alarm(1), alarm(2)], false),
+        (
+            vec![delete("key", ""), delete("a", "key"), put_if_modified_at(8)],
+            false,
+        ),
+        (vec![grant(3)], true),
+        (vec![revoke(STORED_LEASE)], true),
+        (vec![revoke(STORED_LEASE), grant(STORED_LEASE)], true),
+        (vec![compact(6)], true),
+        (vec![alarm(1)], true),
+        (vec![delete("key9", "")], true),
+        (vec![delete("a", "z")], true),
+        (vec![grant(STORED_LEASE), put_if_modified_at(9)], true),
+    ] {
+        let entries = (CONSISTENT_INDEX + 1..).zip(&tail).map(|(index, request)| {
+            let data = request.encode_to_vec();
+            let entry = storagepb::Entry {
+                index,
+                data,
+                ..Default::default()
+            };
+            (ENTRY, entry.encode_to_vec())
+        });
+        let wal = [log::tests::file(&Vec::from_iter(entries)), vec![0; 4096]].concat();
+        let reasons = fixture.left_in_wal(&wal);
+        assert_eq!(!reasons.is_empty(), is_missing, "{tail:?}: {reasons}");
+    }
 }
 
 /// Whatever happens to page headers and elements, no key is lost without a report.

@@ -1,12 +1,14 @@
 //! Finds writes that are, or may be, in a member's WAL but not in its database.
 
+use api::pb::etcdserverpb::alarm_request::AlarmAction;
 use api::pb::storagepb::InternalRequest;
 
+use super::effects::count_saved;
 use crate::member::log_beside;
 use crate::{Database, Entry, Log, Meta};
 
 /// The reasons, one sentence each, why acknowledged writes may be missing from `database`, according to the WAL next
-/// to it. Empty only if the WAL is intact and has no writes after the consistent index, or if the database is a
+/// to it. Empty only if the WAL is intact and the database has the effect of all its writes, or if the database is a
 /// snapshot, which has no WAL.
 pub fn left_in_wal(database: &Database) -> Vec<String> {
     if database.checksum.is_some() {
@@ -29,7 +31,7 @@ pub fn left_in_wal(database: &Database) -> Vec<String> {
         }
     };
     let mut reasons = match Meta::read(database) {
-        Ok(meta) => unapplied(&log, meta.consistent_index),
+        Ok(meta) => unapplied(&log, database, &meta),
         Err(_) => vec![format!(
             "The database's consistent index cannot be read, so it is unknown which of the WAL entries up to {} are left out.",
             log.last()
@@ -44,12 +46,16 @@ pub fn left_in_wal(database: &Database) -> Vec<String> {
     reasons
 }
 
-fn unapplied(log: &Log, applied: u64) -> Vec<String> {
+fn unapplied(log: &Log, database: &Database, meta: &Meta) -> Vec<String> {
+    let applied = meta.consistent_index;
     let mut reasons = Vec::new();
     let after = || log.entries.values().filter(|entry| entry.index > applied);
-    let writes = after()
-        .filter(|entry| is_write(entry))
-        .map(|entry| entry.index);
+    let (indexes, requests): (Vec<_>, Vec<_>) = after()
+        .filter_map(|entry| Some((entry.index, write_request(entry)?)))
+        .unzip();
+    let writes = indexes
+        .into_iter()
+        .skip(count_saved(database, meta, &requests));
     // The commit index is saved lazily, so it is only a lower bound.
     let (committed, uncertain): (Vec<_>, Vec<_>) = writes.partition(|index| *index <= log.commit);
     for (indexes, state) in [
@@ -84,14 +90,16 @@ fn unapplied(log: &Log, applied: u64) -> Vec<String> {
     reasons
 }
 
-/// Whether an entry changes keys, leases, alarms, users or roles. A restore discards the membership.
-fn is_write(entry: &Entry) -> bool {
-    entry.request().is_some_and(|request| {
-        let body = InternalRequest {
-            id: 0,
-            header: None,
-            ..request
-        };
-        body != InternalRequest::default()
-    })
+/// An entry's request, if it can change keys, leases, alarms, users or roles. A restore discards the membership.
+fn write_request(entry: &Entry) -> Option<InternalRequest> {
+    let request = entry.request()?;
+    let body = InternalRequest {
+        id: 0,
+        header: None,
+        alarm: request
+            .alarm
+            .filter(|alarm| alarm.action() != AlarmAction::Get),
+        ..request
+    };
+    (body != InternalRequest::default()).then_some(body)
 }

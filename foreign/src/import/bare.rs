@@ -90,20 +90,23 @@ impl Scalar<'_> {
     }
 }
 
-/// Reads a file of puts and gets with revisions. Returns `None` for any other, malformed or truncated file.
+/// Reads a file of puts and gets with revisions. Returns `None` for any other, malformed or truncated file, and
+/// if no request got a response.
 pub fn bare(mut input: impl BufRead) -> io::Result<Option<Dense>> {
     let mut dense = Dense::default();
     let mut line = Vec::new();
+    let mut has_response = false;
     let (mut key_digits, mut digits) = (Vec::new(), Vec::new());
     loop {
         line.clear();
         let limit = FORM_MAX as u64 + 1;
         if input.by_ref().take(limit).read_until(b'\n', &mut line)? == 0 {
-            return Ok(Some(dense));
+            return Ok(has_response.then_some(dense));
         }
         let Ok(read) = serde_json::from_slice::<Line>(&line) else {
             return Ok(None);
         };
+        has_response |= read.ret.is_some();
         let key = read.k.bytes(&mut key_digits);
         let value = read.v.as_ref().map(|value| value.bytes(&mut digits));
         match (read.op, read.ret, value, read.rev) {

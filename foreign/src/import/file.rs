@@ -1,6 +1,6 @@
 //! Detects the format of a file and reads its history.
 
-use std::io::{self, BufRead, Read as _};
+use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use checker::history::{self, ObservationRecord, StreamRecord as _, is_tar, read_all};
@@ -34,6 +34,9 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
         return Ok((Format::EtcdRobustness, History::Etcd(report)));
     }
     let (format, mut history) = read_from(path, || history::open_lines(path), format)?;
+    if let Some(cut) = file_compression_cut(path)? {
+        history.mark_cut(cut);
+    }
     if let (Format::HistoryJsonl, History::Etcd(history)) = (format, &mut history) {
         let dir = path.parent().unwrap_or(Path::new(""));
         let beside = history::in_either_form(dir, ObservationRecord::NAME);
@@ -45,6 +48,20 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
         }
     }
     Ok((format, history))
+}
+
+/// Where a compressed input is truncated, if it is. Its text may still end with a complete event, so the readers
+/// cannot tell.
+pub fn compression_cut(input: impl BufRead) -> io::Result<Option<ImportError>> {
+    let line = history::truncated_at(input)?;
+    Ok(line.map(|line| Position { line, column: 1 }.cut("the compressed data is truncated")))
+}
+
+/// [`compression_cut`] of a file.
+pub fn file_compression_cut(path: &Path) -> Result<Option<ImportError>, Error> {
+    history::open(path)
+        .and_then(|file| compression_cut(BufReader::new(file)))
+        .map_err(|error| unreadable(path, &error))
 }
 
 /// Reads a history from `open`, which must return the input from its start on each call. `path` is for messages.

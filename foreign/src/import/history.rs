@@ -190,6 +190,22 @@ impl History {
         self.len() == 0
     }
 
+    /// Marks the history as a prefix, unless it is marked already.
+    pub fn mark_cut(&mut self, error: ImportError) {
+        let cut = match self {
+            Self::Registers(all) => &mut all.cut,
+            Self::VersionedRegisters(all) => &mut all.cut,
+            Self::MultiRegisters(all) => &mut all.cut,
+            Self::KeyValue(all) => &mut all.cut,
+            Self::Sets(all) => &mut all.cut,
+            Self::Queues(all) => &mut all.cut,
+            Self::Mutexes(all) => &mut all.cut,
+            Self::ListAppend(all) => &mut all.cut,
+            Self::Etcd(all) => &mut all.cut,
+        };
+        cut.get_or_insert(error);
+    }
+
     /// The truncation error, if the file is truncated.
     pub fn cut(&self) -> Option<&ImportError> {
         match self {

@@ -38,6 +38,7 @@ pub(super) fn read(
     mut each: impl FnMut(Event) -> Result<bool, ImportError>,
 ) -> Result<Option<ImportError>, ImportError> {
     let mut bytes = Vec::new();
+    let mut follows_event = false;
     loop {
         let line = lines.total + 1;
         let start = Position { line, column: 1 };
@@ -60,6 +61,9 @@ pub(super) fn read(
         let message = event_text(&text);
         let ignored = &text[..text.len() - message.map_or(0, str::len)];
         reject_hidden_event(ignored, start)?;
+        if std::mem::replace(&mut follows_event, message.is_some()) {
+            reject_wrapped_number(&text, start)?;
+        }
         let Some(message) = message else { continue };
         let column = ignored.len() as u64 + 1;
         let place = Position { line, column };
@@ -140,6 +144,26 @@ fn reject_hidden_event(text: &str, place: Position) -> Result<(), ImportError> {
     )))
 }
 
+/// Rejects a line of only digits after an event: it may be the rest of the event's value.
+fn reject_wrapped_number(text: &str, place: Position) -> Result<(), ImportError> {
+    let text = text.trim();
+    if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Ok(());
+    }
+    Err(place
+        .error("this number may belong to the event above: join the two lines, or delete this one"))
+}
+
+/// Whether an event's meaning depends on its value. Jepsen logs `nil` if there is none, so an absent value was lost.
+fn needs_value(kind: Kind, function: &str) -> bool {
+    let has_argument = ["write", "cas", "add", "enqueue"].contains(&function);
+    match kind {
+        Kind::Invoke => has_argument || function == "txn",
+        Kind::Ok => !has_argument && !["acquire", "release"].contains(&function),
+        Kind::Fail | Kind::Info => false,
+    }
+}
+
 /// Whether text contains a client's event in any spelling. Maps in Jepsen's analysis quote events, and do not count.
 fn resembles_event(text: &str) -> bool {
     let message = message(text);
@@ -192,7 +216,15 @@ fn parse_event(message: &str, place: Position) -> Result<Event, ImportError> {
         return Err(place.error("the process number is too large"));
     };
     let kind = Kind::of(kind, place)?;
-    let mut value = reader.next_in_fragment()?.unwrap_or(Form::Nil);
+    let function = f.word().unwrap_or("nil");
+    let mut value = match reader.next_in_fragment()? {
+        None if needs_value(kind, function) => {
+            return Err(place.error(format!(
+                "this :{function} has no value: if the line was wrapped, join it with the next; otherwise add nil"
+            )));
+        }
+        value => value.unwrap_or(Form::Nil),
+    };
     let rest = String::from_utf8_lossy(reader.rest().trim_ascii());
     // A lost line break joins two events.
     reject_hidden_event(&rest, place)?;
@@ -209,7 +241,7 @@ fn parse_event(message: &str, place: Position) -> Result<Event, ImportError> {
         place,
         process: process.cast_unsigned(),
         kind,
-        f: f.word().unwrap_or("nil").to_owned(),
+        f: function.to_owned(),
         value,
         error,
     })

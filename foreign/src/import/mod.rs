@@ -43,7 +43,10 @@ mod workload;
 
 pub use bare::bare;
 pub use etcd_report::EtcdHistory;
-pub use file::{OF_JEPSEN, PREFIX_BYTES, of_jepsen, read_bytes, read_from, read_path, recognise};
+pub use file::{
+    OF_JEPSEN, PREFIX_BYTES, compression_cut, file_compression_cut, of_jepsen, read_bytes,
+    read_from, read_path, recognise,
+};
 pub use format::Format;
 pub use history::{
     Atom, History, MicroOp, Objects, Origin, Transaction, TransactionOutcome, Transactions, Values,

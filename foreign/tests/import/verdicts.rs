@@ -2,7 +2,7 @@
 
 use checker::verdict::{Exit, Verdict};
 use foreign::export::{jepsen_edn, own_jsonl};
-use foreign::import::judge::{Judged, Options};
+use foreign::import::judge::{Judged, Options, judge_bare};
 use foreign::import::{Format, History, judge, read_bytes};
 
 fn judged(history: &History) -> Judged {
@@ -67,6 +67,8 @@ fn a_compare_and_set_that_failed_says_no_more_than_its_reason() {
 {:process 0, :type :ok, :f :write, :value 7}
 {:process 1, :type :invoke, :f :cas, :value [7 8]}
 {:process 1, :type :fail, :f :cas, :value [7 8]}
+{:process 1, :type :invoke, :f :read, :value nil}
+{:process 1, :type :ok, :f :read, :value 7}
 ";
     assert_eq!(edn(text), Verdict::Holds);
     let because = |error: &str| text.replace(":fail", &format!(":fail, :error {error}"));
@@ -76,6 +78,8 @@ fn a_compare_and_set_that_failed_says_no_more_than_its_reason() {
 INFO  jepsen.util - 0 :ok :write 7
 INFO  jepsen.util - 1 :invoke :cas [7 8]
 INFO  jepsen.util - 1 :fail :cas [7 8]
+INFO  jepsen.util - 1 :invoke :read nil
+INFO  jepsen.util - 1 :ok :read 7
 ";
     assert_eq!(verdict(log, Format::JepsenLog), Verdict::Holds);
 }
@@ -109,7 +113,7 @@ fn a_register_may_hold_something_at_first() {
     );
 }
 
-/// What nobody has answered cannot hold.
+/// A history holds only if some result could have revealed a violation.
 #[test]
 fn nothing_was_judged() {
     let lost = "{:process 0, :type :invoke, :f :txn, :value [[:append 5 1]]}
@@ -117,17 +121,57 @@ fn nothing_was_judged() {
 {:process 1, :type :invoke, :f :txn, :value [[:append 5 2]]}
 ";
     assert_eq!(edn(lost), Verdict::NotRun);
-    assert_eq!(edn(&lost.replace(":fail", ":ok")), Verdict::Holds);
+    assert_eq!(edn(&lost.replace(":fail", ":ok")), Verdict::NotRun);
     for asked in [
         ":write, :value 1",
         ":add, :value 1",
         ":enqueue, :value 1",
         ":acquire",
+        ":txn, :value [[:write :x 1]]",
+        ":write, :value [nil 1]",
     ] {
         let text = format!("{{:process 0, :type :invoke, :f {asked}}}\n");
         assert_eq!(edn(&text), Verdict::NotRun, "{asked}");
         let ok = text.replace("invoke", "ok");
-        assert_eq!(edn(&format!("{text}{ok}")), Verdict::Holds, "{asked}");
+        assert_eq!(edn(&format!("{text}{ok}")), Verdict::NotRun, "{asked}");
+    }
+    let unanswered = r#"{"c":0,"call":1,"ret":null,"op":"put","k":"a","v":1,"rev":7}"#;
+    let history = read_bytes(unanswered.as_bytes(), Format::CompactJsonl).expect("a history");
+    assert_eq!(judged(&history).exit(), Exit::NothingRan);
+    let fast = judge_bare(unanswered.as_bytes(), &Options::default());
+    assert_eq!(fast.expect("memory"), None);
+    let puts = "{:process 0, :type :invoke, :f :put, :key \"k\", :value \"v\"}\n";
+    let puts = format!("{puts}{}", puts.replace("invoke", "ok"));
+    let history = read_bytes(puts.as_bytes(), Format::PorcupineKv).expect("a history");
+    assert_eq!(judged(&history).exit(), Exit::NothingRan);
+}
+
+#[test]
+fn a_pass_counts_the_objects_that_were_never_read() {
+    let log = "0 :invoke :add [:a 1]\n0 :ok :add [:a 1]\n0 :invoke :add [:b 1]\n0 :ok :add [:b 1]\n\
+               1 :invoke :read [:b nil]\n1 :ok :read [:b #{1}]\n";
+    let history = read_bytes(log.as_bytes(), Format::JepsenLog).expect("a history");
+    let report = judged(&history).report;
+    assert_eq!(report.verdict, Verdict::Holds);
+    assert!(report.summary.ends_with("not checked: 1"), "{report:?}");
+    let timed_out = log.replace("1 :ok", "1 :info");
+    assert_eq!(verdict(&timed_out, Format::JepsenLog), Verdict::NotRun);
+}
+
+#[test]
+fn a_wrapped_value_is_rejected() {
+    let log =
+        "4 :invoke :enqueue 250\n4 :ok :enqueue 250\n5 :invoke :dequeue nil\n5 :ok :dequeue 250\n";
+    assert_eq!(verdict(log, Format::JepsenLog), Verdict::Holds);
+    for (whole, wrapped, line) in [
+        (":invoke :enqueue 250", ":invoke :enqueue\n250", 1),
+        (":dequeue 250", ":dequeue \n  250", 4),
+        (":dequeue 250", ":deq\nueue 250", 4),
+        (":dequeue 250", ":dequeue 2\n50", 5),
+    ] {
+        let log = log.replace(whole, wrapped);
+        let error = read_bytes(log.as_bytes(), Format::JepsenLog).expect_err(wrapped);
+        assert!(error.line == line && error.what.contains("join"), "{error}");
     }
 }
 

@@ -8,7 +8,7 @@ use checker::verdict::{Exit, Judgement, Verdict};
 use clap::Args;
 use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
-use runner::run::archive::Archive;
+use runner::run::archive::{Archive, TruncatedArchive};
 use runner::run::judging;
 use runner::system::console::{out, out_painted, outln};
 use runner::system::usage::usage;
@@ -70,8 +70,14 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         )));
     }
     let archive = if args.path.is_file() {
-        Archive::read(&args.path, &in_archives())
-            .map_err(|error| usage(format!("{}: {error:#}", args.path.display())))?
+        let describe = |error| format!("{}: {error:#}", args.path.display());
+        match Archive::read(&args.path, &in_archives()) {
+            Ok(archive) => archive,
+            Err(error) if error.is::<TruncatedArchive>() => {
+                return Ok(file::too_little_left(&describe(error)));
+            }
+            Err(error) => return Err(usage(describe(error))),
+        }
     } else {
         None
     };

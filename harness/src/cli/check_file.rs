@@ -12,11 +12,12 @@ use checker::history::{Folder, open_lines};
 use checker::verdict::{Exit, Verdict};
 use foreign::import::judge::{Judged, MODELS, Options, judge_bare};
 use foreign::import::{
-    Format, History, LogLines, OF_JEPSEN, judge, log_lines, of_jepsen, read_from, read_path,
+    Format, History, LogLines, OF_JEPSEN, compression_cut, file_compression_cut, judge, log_lines,
+    of_jepsen, read_from, read_path,
 };
 use runner::campaign::runtime;
 use runner::run::archive::Archive;
-use runner::system::console::{out, outln};
+use runner::system::console::{errln, out, outln};
 use runner::system::signals;
 use runner::system::usage::usage;
 
@@ -105,9 +106,16 @@ pub(super) fn check(
             judged,
         }
     } else {
-        let (format, history, lines) = match archive {
-            Some(archive) => in_archive(path, archive, args.format)?,
-            None => read_file(path, args.format)?,
+        let read = match archive {
+            Some(archive) => in_archive(path, archive, args.format),
+            None => read_file(path, args.format),
+        };
+        let (format, history, lines) = match read {
+            Err(error) if matches!(file_compression_cut(path), Ok(Some(_))) => {
+                let why = format!("the compressed data is truncated, and {error}");
+                return Ok(too_little_left(&why));
+            }
+            read => read?,
         };
         Read {
             format,
@@ -125,6 +133,12 @@ pub(super) fn check(
         out(format_args!("{}", text(path, &read)));
     }
     Ok(conclusion)
+}
+
+/// The result for a truncated input of which nothing can be checked.
+pub(super) fn too_little_left(why: &str) -> Conclusion {
+    errln!("gauntlet: inconclusive: {why}");
+    Conclusion::failure(Exit::Inconclusive)
 }
 
 struct Read {
@@ -168,7 +182,8 @@ fn plainly_holds(path: &Path, args: &Args, options: &Options) -> Option<(Judged,
     if !format || !model || args.initial.is_some() || !path.is_file() {
         return None;
     }
-    judge_bare(open_lines(path).ok()?, options).ok()?
+    let holds = judge_bare(open_lines(path).ok()?, options).ok()??;
+    file_compression_cut(path).ok()?.is_none().then_some(holds)
 }
 
 fn in_archive(
@@ -188,7 +203,12 @@ fn in_archive(
         ))
     })?;
     let read = read_from(&path.join(name), || folder.open(name), format);
-    let (format, history) = read.map_err(|error| usage(error.to_string()))?;
+    let (format, mut history) = read.map_err(|error| usage(error.to_string()))?;
+    if let Some(bytes) = files.get(&format!("{name}.gz")).or(files.get(name))
+        && let Some(cut) = compression_cut(bytes.as_slice())?
+    {
+        history.mark_cut(cut);
+    }
     Ok((format, history, count_lines(format, || folder.open(name))?))
 }
 

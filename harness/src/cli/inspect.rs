@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
 use inspect::{Access, entry, inspect, inspect_running};
-use reports::inspection::Verdict;
+use reports::inspection::{Inspection, Verdict};
 use runner::campaign::runtime;
 use runner::system::console::outln;
 use runner::system::output::{Messages, Output, OutputKind};
@@ -141,7 +141,9 @@ fn salvage(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     if let unlisted @ 1.. = salvaged.damages - salvaged.damaged.len() as u64 {
         problems.push(format!("Further damaged places: {unlisted}."));
     }
-    problems.extend(inspection_problems(source, args.release.as_ref()));
+    let inspection = inspect(std::slice::from_ref(source), args.release.as_ref(), false);
+    let is_replayed = inspection.as_ref().is_ok_and(|found| found.replayed > 0);
+    problems.extend(inspection_problems(inspection));
 
     let messages = output.messages();
     output.commit()?;
@@ -155,12 +157,13 @@ fn salvage(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
         reports::quoted(&name)
     );
     if problems.is_empty() {
-        messages.line(if database.checksum.is_some() {
-            "Nothing is missing from the snapshot: its checksum and all its pages are intact."
+        if database.checksum.is_some() {
+            messages.line(
+                "Nothing is missing from the snapshot: its checksum and all its pages are intact.",
+            );
         } else {
-            "Nothing is missing from this member: its pages are intact, and its WAL has no later writes.\n\
-             Other members of its cluster may have later writes."
-        });
+            messages.line(verified_of_member(is_replayed));
+        }
         messages.line(format_args!("Restore it: {restore}"));
         let revisions = Coverage::any(salvaged.revisions, "revision(s)");
         let database = Coverage::some(1, "database(s)");
@@ -178,9 +181,27 @@ fn salvage(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     Ok(Conclusion::failure(Exit::Violated))
 }
 
+/// What a salvage without problems has verified of a data directory, and what it has not.
+fn verified_of_member(is_replayed: bool) -> String {
+    let (replay, keys) = if is_replayed {
+        (
+            " The current keys and values match a replay of the WAL.",
+            "values of older revisions",
+        )
+    } else {
+        ("", "keys and values (the WAL cannot be replayed)")
+    };
+    format!(
+        "No loss was found in this member: its pages are well-formed, no revision since the last compaction is \
+         missing, and its WAL has no later writes.{replay}\n\
+         Not verified, because bbolt has no checksums for data: {keys}, users, passwords, roles, leases and alarms.\n\
+         Other members of its cluster may have later writes."
+    )
+}
+
 /// Why a plain `inspect` of one member would not exit with 0.
-fn inspection_problems(source: &Path, release: Option<&Version>) -> Vec<String> {
-    let problems = match inspect(&[source.to_owned()], release, false) {
+fn inspection_problems(inspection: Result<Inspection, datadir::Error>) -> Vec<String> {
+    let problems = match inspection {
         Ok(found) if found.verdict == Verdict::Same => return Vec::new(),
         Ok(found) => {
             let mut problems = [found.findings(), found.missing.clone()].concat();

@@ -112,6 +112,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         without: subject.without.clone(),
     };
     let tests = tests(&selection);
+    reject_untested(&selection)?;
     create_output_dir(&args.out)?;
     let path = args.out.join("selftest.json");
     output::check(&path, OutputKind::Results)?;
@@ -187,6 +188,36 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         outln!("{right} of {all} as expected; {}", path.display());
     }
     Ok(conclusion)
+}
+
+/// Fails if a bug or scenario that the user named would not be tested, because the two lists do not match.
+fn reject_untested(selection: &Selection<'_>) -> anyhow::Result<()> {
+    if selection.bugs.is_empty() || selection.scenarios.is_empty() {
+        return Ok(());
+    }
+    let possible = tests(&Selection {
+        scenarios: &[],
+        quick: false,
+        ..selection.clone()
+    });
+    for bug in selection.bugs {
+        let of_bug = possible.iter().filter(|test| test.bug == Some(*bug));
+        let names = Vec::from_iter(of_bug.map(|test| test.scenario.name.clone()));
+        if !names.iter().any(|name| selection.scenarios.contains(name)) {
+            let (bug, names) = (bug.id(), names.join(", "));
+            return Err(usage(format!(
+                "--bug {bug} is not tested by any --scenario that was passed: omit the bug, or add one of: {names}"
+            )));
+        }
+    }
+    for name in selection.scenarios {
+        if !possible.iter().any(|test| test.scenario.name == *name) {
+            return Err(usage(format!(
+                "--scenario {name} does not test any --bug that was passed: omit it"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Args {

@@ -202,6 +202,27 @@ fn prune_deletes_only_what_runs_wrote() {
 }
 
 #[test]
+fn prune_keeps_a_run_with_added_files_at_any_depth() {
+    for (path, is_kept) in [
+        ("members/m2/copy.db", true),
+        ("members/README", true),
+        ("members/m1.bak/data/db", true),
+        ("tls/mine.pem", true),
+        ("members/m2/data/member/snap/db", false),
+        ("members/m2/coverage/covmeta.1", false),
+        ("members/m2/authority", false),
+        ("tls/ca.pem", false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let run = dir.path().join("runs/a").join(RUN_NAME);
+        unpack("d33d18f", &run);
+        write_mine(&run.join(path));
+        reported(dir.path(), &words("prune --max-size 0 --violated"), 0);
+        assert_eq!(run.exists(), is_kept, "{path}");
+    }
+}
+
+#[test]
 fn a_hunt_sweeps_only_its_own_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let sessions = dir.path().join("hunt/hunt-sessions");
@@ -240,6 +261,66 @@ fn salvage_calls_only_a_proven_copy_complete() {
             "{printed}"
         );
     }
+}
+
+#[test]
+fn salvage_of_a_data_directory_names_what_it_did_not_verify() {
+    let dir = tempfile::tempdir().unwrap();
+    let (snap, wal) = (
+        dir.path().join("m/member/snap"),
+        dir.path().join("m/member/wal"),
+    );
+    fs::create_dir_all(&snap).unwrap();
+    fs::create_dir_all(&wal).unwrap();
+    let mut writer = datadir::Writer::create(&snap.join("db")).unwrap();
+    writer.bucket("key").unwrap();
+    writer.bucket("meta").unwrap();
+    writer.finish().unwrap();
+    // Without its checksum, a snapshot is a member's database.
+    let database = fs::read(snap.join("db")).unwrap();
+    fs::write(snap.join("db"), &database[..database.len() - 32]).unwrap();
+    fs::write(wal.join("0.wal"), [0; 4096]).unwrap();
+    let printed = reported(dir.path(), &words("inspect m --salvage new.db"), 0);
+    let unverified = printed
+        .lines()
+        .find(|line| line.starts_with("Not verified"));
+    for part in ["keys and values", "passwords", "roles", "leases"] {
+        assert!(
+            unverified.is_some_and(|line| line.contains(part)),
+            "{printed}"
+        );
+    }
+    assert!(!printed.contains("Nothing is missing"), "{printed}");
+}
+
+#[test]
+fn inspect_rejects_an_archive_that_ends_between_two_files() {
+    let dir = tempfile::tempdir().unwrap();
+    write_snapshot(&dir.path().join("a.db"));
+    let mut archive = tar::Builder::new(Vec::new());
+    archive
+        .append_path_with_name(dir.path().join("a.db"), "m1/member/snap/db")
+        .unwrap();
+    let whole = archive.into_inner().unwrap();
+    fs::write(dir.path().join("whole.tar"), &whole).unwrap();
+    reported(dir.path(), &words("inspect whole.tar"), 0);
+    fs::write(dir.path().join("cut.tar"), &whole[..whole.len() - 1024]).unwrap();
+    assert_rejected(dir.path(), "inspect cut.tar", "truncated");
+}
+
+#[test]
+fn selftest_rejects_a_selection_that_it_would_not_test() {
+    let dir = tempfile::tempdir().unwrap();
+    for (selection, expected) in [
+        ("--bug prev-kv 13766 --scenario steady", "--bug 13766"),
+        (
+            "--bug prev-kv --scenario steady learner",
+            "--scenario learner",
+        ),
+    ] {
+        assert_rejected(dir.path(), &format!("selftest {selection}"), expected);
+    }
+    assert!(!dir.path().join("runs").exists());
 }
 
 /// The limit on a file's size raises a fatal signal or, if that is ignored, fails the write as a full disk does.

@@ -106,6 +106,29 @@ fn an_output_directory_is_used_again() {
 }
 
 #[test]
+fn listing_a_hunt_requires_its_coverage() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    unpack("hunt", &dir.join("hunt"));
+    let path = dir.join("hunt/hunt.json");
+    let mut progress = read_json(&path);
+    fs::remove_dir_all(dir.join("hunt/finds")).unwrap();
+    fs::create_dir(dir.join("hunt/finds")).unwrap();
+    for (finished, tested, code, expected) in [
+        (false, 3, 2, "stopped early, after 27s of 10m"),
+        (true, 0, 4, "Nothing was tested"),
+        (true, 3, 0, "Covered: 3 sessions"),
+    ] {
+        (progress["finished"], progress["tested"]) = (finished.into(), tested.into());
+        fs::write(&path, progress.to_string()).unwrap();
+        let printed = reported(dir, &["hunt", "--list"], code);
+        assert!(printed.contains(expected), "{printed}");
+    }
+    fs::write(&path, "{\"stores\": [").unwrap();
+    assert!(reported(dir, &["hunt", "--list"], 2).contains("cannot be read"));
+}
+
+#[test]
 fn a_hunt_is_listed_and_resumed_with_its_finding() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();

@@ -23,7 +23,7 @@ mod removal;
 pub mod sparse;
 mod starved;
 mod template;
-mod tls;
+pub(crate) mod tls;
 mod tracing;
 
 use std::collections::{BTreeMap, BTreeSet};

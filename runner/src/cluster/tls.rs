@@ -33,6 +33,14 @@ const KEYS: [&str; 6] = [
     "rsa-public-key",
 ];
 
+const CA_FILE: &str = "ca.pem";
+const CERT_FILE: &str = "member.pem";
+
+/// Whether gauntlet writes a file of this name to a run's TLS directory, or links it into a member's directory.
+pub(crate) fn is_tls_file(name: &str) -> bool {
+    [AUTHORITY, CA_FILE, CERT_FILE].contains(&name) || KEYS.contains(&name)
+}
+
 /// A fixed, publicly known key pair, because gauntlet cannot generate RSA keys.
 const RSA: [&str; 2] = [
     include_str!("known-to-all/rsa-key"),
@@ -110,8 +118,8 @@ pub(super) fn make(
         write(name, key)?;
     }
     Ok(MemberFiles {
-        ca: write("ca.pem", &ca.pem())?,
-        cert: write("member.pem", &cert.pem())?,
+        ca: write(CA_FILE, &ca.pem())?,
+        cert: write(CERT_FILE, &cert.pem())?,
         key: dir.join(KEYS[0]),
         ca_pem: ca.pem(),
         identities: Arc::new(identities),

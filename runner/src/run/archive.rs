@@ -5,15 +5,28 @@ use std::io::{BufRead, BufReader, Cursor, Read, Seek as _, SeekFrom};
 use std::path::Path;
 
 use anyhow::Context as _;
-use checker::history::{is_tar, open, plain};
+use checker::history::{is_tar, open, plain, truncated_at};
 use tar::EntryType;
 use zip::ZipArchive;
+use zip::result::ZipError;
 
 /// Maximum bytes extracted from an archive, and maximum length of an entry's name.
 const EXTRACTED_MAX: u64 = 1 << 30;
 const NAME_MAX: u64 = 1 << 16;
 /// Size of a tar header, in bytes.
 const HEADER: u64 = 512;
+
+/// The error for an archive that lacks its end, and so may lack files.
+#[derive(Debug)]
+pub struct TruncatedArchive;
+
+impl std::fmt::Display for TruncatedArchive {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("it is truncated: copy it again, or unpack what is left and pass that")
+    }
+}
+
+impl std::error::Error for TruncatedArchive {}
 
 /// Files of one directory in an archive.
 #[derive(Debug, Default)]
@@ -25,7 +38,8 @@ pub struct Archive {
 
 impl Archive {
     /// Reads the files with these names, with or without a `.gz` suffix, from a zip or tar archive. A tar archive may
-    /// be compressed with gzip or xz. Returns `None` if the file is not an archive.
+    /// be compressed with gzip or xz. Returns `None` if the file is not an archive. Fails with [`TruncatedArchive`]
+    /// if its end is missing.
     pub fn read(path: &Path, names: &[&str]) -> anyhow::Result<Option<Self>> {
         let mut found = Self::default();
         let mut file = open(path)?;
@@ -33,7 +47,13 @@ impl Archive {
         (&file).take(4).read_to_end(&mut start)?;
         file.seek(SeekFrom::Start(0))?;
         if start == b"PK\x03\x04" {
-            let mut archive = ZipArchive::new(BufReader::new(file))?;
+            let mut archive = match ZipArchive::new(BufReader::new(file)) {
+                // The end of central directory record is the last part of the file.
+                Err(ZipError::InvalidArchive(why)) if why.contains("EOCD") => {
+                    return Err(TruncatedArchive.into());
+                }
+                archive => archive?,
+            };
             // A single file may have any name.
             let names = if archive.len() == 1 { &[] } else { names };
             for index in 0..archive.len() {
@@ -50,7 +70,16 @@ impl Archive {
         if !is_tar(&header) {
             return Ok(None);
         }
-        found.take_tar(Cursor::new(header).chain(content), names)?;
+        let mut content = Cursor::new(header).chain(content);
+        let taken = found.take_tar(&mut content, names);
+        // A tar archive ends with two blocks of zeros, and reading stops after the first.
+        if content.fill_buf()?.is_empty() {
+            return Err(TruncatedArchive.into());
+        }
+        taken?;
+        if truncated_at(BufReader::new(open(path)?))?.is_some() {
+            return Err(TruncatedArchive.into());
+        }
         Ok(Some(found))
     }
 

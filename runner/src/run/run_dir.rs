@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use serde::Serialize;
 
+use crate::cluster::tls::is_tls_file;
 use crate::system::console::errln;
 use crate::system::output;
 use crate::system::output::OutputKind;
@@ -36,6 +37,9 @@ const CONTENTS: [&str; 13] = [
     "verdict.json",
     "witness.txt",
 ];
+
+/// The contents of `members/<name>`, besides links to TLS files. What is below them belongs to the store.
+const MEMBER_CONTENTS: [&str; 4] = ["coverage", "data", "data.unsynced", "log"];
 
 /// Creates a new run directory. If `private`, only its owner can read it.
 pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::Result<PathBuf> {
@@ -94,12 +98,24 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     entries.map(|entry| entry.path())
 }
 
-/// A file or directory that someone else put at the top of a run directory.
+/// A file or directory that someone else put into a run directory. The members' data directories are not searched.
 pub fn added_file(dir: &Path) -> Option<PathBuf> {
-    entries(dir).find(|path| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        !CONTENTS.contains(&&*name) && !name.starts_with(output::PARTIAL_PREFIX)
-    })
+    let members = dir.join("members");
+    let is_top_level =
+        |name: &str| CONTENTS.contains(&name) || name.starts_with(output::PARTIAL_PREFIX);
+    let is_of_member = |name: &str| MEMBER_CONTENTS.contains(&name) || is_tls_file(name);
+    let is_member = |name: &str| {
+        name.strip_prefix('m')
+            .is_some_and(|number| number.parse::<u32>().is_ok())
+    };
+    unexpected_entry(dir, is_top_level)
+        .or_else(|| unexpected_entry(&dir.join("tls"), is_tls_file))
+        .or_else(|| unexpected_entry(&members, is_member))
+        .or_else(|| entries(&members).find_map(|member| unexpected_entry(&member, is_of_member)))
+}
+
+fn unexpected_entry(dir: &Path, is_expected: impl Fn(&str) -> bool) -> Option<PathBuf> {
+    entries(dir).find(|path| !is_expected(&path.file_name().unwrap_or_default().to_string_lossy()))
 }
 
 /// Deletes the runs below a scratch directory, the links to them, and the directories that are empty then.

@@ -25,7 +25,7 @@ use checker::history::{Record, open_lines};
 use checker::run::Recorded;
 
 use super::json::Objects;
-use super::{ImportError, Position, unreadable, wrong};
+use super::{ImportError, Position, file_compression_cut, unreadable, wrong};
 use crate::Error;
 use convert::Converter;
 
@@ -216,6 +216,7 @@ pub fn read_dir(dir: &Path) -> Result<EtcdHistory, Error> {
                 operations(input, &file, &mut converter, &mut cut)
             };
             read.map_err(|error| wrong(&path, error))?;
+            cut = cut.or(file_compression_cut(&path)?);
             if let Some(error) = &mut cut
                 && !error.what.contains("client-")
             {

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use super::{Judged, Options, make_inconclusive, regardless};
 use crate::import::EtcdHistory;
 use checker::checks;
+use checker::history::{Outcome, Record};
 use checker::linearizable::{self, LeftOut, OperationId, OrderStep};
 use checker::run::{About, Run};
 use checker::verdict::{CheckReport, Guarantee, Verdict};
@@ -54,6 +55,10 @@ pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
     {
         may_lack_writes(&mut report);
     }
+    if report.verdict == Verdict::Holds && !history.records().iter().any(is_success) {
+        report.verdict = Verdict::NotRun;
+        report.summary = "no violation could be detected: that needs a successful request".into();
+    }
     let left_out = rest.map_or_else(LeftOut::default, |rest| rest.left_out);
     let mut watches = watches(history, left_out);
     for report in [&mut report].into_iter().chain(&mut watches) {
@@ -65,6 +70,10 @@ pub(super) fn judge(history: &EtcdHistory, options: &Options<'_>) -> Judged {
         watches,
         fault,
     }
+}
+
+fn is_success(record: &Record) -> bool {
+    matches!(record, Record::Return(end) if matches!(end.outcome, Outcome::Ok { .. }))
 }
 
 /// Checks the watches, if any delivered something, against the responses that are not left out. The file

@@ -57,7 +57,16 @@ pub(super) fn judge(history: &Transactions, model: &'static str) -> Judged {
         key: &|key| name(&keys, key as usize),
         element: &|element| name(&elements, usize::try_from(element).unwrap_or(usize::MAX)),
     };
+    let has_read = transactions
+        .iter()
+        .filter(|txn| txn.status == Status::Committed)
+        .flat_map(|txn| &txn.operations)
+        .any(|operation| matches!(operation, Operation::Read { .. }));
     let mut report = match checked.outcome {
+        Outcome::Holds { .. } if !has_read => {
+            let why = "no violation could be detected: that needs a committed read";
+            report(Verdict::NotRun, "none", why.to_owned())
+        }
         Outcome::Holds { .. } => report(
             Verdict::Holds,
             ENGINE,

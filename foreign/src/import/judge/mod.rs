@@ -5,6 +5,7 @@ mod etcd;
 mod initial;
 mod lists;
 mod objects;
+mod observed;
 mod regardless;
 mod words;
 
@@ -167,14 +168,16 @@ fn registers(state: Value) -> StartingAt<CasRegister> {
     StartingAt { model, state }
 }
 
-/// Turns "holds" into "inconclusive" if the history is truncated.
+/// Turns "holds" and "not run" into "inconclusive" if the history is truncated.
 fn with_cut(history: &History, mut judged: Judged) -> Judged {
     if let Some(cut) = history.cut() {
         let why = format!(
-            "the file is cut short ({cut}): the recorded part holds, but the rest is unknown"
+            "the file is cut short ({cut}): the recorded part has no violation, but the rest is unknown"
         );
         let checks = [&mut judged.report].into_iter().chain(&mut judged.watches);
-        for report in checks.filter(|report| report.verdict == Verdict::Holds) {
+        for report in
+            checks.filter(|report| matches!(report.verdict, Verdict::Holds | Verdict::NotRun))
+        {
             make_inconclusive(report, why.clone());
         }
     }

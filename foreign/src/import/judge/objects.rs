@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use super::observed::Observation;
 use super::words::Describe;
 use super::{Judged, Options, report};
 use crate::generic::{self, Operation, Witness, check};
@@ -21,7 +22,7 @@ const STATES_MAX: usize = 4;
 
 /// Checks each object separately: a history is linearizable if and only if each object's history is
 /// (locality, Herlihy and Wing 1990).
-pub(super) fn judge<M: Describe>(
+pub(super) fn judge<M: Describe<Op: Observation>>(
     model: &M,
     name: &'static str,
     all: &Objects<M::Op>,
@@ -89,19 +90,7 @@ pub(super) fn judge<M: Describe>(
         )
     });
     let mut report = match verdicts.into_iter().next() {
-        None => {
-            let count = all.operations.len();
-            let objects = match parts.len() {
-                1 => String::new(),
-                many => format!(" on {many} independent objects"),
-            };
-            let summary = format!(
-                "{count} operations{objects} fit one order, which was replayed; {} more failed \
-                  or carry no information",
-                all.left_out
-            );
-            report(Verdict::Holds, ENGINE, summary)
-        }
+        None => without_violation(all, &parts),
         Some((object, generic::Verdict::Violated { witness })) => {
             violated(model, all, &parts[object], object, &witness)
         }
@@ -128,6 +117,37 @@ pub(super) fn judge<M: Describe>(
         ("left out".to_owned(), all.left_out),
     ];
     Judged::of(name, report)
+}
+
+/// The report on a history that fits an order. It holds only if some object's state was observed.
+fn without_violation<Op: Observation>(all: &Objects<Op>, parts: &[Vec<usize>]) -> CheckReport {
+    let is_observed = |part: &&Vec<usize>| {
+        let operations = part.iter().map(|index| &all.operations[*index]);
+        let observations =
+            operations.filter(|operation| operation.ret.is_some() && operation.op.observes_state());
+        observations.count() >= Op::MINIMUM
+    };
+    let observed = parts.iter().filter(is_observed).count();
+    let required = Op::REQUIRED;
+    if observed == 0 {
+        let why = format!("no violation could be detected: that needs {required}");
+        return report(Verdict::NotRun, "none", why);
+    }
+    let count = all.operations.len();
+    let objects = match parts.len() {
+        1 => String::new(),
+        many => format!(" on {many} independent objects"),
+    };
+    let unchecked = match parts.len() - observed {
+        0 => String::new(),
+        count => format!("; objects without {required}, and so not checked: {count}"),
+    };
+    let summary = format!(
+        "{count} operations{objects} fit one order, which was replayed; {} more failed \
+          or carry no information{unchecked}",
+        all.left_out
+    );
+    report(Verdict::Holds, ENGINE, summary)
 }
 
 fn object_name<Op>(all: &Objects<Op>, object: usize) -> String {

@@ -13,6 +13,7 @@ use clap::Args as ClapArgs;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use hunter::find::HuntFinding;
 use hunter::finds::{FindingStore, by_cause};
+use hunter::progress::Progress;
 use hunter::schedule::{By, Hunt, HuntOptions, PLACES};
 use hunter::shards;
 use hunter::shards::ShardRecord;
@@ -271,24 +272,48 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
     print::finds(&finds, out, usize::MAX);
     let exit = allowing_known(exit_of(&finds), args.allow_known);
     let records = shards::read_all(&out.join("finds"))?;
-    let Some((_, first)) = records.first() else {
-        if finds.is_empty() {
-            return Ok(Conclusion::DONE);
-        }
-        return Ok(Conclusion::new(
-            exit,
-            Coverage::some(finds.len(), "finding(s)"),
-        ));
+    let mut problems = if records.is_empty() {
+        Vec::new()
+    } else {
+        shards::problems(&records)
     };
-    let problems = shards::problems(&records);
+    let progress = Progress::read(out).unwrap_or_else(|error| {
+        let path = out.join(hunter::progress::FILE);
+        problems.push(format!(
+            "{} cannot be read, so the hunt's coverage is unknown: {error}",
+            path.display()
+        ));
+        None
+    });
+    let mut coverage = Vec::new();
+    if let Some((_, first)) = records.first() {
+        coverage.push(Coverage::all_of(
+            records.len(),
+            first.shard.parts,
+            "shard(s)",
+        ));
+    }
+    if let Some(progress) = &progress {
+        outln!("The last hunt here ran for {}", progress.summary());
+        let (spent, requested) = progress.times();
+        // A sweep can complete before the time is up.
+        if !progress.is_finished() && spent < requested {
+            problems.push(format!("It stopped early, after {}", progress.time_used()));
+        }
+        coverage.insert(0, Coverage::some(progress.tested, "session(s)"));
+    }
     for problem in &problems {
         outln!("{problem}.");
     }
     if !problems.is_empty() {
         return Ok(Conclusion::failure(exit.merge(Exit::Inconclusive)));
     }
-    Ok(Conclusion::new(
-        exit,
-        Coverage::all_of(records.len(), first.shard.parts, "shard(s)"),
-    ))
+    if coverage.is_empty() && !finds.is_empty() {
+        coverage.push(Coverage::some(finds.len(), "finding(s)"));
+    }
+    let mut coverage = coverage.into_iter();
+    Ok(match coverage.next() {
+        Some(work) => coverage.fold(Conclusion::new(exit, work), Conclusion::and),
+        None => Conclusion::DONE,
+    })
 }
