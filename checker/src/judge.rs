@@ -15,7 +15,7 @@ pub use machine::machine_problem;
 use std::collections::BTreeMap;
 
 use crate::checks;
-use crate::history::{Exhaustion, Request, SCHEMA_MAJOR, SCHEMA_MINOR};
+use crate::history::{Request, SCHEMA_MAJOR, SCHEMA_MINOR};
 use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut};
 use crate::run::Run;
@@ -79,7 +79,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         mark_inconclusive(&mut checks, &[Finding::new(title, vec![])], why);
     }
     let exhaustion = run.exhaustion().into_iter().next();
-    let reasons = Vec::from_iter(exhaustion.iter().map(Exhaustion::finding));
+    let reasons = Vec::from_iter(exhaustion.iter().map(Finding::of_exhaustion));
     let why = "holds, but not everything that the plan requires happened";
     mark_inconclusive(&mut checks, &[reasons, planned::missing(run)].concat(), why);
     for (guarantee, finding) in &options.seen {
@@ -126,7 +126,9 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
             .map(|(name, _)| (name, "true".into())),
     );
     given.extend(harness_fault.map(|fault| ("harness_fault", fault)));
-    given.extend(exhaustion.map(|exhaustion| (machine::OPTION, exhaustion.finding().title)));
+    given.extend(
+        exhaustion.map(|exhaustion| (machine::OPTION, Finding::of_exhaustion(&exhaustion).title)),
+    );
     let mut judgement = Judgement {
         major: SCHEMA_MAJOR,
         minor: SCHEMA_MINOR,

@@ -16,7 +16,6 @@
 #![forbid(unsafe_code)]
 
 pub mod checks;
-pub mod history;
 pub mod judge;
 pub mod known;
 pub mod linearizable;
@@ -25,3 +24,5 @@ pub mod run;
 pub mod transactions;
 pub mod verdict;
 pub mod zones;
+
+pub use history;

@@ -53,7 +53,7 @@ impl Findings {
     }
 
     /// Counts cases that the records cannot decide. They appear in the summary and change no verdict; use
-    /// [`Self::undecided`] if the guarantee must not hold without them.
+    /// [`Self::inconclusive`] if the guarantee must not hold without them.
     pub(super) fn not_judged(&mut self, count: usize, what: &str, why: &str) {
         self.coverage.add_not_judged(count, what, why);
     }

@@ -38,7 +38,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let exhaustion = run.exhaustion();
     let is_exhausted = |pid| exhaustion.iter().any(|exhaustion| exhaustion.pid == pid);
     if let Some(first) = exhaustion.first() {
-        findings.inconclusive(first.finding());
+        findings.inconclusive(Finding::of_exhaustion(first));
     }
     let mut ends = 0;
     for event in events

@@ -1,7 +1,7 @@
 //! Keeps problems of the test machine from being reported as violations.
 
 use crate::history::Exhaustion;
-use crate::verdict::{CheckReport, Guarantee, Judgement, Verdict};
+use crate::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
 /// The name under which a verdict's options state the problem.
 pub(super) const OPTION: &str = "machine_problem";
@@ -22,7 +22,7 @@ pub(super) fn excuse_liveness(checks: &mut [CheckReport], exhaustion: &Exhaustio
         for finding in &mut check.findings {
             finding.kind = None;
         }
-        let reason = exhaustion.finding();
+        let reason = Finding::of_exhaustion(exhaustion);
         check.verdict = Verdict::Inconclusive;
         check.rest = None;
         check.summary.clone_from(&reason.title);

@@ -36,12 +36,12 @@ impl Run<'_> {
     }
 }
 
-impl Exhaustion {
-    /// The reason for an inconclusive verdict.
-    pub(crate) fn finding(&self) -> Finding {
-        let title = self.problem.describe(&self.member);
-        let finding = Finding::new(title, vec![self.evidence.clone()]);
-        finding.about(&[&self.member]).seen(self.at)
+impl Finding {
+    /// The reason for an inconclusive verdict when the machine ran out of a resource.
+    pub(crate) fn of_exhaustion(exhaustion: &Exhaustion) -> Self {
+        let title = exhaustion.problem.describe(&exhaustion.member);
+        let finding = Self::new(title, vec![exhaustion.evidence.clone()]);
+        finding.about(&[&exhaustion.member]).seen(exhaustion.at)
     }
 }
 

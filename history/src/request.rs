@@ -168,7 +168,7 @@ impl Request {
         }
     }
 
-    pub(crate) fn reads_in_txn(&self) -> bool {
+    pub fn reads_in_txn(&self) -> bool {
         matches!(self, Self::Txn(txn) if txn.ops().any(|op| matches!(op, TxnOp::Range(_))))
     }
 }
@@ -220,7 +220,7 @@ impl TxnOp {
 
 impl RangeRequest {
     /// Whether it reads the current revision without limit, sorting, filters, `keys_only` or `count_only`.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub fn is_plain(&self) -> bool {
         let Self {
             key: _,
             range_end: _,

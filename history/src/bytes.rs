@@ -23,6 +23,7 @@ pub struct Bytes(Option<Arc<[u8]>>);
 impl Bytes {
     pub const EMPTY: Self = Self(None);
 
+    #[inline]
     pub fn as_slice(&self) -> &[u8] {
         self.0.as_deref().unwrap_or_default()
     }
@@ -31,6 +32,7 @@ impl Bytes {
         self.as_slice().to_vec()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -216,20 +218,20 @@ impl<'de> Deserialize<'de> for Bytes {
 }
 
 /// 64-bit ids as decimal strings: JSON numbers lose precision above 2^53 in many readers.
-pub(super) mod id_string {
+pub(crate) mod id_string {
     use std::fmt::Display;
     use std::str::FromStr;
 
     use serde::{Deserialize as _, Deserializer, Serializer, de};
 
-    pub(in crate::history) fn serialize<T: Display, S: Serializer>(
+    pub(crate) fn serialize<T: Display, S: Serializer>(
         id: &T,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         serializer.collect_str(id)
     }
 
-    pub(in crate::history) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
+    pub(crate) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where
         T: FromStr,
         T::Err: Display,

@@ -9,7 +9,7 @@ mod requests;
 pub use answers::answer;
 pub use requests::request;
 
-use crate::history::Bytes;
+use crate::Bytes;
 
 /// Longest piece of a value or log line that a sentence quotes, in characters.
 const QUOTE_CHARS_MAX: usize = 60;

@@ -1,6 +1,6 @@
 //! Formats a response as one line.
 
-use crate::history::{
+use crate::{
     DeleteResponse, ErrorOrigin, KeyValue, Outcome, PutResponse, RangeResponse, Response,
     TxnOpResponse, TxnResponse,
 };

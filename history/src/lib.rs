@@ -9,6 +9,7 @@
 //!
 //! An invocation is queued for the file before its request is sent, so every prefix of a file is a
 //! legal history: a response can only be in it after its invocation.
+#![forbid(unsafe_code)]
 
 mod bytes;
 mod ended;
@@ -52,7 +53,7 @@ pub const SCHEMA_MAJOR: u32 = 1;
 pub const SCHEMA_MINOR: u32 = 8;
 
 /// Whether a field can be omitted from a record.
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -8,7 +8,7 @@ use super::{FaultRecord, Footer, Header, ObservationRecord, Record, SCHEMA_MAJOR
 
 /// The maximum line length in bytes. etcd's request limit is 1.5 MiB, but a range over all keys can be larger, and JSON
 /// adds overhead.
-pub(super) const LINE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Why a stream could not be read to its footer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -44,7 +44,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    pub(crate) fn io(what: &'static str, cause: &std::io::Error) -> Self {
+    pub fn io(what: &'static str, cause: &std::io::Error) -> Self {
         Self::Io {
             what,
             kind: cause.kind(),
@@ -53,7 +53,7 @@ impl ReadError {
     }
 
     /// Whether the records read so far are a valid, possibly empty, prefix of the run.
-    pub(crate) fn leaves_a_prefix(&self) -> bool {
+    pub fn leaves_a_prefix(&self) -> bool {
         match self {
             Self::Early { .. } => true,
             Self::Io { kind, .. } => *kind == ErrorKind::NotFound,
@@ -112,7 +112,7 @@ stream_record!(
 /// An iterator over a stream's records, without the header, checkpoints and footer.
 ///
 /// ```
-/// use checker::history::{Reader, Record};
+/// use history::{Reader, Record};
 /// let text = concat!(
 ///     r#"{"type":"header","stream":"history","major":1,"minor":0,"build":"doc","clock":{"at":0,"wall_unix_ns":0}}"#, "\n",
 ///     r#"{"type":"invoke","id":0,"at":5,"client":1,"member":"m1","request":{"op":"put","key":"a","value":"1"}}"#, "\n",

@@ -1,6 +1,6 @@
 //! Formats a request as one line.
 
-use crate::history::{
+use crate::{
     Access, AccountsRequest, AuthRequest, ClusterRequest, Compare, CompareResult, CompareTarget,
     DeleteRequest, MaintenanceRequest, PutRequest, RangeRequest, Request, TxnOp, TxnRequest,
     WatchRequest,
@@ -239,7 +239,7 @@ fn alarm(corrupt: bool) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use crate::history::Bytes;
+    use crate::Bytes;
 
     use super::*;
 
