@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use checker::known::Symptom;
-use install;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use runner::cluster::launcher::launcher;

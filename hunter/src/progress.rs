@@ -139,7 +139,7 @@ impl Progress {
     }
 
     /// The seed of the next session.
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.sessions += 1;
         self.first_seed.wrapping_add(self.sessions - 1)
     }

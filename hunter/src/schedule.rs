@@ -307,7 +307,7 @@ impl<'a> Hunt<'a> {
         self.empty_sessions >= EMPTY_MAX
     }
 
-    pub fn next(&mut self) -> Option<Work> {
+    fn next(&mut self) -> Option<Work> {
         let is_over = Instant::now() >= self.end || self.has_given_up();
         match self.next_finish(is_over) {
             None if !is_over => self.replays.pop().or_else(|| self.next_session()),

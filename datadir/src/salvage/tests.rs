@@ -22,8 +22,8 @@ const STORED_LEASE: i64 = 77;
 fn put(revision: i64) -> Pair {
     let length = if revision % 100 == 7 { 9000 } else { 50 };
     let kv = KeyValue {
-        key: format!("key{}", revision % 37).into_bytes().into(),
-        value: vec![7; length].into(),
+        key: format!("key{}", revision % 37).into_bytes(),
+        value: vec![7; length],
         mod_revision: revision,
         ..KeyValue::default()
     };

@@ -116,7 +116,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         until: args.time.map(|time| start + of_suite(time)),
         first_seed: args.seed.unwrap_or_else(random_seed),
         out: &out_dir,
-        board: ProgressDisplay::new(),
+        board: ProgressDisplay::default(),
         uploader: &mut uploader,
         suite: Suite {
             major: suite::MAJOR,

@@ -367,8 +367,8 @@ pub struct ProgressDisplay {
     last: Instant,
 }
 
-impl ProgressDisplay {
-    pub fn new() -> Self {
+impl Default for ProgressDisplay {
+    fn default() -> Self {
         Self {
             bar: spinner(ProgressStyle::with_template("{spinner} {elapsed}  {msg}")),
             all: 0,
@@ -376,7 +376,9 @@ impl ProgressDisplay {
             last: Instant::now(),
         }
     }
+}
 
+impl ProgressDisplay {
     fn show(&mut self, cells: &[suite::Cell], subject: &Subject, index: usize) {
         self.finished += 1;
         self.all = self.all.max(self.finished);
