@@ -316,6 +316,7 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
         Exit::Holds => Rating::Passed,
         Exit::Known => Rating::Known,
         Exit::Violated | Exit::Liveness => Rating::New,
+        Exit::Inconclusive if outcome.is_explained && missing.is_empty() => Rating::Known,
         Exit::Inconclusive => Rating::Undecided,
         Exit::NothingRan => Rating::NotRun,
         _ => Rating::Failed,
