@@ -368,7 +368,7 @@ mod tests {
         let lines: Vec<_> = text.lines().collect();
         assert!(lines[0].starts_with("Upgrade to 3.5.37: "), "{text}");
         assert!(
-            text.contains("New there: etcd #22376, a compaction"),
+            text.contains("New there: etcd #22376, compaction"),
             "{text}"
         );
         let fix = |name: &str| lines.iter().find(|line| line.contains(name)).unwrap();
