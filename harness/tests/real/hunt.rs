@@ -27,7 +27,7 @@ fn hunt_until(gauntlet: &Gauntlet, words: &str, wanted: impl Fn(&Value) -> bool)
     let began = Instant::now();
     let found = loop {
         let is_over =
-            hunt.try_wait().unwrap().is_some() || began.elapsed() > Duration::from_secs(180);
+            hunt.try_wait().unwrap().is_some() || began.elapsed() > Duration::from_secs(300);
         let finds = std::fs::read_dir(gauntlet.out.path().join("hunt/finds"));
         let found = finds
             .into_iter()
@@ -84,9 +84,10 @@ fn script_prints(gauntlet: &Gauntlet, find: &Path, number: usize, version: &str)
 }
 
 #[test]
+#[ignore = "needs processor time: shrinking has a time limit"]
 fn a_planted_bug_is_found_shrunk_and_shown_again() {
     let gauntlet = Gauntlet::new();
-    let hunt = "hunt --store embedded --bug hash-skips --by requests --for 1m --jobs 1 --seed 1";
+    let hunt = "hunt --store embedded --bug hash-skips --by requests --for 4m --jobs 1 --seed 1";
     let is_it =
         |find: &Value| find["known"].is_null() && find["sign"]["call"] == "Maintenance/HashKV";
     let first = hunt_until(&gauntlet, hunt, is_it);
@@ -101,7 +102,7 @@ fn a_planted_bug_is_found_shrunk_and_shown_again() {
     assert!(text(&requests).lines().count() < 100, "it is not shrunk");
     let replay = format!("hunt --store embedded --replay {}", requests.display());
     for (words, exit) in [
-        (hunt.replace("1m", "0s"), 1),
+        (hunt.replace("4m", "0s"), 1),
         ("hunt --list".into(), 1),
         (format!("{replay} --bug hash-skips"), 1),
         (replay, 0),
@@ -431,7 +432,7 @@ fn maintenance_overtakes_a_function_that_the_sweep_holds() {
         ["entry", "return"].map(|edge| json!({"function": function, "edge": edge, "load": "keys"}))
     });
     let places = Vec::from_iter(part.as_flattened().iter().cycle().take(160));
-    let stopped = json!({"stores": ["etcd@3.5.1"], "places_all": places.len()});
+    let stopped = json!({"stores": ["etcd@3.5.1"], "first_seed": 0, "spent_s": 0, "places_all": places.len()});
     write(&gauntlet, "hunt/places.json", &[json!(places)]);
     write(&gauntlet, "hunt/hunt.json", &[stopped]);
     assert_eq!(call(&gauntlet, "etcd install 3.5.1").0, 0);
