@@ -61,7 +61,7 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// `2026-11-22 10:11:12 UTC`.
+/// Formats a time as `2026-11-22 10:11:12 UTC`.
 pub(crate) fn utc(unix_ns: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_secs(unix_ns / 1_000_000_000);
     let text = humantime::format_rfc3339_seconds(time).to_string();

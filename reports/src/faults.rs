@@ -15,7 +15,7 @@ pub(crate) struct FaultSpan<'a> {
     pub(crate) from: u64,
     /// When the step itself ended, if that was recorded.
     pub(crate) ended: Option<u64>,
-    /// When its effect ended: the resume for a pause, the heal for a network cut.
+    /// When the step's effect ended: the resume for a pause, the heal for a network cut.
     pub(crate) until: u64,
     pub(crate) state: FaultState,
     pub(crate) details: Vec<&'a str>,
@@ -26,7 +26,7 @@ pub(crate) enum FaultState {
     Done,
     Skipped,
     Failed,
-    /// Started, with no end recorded.
+    /// The step started, but its end was not recorded.
     Open,
 }
 
@@ -47,7 +47,7 @@ impl FaultSpan<'_> {
         self.state != FaultState::Skipped && !["sleep", "wait_caught_up"].contains(&self.action)
     }
 
-    /// `kill m2`.
+    /// Describes the step briefly, for example `kill m2`.
     pub(crate) fn words(&self) -> String {
         let words = format!("{} {}", self.action, self.targets.join(" "));
         words.replace('_', " ").trim_end().to_owned()

@@ -19,20 +19,19 @@ pub(crate) const COLUMNS: [&str; 8] = [
     "content",
 ];
 
-/// The columns in which healthy members agree.
 const AGREED: [bool; 8] = [false, false, true, true, true, true, true, true];
 
 #[derive(Clone, Debug)]
 pub(crate) struct MemberRow<'a> {
     pub(crate) name: &'a str,
-    /// Says if the member is a learner, or why reading it failed.
+    /// A remark that the member is a learner, or why reading its state failed.
     pub(crate) note: String,
     pub(crate) cells: Vec<Cell>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
-    /// `None` if the member was not queried or did not respond.
+    /// The displayed value; `None` if the member was not queried or did not respond.
     pub(crate) text: Option<String>,
     /// Whether the value differs from the majority's.
     pub(crate) odd: bool,
@@ -188,7 +187,7 @@ pub(crate) struct Difference<'a> {
 }
 
 impl<'a> Contents<'a> {
-    /// The contents, with at most `max` of the keys whose values differ.
+    /// Compares the members' key-values, and keeps at most `max` of the keys that differ.
     pub(crate) fn of(recorded: &Recorded<'a>, max: usize) -> Self {
         let mut all = Self::default();
         let mut contents: Vec<BTreeMap<&[u8], &'a KeyValue>> = Vec::new();

@@ -110,7 +110,7 @@ impl<'a> Recorded<'a> {
     }
 }
 
-/// `c3`, `c3 (alice)`, `harness`.
+/// Names the sender of a request: `c3`, `c3 (alice)` or `harness`.
 pub(crate) fn who(op: &Op<'_>) -> String {
     let who = op
         .client

@@ -13,11 +13,9 @@ const LINES_MAX: usize = 6;
 pub(crate) enum TextStyle {
     Plain,
     Bold,
-    /// Bold red, for errors.
     Wrong,
     /// For secondary information.
     Dim,
-    /// A hyperlink to this URL.
     Link(String),
 }
 
@@ -26,7 +24,7 @@ pub(crate) enum TextStyle {
 pub struct Text<'s> {
     width: usize,
     lines_max: usize,
-    /// Determines which names are highlighted.
+    /// The run's summary, whose faulty members and known bugs are highlighted.
     story: Option<&'s Story>,
     pieces: Vec<(TextStyle, String)>,
 }

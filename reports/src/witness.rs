@@ -332,7 +332,7 @@ fn outcome(comparison: Comparison) -> &'static str {
     }
 }
 
-/// `violated (linearizable or converges) in >=3.5.0, <3.5.6`.
+/// Formats an expectation, for example `violated (linearizable or converges) in >=3.5.0, <3.5.6`.
 fn expected(expectation: &Expectation) -> String {
     let verdict = match expectation.verdict {
         ExpectedVerdict::Holds => "holds",

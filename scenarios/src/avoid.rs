@@ -8,10 +8,10 @@ use crate::plan::{Action, Event, Plan, Step};
 /// The variable that enables etcd's own assertions.
 pub(crate) const VERIFY: &str = "ETCD_VERIFY";
 
-/// The name under which [`Plan::drawn`] lists avoided triggers.
+/// The key in [`Plan::drawn`] that lists the bug triggers that the run avoids.
 const AVOIDED: &str = "avoided";
 
-/// The most leading digits that are reserved for keys without a lease: half of the ten.
+/// The maximum for `lease_free_digits`: keys that start with half of the ten digits can be kept free of leases.
 const LEASE_FREE_DIGITS_MAX: u32 = 5;
 
 /// A trigger that runs can avoid: the `avoid` field of a known bug.
@@ -78,7 +78,7 @@ impl Plan {
         notes.map(|(_, value)| value.as_str()).collect()
     }
 
-    /// Returns whether the trigger is to be avoided, and if so records it.
+    /// Returns whether the run must avoid this bug trigger, and if so records that in the plan.
     fn avoid(&mut self, trigger: Trigger) -> bool {
         let bugs: Vec<_> = bugs::of(self)
             .into_iter()

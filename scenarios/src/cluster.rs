@@ -28,19 +28,15 @@ pub struct ClusterPlan {
     /// Whether client traffic goes through proxies that can inject faults.
     #[serde(default)]
     pub client_proxies: bool,
-    /// The kind of links between members.
     #[serde(default)]
     pub network: Network,
     /// If set, members use simulated disks that can lose power, with these durability rules for directory entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Metadata>,
-    /// `--heartbeat-interval`, in milliseconds.
     pub heartbeat_ms: u64,
-    /// `--election-timeout`, in milliseconds.
     pub election_ms: u64,
-    /// `--snapshot-count`.
     pub snapshot_count: u64,
-    /// Further flags of every member.
+    /// Additional flags for every member.
     #[serde(default)]
     pub flags: Vec<String>,
     /// Environment of every member, each `NAME=value`: variables of the Go runtime, and those of etcd that have no
@@ -80,7 +76,7 @@ pub(crate) fn members(members: u32) -> Result<(), String> {
 /// The variables of etcd that do not correspond to a flag.
 pub(crate) const ETCD_VARIABLES: [&str; 3] = [VERIFY, "ETCD_CLIENT_DEBUG", "ETCD_UNSUPPORTED_ARCH"];
 
-/// The values of [`VERIFY`] that enable assertions.
+/// The values of `ETCD_VERIFY` that enable etcd's assertions.
 const VERIFY_VALUES: [&str; 4] = ["all", "assert", "lock", "storage_wal"];
 
 /// Validates an entry of the members' environment. What a flag can configure must be passed as a flag.

@@ -52,7 +52,7 @@ const FLAGS: &[&str] = &[
     "--snapshot-catchup-entries=5",
 ];
 
-/// An additional optional flag if auth is on. It needs the keys that TLS provides.
+/// The flag for JWT tokens, which may be added if auth is on. It uses the run's TLS keys.
 const SIGNED_TOKENS: &str = "--auth-token=jwt,sign-method=ES256,pub-key=public-key,priv-key=key";
 
 /// The maximum number of actions sampled, including those rejected as invalid.

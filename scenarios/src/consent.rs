@@ -44,7 +44,6 @@ impl Plan {
             && self.typed.iter().all(|word| is_harmless(word))
     }
 
-    /// Every flag that the plan itself passes to members.
     pub(crate) fn flags(&self) -> impl Iterator<Item = &String> {
         let planted = self.planted.iter().filter_map(|planted| match &planted.by {
             PlantedBy::Flag { flag } => Some(flag),

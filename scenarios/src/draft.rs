@@ -13,7 +13,7 @@ pub(crate) struct Draft {
     pub(crate) drawn: Vec<(String, String)>,
     pub(crate) cast: TargetScope,
     pub(crate) step: usize,
-    /// The number of steps that this round can still add.
+    /// The number of steps that can still be added to this round before it reaches its limit.
     pub(crate) room: usize,
     /// The stores that members are upgraded or downgraded to, in order.
     pub(crate) releases: Vec<String>,
@@ -27,7 +27,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Switches to the random stream of another component.
+    /// Switches to the random number stream of another part of the plan, such as `cluster` or `traffic`.
     pub(crate) fn component(&mut self, name: &str) {
         self.stream = Stream::new(self.seed, name);
     }
@@ -69,7 +69,6 @@ impl Draft {
         self.drawn.insert(0, (path.to_owned(), value));
     }
 
-    /// Records the span and label of a part of the plan, for error messages.
     pub(crate) fn origin(&mut self, at: At, place: Place, label: &str) {
         self.origins.push((at, place, label.to_owned()));
     }

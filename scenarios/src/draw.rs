@@ -4,19 +4,19 @@ use std::fmt;
 
 use crate::stream::Stream;
 
-/// Times in scenario files, in microseconds.
+/// One millisecond in microseconds, the unit of all times in scenario files.
 pub(crate) const MS: u64 = 1_000;
 pub(crate) const SECOND: u64 = 1_000 * MS;
-/// The longest time that most fields may state.
+/// One hour in microseconds: the longest time that most fields accept.
 pub(crate) const HOUR: u64 = 3_600 * SECOND;
 
 /// A number in a scenario: fixed, or sampled when a plan is generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Dist {
     Fixed(u64),
-    /// Uniform, both ends included.
+    /// A uniformly distributed number in this inclusive range.
     Range(u64, u64),
-    /// A uniform choice among these.
+    /// One of these distributions, chosen uniformly.
     AnyOf(Vec<Dist>),
 }
 
@@ -32,7 +32,6 @@ impl Dist {
         }
     }
 
-    /// A uniform choice among `choices`, simplified if there is only one.
     pub(crate) fn any_of(mut choices: Vec<Self>) -> Self {
         match choices.len() {
             1 => choices.remove(0),
@@ -85,7 +84,7 @@ impl Unit {
         }
     }
 
-    /// A value in this unit, as scenario files write it.
+    /// Formats a value in this unit, in the syntax of scenario files.
     pub(crate) fn show(self, value: u64) -> String {
         match self {
             Self::Count => value.to_string(),

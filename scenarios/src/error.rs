@@ -11,10 +11,8 @@ pub enum Error {
     #[error("{}", lines(file, problems))]
     File {
         file: String,
-        /// Every problem, in file order.
         problems: Vec<Problem>,
     },
-    /// A file that cannot be read.
     #[error("cannot read {path}")]
     Read {
         path: String,
@@ -34,7 +32,7 @@ pub enum Error {
     Set {
         path: String,
         value: String,
-        /// The mistake, and what is allowed.
+        /// Says why the override is invalid, and which values are allowed.
         message: String,
     },
     /// A plan that cannot be run, for example after overrides.
@@ -45,14 +43,14 @@ pub enum Error {
 /// A byte range in a file.
 pub(crate) type Place = Range<usize>;
 
-/// One thing wrong with a file.
+/// An error at one position of a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Line, from 1.
+    /// The line number, counted from 1.
     pub line: usize,
-    /// Column in characters, from 1.
+    /// The column in characters, counted from 1.
     pub column: usize,
-    /// The mistake, and what is allowed.
+    /// Says what is invalid, and which values are allowed.
     pub message: String,
 }
 
@@ -127,11 +125,11 @@ pub(crate) enum At {
     Cluster,
     Auth,
     Traffic,
-    /// A step, counted from 0.
+    /// The step with this zero-based index.
     Step(usize),
-    /// The target of a step.
+    /// The `target` field of the step with this zero-based index.
     Target(usize),
-    /// An expectation, counted from 0.
+    /// The expectation with this zero-based index.
     Expect(usize),
 }
 

@@ -49,7 +49,7 @@ fn of_version<'e>(rows: &'e [Expectation], version: &Version) -> Option<&'e Expe
         .find(|row| meets(row, version) || meets(row, &release))
 }
 
-/// How a judgement compares with what was expected.
+/// How a run's verdict compares with the expected verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     /// The run holds as expected, or its violations match the release's known bugs.
@@ -94,7 +94,7 @@ impl Expectation {
 }
 
 impl Plan {
-    /// Compares a judgement of its run with what was expected.
+    /// Compares the verdict of a run of this plan with the expected verdict.
     pub fn compare(&self, judgement: &Judgement) -> Comparison {
         let expected = self.expected();
         expected.map_or(Comparison::Unstated, |row| row.compare(judgement))
@@ -118,7 +118,7 @@ impl Plan {
         }
     }
 
-    /// The expectation of its run, if there is one.
+    /// The expected verdict for the store that this plan is pinned to, if there is one.
     pub fn expected(&self) -> Option<&Expectation> {
         let subject = self.subject()?;
         if let Subject::Etcd(_) = subject {
@@ -134,7 +134,7 @@ impl Plan {
         expectation(&self.expect, &subject)
     }
 
-    /// The expectation of this release of etcd, if there is one.
+    /// The expected verdict for this release of etcd, if there is one.
     pub fn expectation(&self, version: &Version) -> Option<&Expectation> {
         of_version(&self.expect, version)
     }

@@ -124,7 +124,6 @@ impl<'t> Field<'t> {
         Some(choices)
     }
 
-    /// Looks up this string in `known`.
     pub(crate) fn word<T: Copy>(&self, what: &str, known: &[(&str, T)]) -> Option<T> {
         self.known(&[self.string()?], what, known).pop()
     }
@@ -221,10 +220,10 @@ impl<'t> Field<'t> {
 #[derive(Clone)]
 pub(crate) struct Table<'t> {
     pub(crate) source: &'t Source<'t>,
-    /// Its name in errors: `step 3`.
+    /// The table's name in error messages, such as `step 3`.
     pub(crate) label: String,
     pub(crate) place: Place,
-    /// `None` if the file omits the table.
+    /// The table's content; `None` if the file omits the table.
     pub(crate) content: Option<&'t DeTable<'t>>,
 }
 

@@ -7,7 +7,6 @@ use crate::draw::{Dist, Unit};
 use crate::field::{Field, Table};
 use crate::names::suggest;
 
-/// The behaviour when the file omits a field.
 pub(crate) enum IfMissing {
     Else(Dist),
     /// The field is required. The text explains its purpose.
@@ -52,7 +51,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         }
     }
 
-    /// The fields of another table of the file.
+    /// Creates a reader for another table of the same file.
     pub(crate) fn of(&mut self, table: Table<'t>, path: impl Into<String>) -> Fields<'t, '_> {
         Fields::new(table, path, self.draft)
     }
@@ -100,7 +99,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         self.table.source.problem(self.table.place.clone(), message);
     }
 
-    /// Reports every field that was not taken.
+    /// Reports every field of the table that was not read as unknown.
     pub(crate) fn finish(&self) {
         for (key, _) in self.table.entries() {
             let name = key.get_ref().as_str();

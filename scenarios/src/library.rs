@@ -89,7 +89,6 @@ static LIBRARY: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     files().into_iter().map(parse).collect()
 });
 
-/// The names of the built-in scenarios. Unlike [`library`] this reads none of them.
 pub(crate) fn names() -> Vec<&'static str> {
     let name = |(file, _): (&'static str, _)| file.rsplit(['/', '.']).nth(1).unwrap_or(file);
     files().into_iter().map(name).collect()

@@ -30,9 +30,7 @@ pub const SEED_SCHEME: &str = "chacha20-named-streams-1";
 /// The complete specification of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Format version `major`.
     pub major: u32,
-    /// Format version `minor`.
     pub minor: u32,
     /// The gauntlet build that generated the plan. The caller may add details to the name.
     pub build: String,
@@ -40,12 +38,10 @@ pub struct Plan {
     /// Whether the scenario is a user's file with the name of a built-in scenario, but with different content.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shadows_built_in: bool,
-    /// The scenario's one-line description.
     pub title: String,
     /// The URL of the issue that the scenario cites, or empty.
     #[serde(default)]
     pub issue: String,
-    /// The seed, as a decimal string.
     pub seed: String,
     /// The [`SEED_SCHEME`] of the build that generated the plan.
     pub seed_scheme: String,
@@ -67,7 +63,6 @@ pub struct Plan {
     /// Users and permissions; none means that auth stays off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthPlan>,
-    /// Clients and what they do.
     pub traffic: TrafficPlan,
     /// A known bug that is planted in the store at run time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,16 +73,14 @@ pub struct Plan {
     /// The spec of the store under test, if members start on another release and are upgraded to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_test: Option<String>,
-    /// The nemesis's steps, in order.
     #[serde(default)]
     pub steps: Vec<Step>,
-    /// Expectations, by version.
     #[serde(default)]
     pub expect: Vec<Expectation>,
 }
 
 impl Plan {
-    /// The title of the plans of a hunt's sessions.
+    /// The title that identifies a plan as that of a `gauntlet hunt` session.
     pub const HUNT_TITLE: &str = "Requests drawn from the API's description";
 
     /// Whether the plan only describes the cluster of a hunt session, whose requests are in `requests.jsonl`.
@@ -101,19 +94,18 @@ impl Plan {
 pub struct Planted {
     /// The bug's ID in the known-bug list.
     pub issue: String,
-    /// The bug's one-line description.
     pub title: String,
     #[serde(flatten)]
     pub by: PlantedBy,
 }
 
-/// How a bug gets into a member.
+/// The mechanism by which a bug is planted in a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum PlantedBy {
-    /// A flag enables the bug in the embedded store.
+    /// The bug is enabled by this flag of the embedded store.
     Flag { flag: String },
-    /// A function of its fix is skipped.
+    /// The bug is reintroduced by skipping a function that its fix added.
     Skip {
         /// Name patterns of the function. The first that matches in the binary is used.
         skip: Vec<String>,
@@ -134,17 +126,15 @@ pub struct Expectation {
     /// IDs of embedded-store bugs. The expectation applies if any of them is planted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bug: Vec<String>,
-    /// `holds` or `violated`.
     pub verdict: ExpectedVerdict,
     /// Names of `checker::verdict::Guarantee`, at least one of which is expected to be violated.
     #[serde(default)]
     pub guarantees: Vec<String>,
-    /// The reason, which cites the issue.
+    /// Why this verdict is expected, with a reference to the etcd issue.
     #[serde(default)]
     pub because: String,
 }
 
-/// The two verdicts that can be expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExpectedVerdict {

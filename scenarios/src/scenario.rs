@@ -5,21 +5,18 @@ use crate::error::Problem;
 /// A named kind of run. [`crate::plan()`] generates a [`crate::plan::Plan`] from its text and a seed.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// The name, as in `gauntlet run NAME`.
     pub name: String,
-    /// A one-line description.
     pub title: String,
-    /// The URL of the issue that it cites, or empty.
+    /// The URL of the issue that the scenario reproduces, or empty.
     pub issue: String,
-    /// A longer explanation of how it works and why.
+    /// A longer explanation of how the scenario works.
     pub about: String,
     /// The stores that members are upgraded or downgraded to, in order. Usually empty.
     pub releases: Vec<String>,
     /// Warnings about obsolete fields that were ignored.
     pub passed_over: Vec<Problem>,
-    /// The path, as the user passed it.
+    /// The path of the scenario's file, as the user passed it.
     pub file: String,
-    /// The text of the file.
     pub text: String,
 }
 
@@ -38,11 +35,9 @@ impl Scenario {
 pub struct Overrides {
     /// `--time`: traffic time, in milliseconds.
     pub time_ms: Option<u64>,
-    /// `--members`.
     pub members: Option<u32>,
     /// `--etcd-arg`: further flags of every member.
     pub etcd_args: Vec<String>,
-    /// `--tls`.
     pub tls: Option<bool>,
     /// `--releases`: replaces the scenario's `releases`.
     pub releases: Vec<String>,

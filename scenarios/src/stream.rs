@@ -19,12 +19,11 @@ use rand_chacha::ChaCha20Rng;
 
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A stream of random numbers.
 #[derive(Clone, Debug)]
 pub struct Stream(ChaCha20Rng);
 
 impl Stream {
-    /// The stream of this name under this seed.
+    /// Creates the random number stream with this name, derived from the plan's seed.
     pub fn new(seed: u64, name: &str) -> Self {
         let mut key = [0; 32];
         for (i, word) in key.chunks_exact_mut(8).enumerate() {
@@ -36,7 +35,6 @@ impl Stream {
         Self(ChaCha20Rng::from_seed(key))
     }
 
-    /// The next 64 bits.
     pub fn bits(&mut self) -> u64 {
         self.0.next_u64()
     }

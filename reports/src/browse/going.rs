@@ -22,9 +22,9 @@ pub struct Going<'a> {
     pub dir: &'a str,
     /// The minimum duration of the traffic, in milliseconds.
     pub planned_ms: Option<u64>,
-    /// The end of `faults.jsonl`.
+    /// The last records of `faults.jsonl`.
     pub faults: &'a [FaultRecord],
-    /// The end of `observations.jsonl`.
+    /// The last records of `observations.jsonl`.
     pub observations: &'a [ObservationRecord],
 }
 

@@ -10,7 +10,7 @@ pub struct Hunt {
     pub dir: String,
     /// The stores, as passed on the command line.
     pub stores: String,
-    /// A one-line summary of its progress.
+    /// A one-line summary of the hunt's progress.
     pub done: String,
     pub finished: bool,
     /// The findings, most severe first.
@@ -22,9 +22,9 @@ pub struct Find {
     pub title: String,
     /// The known bug that this finding matches, if any.
     pub known: Option<String>,
-    /// The number of sessions that reproduced it.
+    /// The number of sessions that reproduced the finding.
     pub times: u64,
-    /// The directory of a run that reproduces it, relative to the served directory.
+    /// The directory of a run that reproduces the finding, relative to the served directory.
     pub run: Option<String>,
 }
 

@@ -35,10 +35,10 @@ pub struct Entry {
     /// The start time, in seconds since the Unix epoch.
     pub began: u64,
     pub scenario: String,
-    /// The store, as `etcd 3.5.1`.
+    /// The store's display name, such as `etcd 3.5.1`.
     pub store: String,
     pub seed: String,
-    /// `None` while the run is in progress.
+    /// The run's outcome; `None` while it is in progress.
     pub outcome: Option<Outcome>,
     pub sentence: String,
     /// The known bugs that reproduced, such as `#14685`.
@@ -71,7 +71,7 @@ impl Entry {
         }
     }
 
-    /// `2026-11-22 10:11`.
+    /// Formats the run's start time as `2026-11-22 10:11`.
     fn when(&self) -> String {
         let time = clock::utc(self.began.saturating_mul(1_000_000_000));
         time.chars().take(16).collect()
@@ -91,7 +91,6 @@ impl Entry {
 }
 
 impl Story {
-    /// The run's outcome, as shown in lists of runs.
     pub fn outcome(&self) -> Outcome {
         match (self.verdict, Exit::of(self.exit)) {
             (Verdict::Holds, _) => Outcome::Passed,

@@ -19,13 +19,12 @@ const WIDTH: usize = 80;
 const PACKAGES: usize = 20;
 const FUNCTIONS: usize = 10;
 
-/// The content of `coverage.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Coverage {
     pub major: u32,
     pub minor: u32,
     pub build: String,
-    /// The store, as `etcd 3.7.4`.
+    /// The store's display name, such as `etcd 3.7.4`.
     pub store: String,
     /// The start time, in RFC 3339 format.
     pub began: String,
@@ -39,13 +38,12 @@ pub struct Coverage {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scenario {
     pub name: String,
-    /// The scenario's one-line description.
     pub title: String,
     pub runs: u64,
     pub reached: u64,
     /// The number of statements that only this scenario covered.
     pub alone: u64,
-    /// Why it could not be run.
+    /// Why the scenario could not be run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
@@ -63,13 +61,13 @@ pub struct Package {
 /// A function, with the closures in it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Function {
-    /// Its name as in `gauntlet symbols`: `(*authStore).UserAdd`.
+    /// The function's name as `gauntlet symbols` prints it, such as `(*authStore).UserAdd`.
     pub name: String,
-    /// Its file and line: `store.go:393`.
+    /// The function's file and line, such as `store.go:393`.
     pub place: String,
     pub statements: u64,
     pub reached: u64,
-    /// The scenarios that covered part of it, as indexes into [`Coverage::scenarios`].
+    /// The scenarios that covered part of the function, as indexes into [`Coverage::scenarios`].
     pub by: Vec<usize>,
     /// The inclusive ranges of uncovered lines, if the function is partly covered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

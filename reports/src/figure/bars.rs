@@ -14,7 +14,7 @@ const INDIVIDUAL_MAX: usize = 50_000;
 const MERGED_MAX: usize = 120_000;
 const TEXT_BYTES_MAX: usize = 6_000_000;
 
-/// The bars in columns, sorted by lane and then by time.
+/// The timeline's request bars, stored as parallel arrays and sorted by lane and then by time.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Bars {
     #[serde(skip)]
@@ -48,7 +48,7 @@ struct Bar {
     revision: i64,
 }
 
-/// The lanes (client, member) and their bars.
+/// Builds the timeline's lanes, one per client and member, and their request bars.
 pub(super) fn of(
     recorded: &Recorded<'_>,
     named: &[u64],

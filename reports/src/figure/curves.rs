@@ -14,7 +14,7 @@ const NEAR: u64 = 500_000_000;
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Curve {
     member: usize,
-    /// Delta-encoded, as is `revision`.
+    /// The times of the curve's points. Times and revisions are both delta-encoded.
     at: Vec<u64>,
     revision: Vec<i64>,
 }

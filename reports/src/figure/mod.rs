@@ -26,7 +26,7 @@ use curves::Curve;
 #[derive(Debug, Serialize)]
 pub(crate) struct Figure {
     pub(crate) requests: usize,
-    /// How many of them are shown individually.
+    /// The number of requests that are shown individually, rather than merged into one bar.
     pub(crate) whole: usize,
     members: Vec<String>,
     odd: Vec<usize>,

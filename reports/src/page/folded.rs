@@ -185,7 +185,7 @@ fn request_stats(recorded: &Recorded<'_>) -> Markup {
 #[derive(Clone, Debug, Default)]
 struct KindRow {
     kind: &'static str,
-    /// In the order of [`Class::ALL`].
+    /// The number of requests with each outcome, in the order of [`Class::ALL`].
     counts: [u64; 4],
     /// The latency of successful requests, in nanoseconds. `None` for watches, whose duration the plan sets.
     latency: Option<Latency>,

@@ -47,7 +47,7 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
     around(&recorded, story, &body, &run.packed())
 }
 
-/// Renders a text of the story, with diverged members highlighted and bugs linked.
+/// Renders a text of the run's summary, with diverged members highlighted and bugs linked.
 pub(crate) fn describe(story: &Story, text: &str) -> Markup {
     html! {
         @for part in story.parts(text) {

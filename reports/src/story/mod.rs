@@ -35,7 +35,7 @@ pub struct Story {
     #[serde(default)]
     pub exit: u8,
     pub scenario: String,
-    /// The store, as `etcd 3.5.1`.
+    /// The store's display name, such as `etcd 3.5.1`.
     pub store: String,
     /// The headline: "m3 has different data from m1 and m2."
     pub sentence: String,
@@ -48,7 +48,7 @@ pub struct Story {
     /// The diverged members. Empty if there is no majority to compare with.
     #[serde(default)]
     pub odd: Vec<String>,
-    /// When they diverged, in nanoseconds since the start of the run.
+    /// When the faulty members diverged, in nanoseconds since the start of the run.
     #[serde(default)]
     pub since: Option<u64>,
     /// The known bugs that `fix` names.
@@ -67,10 +67,8 @@ pub struct Story {
     pub command: Option<String>,
     #[serde(default)]
     pub requests: u64,
-    /// How many faults took effect.
     #[serde(default)]
     pub faults: u64,
-    /// How long the run took, in nanoseconds.
     #[serde(default)]
     pub took: u64,
 }
@@ -82,7 +80,7 @@ pub struct Bug {
     /// The URL of its issue or pull request, if any.
     #[serde(default)]
     pub url: Option<String>,
-    /// The release that fixes it on this branch of etcd, or on the next that has it fixed.
+    /// The release that fixes the bug on this branch of etcd, or else on the next branch that has the fix.
     #[serde(default)]
     pub fixed_in: Option<String>,
 }

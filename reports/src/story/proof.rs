@@ -23,15 +23,13 @@ pub struct Proof {
     /// The request, if all members received the same one. [`Request::text`] is then only the response.
     #[serde(default)]
     pub question: String,
-    /// Sorted by time.
     pub requests: Vec<Request>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The member that received the request.
     pub member: String,
-    /// When it was sent, in nanoseconds since the run's start.
+    /// When the request was sent, in nanoseconds since the run's start.
     pub from: u64,
     /// When the response arrived, if it did.
     #[serde(default)]
@@ -511,7 +509,7 @@ fn describe_response(response: &Response, focus: Focus<'_>) -> String {
     }
 }
 
-/// `m1, m2, m3, learner m4`.
+/// Formats a member list as `m1, m2, m3, learner m4`.
 fn list_members(members: &[Member]) -> String {
     let names = members.iter().map(|member| {
         let prefix = if member.learner { "learner " } else { "" };

@@ -5,21 +5,19 @@ use std::time::{Duration, Instant};
 
 /// How long processor use is measured before one more run starts.
 pub(crate) const SAMPLE: Duration = Duration::from_millis(500);
-/// Processors that must have been idle during a sample.
+/// Another run starts only if at least this many CPUs were idle during the last sample.
 const MIN_IDLE: f64 = 0.4;
 const MAX_RUNS_PER_PROCESSOR: usize = 4;
 /// Memory that is reserved for each run: three members, their clients and the checker.
 const BYTES_PER_RUN: u64 = 512 << 20;
-/// The unit of `/proc/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(crate) struct Capacity {
-    /// The directory that holds `proc` and `sys`.
     root: PathBuf,
-    /// Runs that are always allowed: one for each processor of the affinity mask and the quota.
+    /// The number of parallel runs that is always allowed: one per CPU in the affinity mask and the cgroup's quota.
     processors: usize,
     max_runs: usize,
-    /// Further runs that the processors have time for.
+    /// The number of additional parallel runs for which there is spare CPU time.
     extra: usize,
     sampled: Instant,
     idle: IdleCounters,
@@ -96,7 +94,6 @@ fn number(dir: &Path, file: &str) -> Option<u64> {
     read(dir, file)?.trim().parse().ok()
 }
 
-/// The rest of the first line that starts with `key`.
 fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let value = text.lines().find_map(|line| line.strip_prefix(key));
     value.map(str::trim)

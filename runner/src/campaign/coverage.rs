@@ -1,4 +1,4 @@
-//! Counts the blocks that ran by package, function and scenario.
+//! Aggregates Go code coverage by package, function and scenario.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};

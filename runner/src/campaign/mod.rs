@@ -199,7 +199,7 @@ pub struct PreparedRun {
 }
 
 impl PreparedRun {
-    /// `plan` must be pinned to these programs, and `out` must exist.
+    /// Prepares a run. `plan` must be pinned to these programs, and the output directory must exist.
     pub fn new(
         plan: Plan,
         program: Program,
@@ -250,7 +250,7 @@ pub struct Outcome {
     pub store: String,
     pub version: String,
     pub seed: String,
-    /// `None` if the run was skipped or interrupted, or the harness failed.
+    /// The run's verdict; `None` if the run was skipped or interrupted, or the harness failed.
     pub verdict: Option<Verdict>,
     /// The first guarantee that was violated.
     pub guarantee: Option<Guarantee>,
@@ -266,7 +266,6 @@ pub struct Outcome {
     pub ops: u64,
     pub faults: u64,
     pub faults_failed: u64,
-    /// How many times the scenario's steps were executed.
     pub rounds: u64,
     pub time_to_verdict_ms: u64,
     /// The run directory, until it is removed.
@@ -332,7 +331,7 @@ impl Outcome {
         }
     }
 
-    /// Fills in only the fields that a judgement provides.
+    /// Builds a run's outcome from its verdicts. Fields that need more than the verdicts keep their defaults.
     pub fn of_judgement(plan: &Plan, judgement: &Judgement) -> Self {
         let known = judgement.known.iter();
         Self {
@@ -443,7 +442,6 @@ fn missing_bugs(plan: &Plan, judgement: &Judgement) -> Vec<&'static Bug> {
     expected
 }
 
-/// The median of these run times, or 0 if there are none.
 pub fn median(times: impl IntoIterator<Item = u64>) -> u64 {
     let mut times = Vec::from_iter(times);
     times.sort_unstable();
@@ -453,8 +451,8 @@ pub fn median(times: impl IntoIterator<Item = u64>) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Jobs {
     These(usize),
-    /// As many as the CPUs can sustain, and at least one per CPU. With more, starved members would hold needless elections
-    /// and miss the timing that a scenario depends on.
+    /// As many parallel runs as the CPUs can sustain, and at least one per CPU. With more, starved members would hold
+    /// needless elections and miss the timing that a scenario depends on.
     AsFit,
 }
 
@@ -563,7 +561,6 @@ pub fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
     })
 }
 
-/// The async runtime for one run.
 pub fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     Ok(crate::run::runtime(2)?)
 }

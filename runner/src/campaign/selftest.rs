@@ -12,12 +12,11 @@ use crate::campaign::planting;
 pub struct Test {
     pub bug: Option<Bug>,
     pub scenario: &'static Scenario,
-    /// With a bug, at least one of these guarantees must be violated.
+    /// If a bug is planted, the run must violate at least one of these guarantees.
     pub breaks: &'static [Guarantee],
 }
 
 impl Test {
-    /// The first column of the table.
     pub fn subject(&self) -> &'static str {
         self.bug.map_or("sound", Bug::id)
     }
@@ -25,11 +24,11 @@ impl Test {
 
 #[derive(Clone, Debug, Default)]
 pub struct Selection<'a> {
-    /// Only these bugs, or all if empty.
+    /// The bugs to test; empty means all.
     pub bugs: &'a [Bug],
     pub scenarios: &'a [String],
     pub sound_only: bool,
-    /// One scenario for each bug.
+    /// Test each bug with only one scenario.
     pub quick: bool,
     pub without: Without,
 }
@@ -102,7 +101,7 @@ pub struct Thresholds(Vec<(u64, u64)>);
 pub enum ThresholdStatus {
     Open,
     Met,
-    /// No threshold can be met any more.
+    /// Too many runs ended unexpectedly for any pass threshold to be met.
     Missed,
 }
 
@@ -125,7 +124,8 @@ impl Thresholds {
         Self(vec![(runs, runs)])
     }
 
-    /// A threshold is only met once all of its runs have finished.
+    /// Whether the test has passed, failed or needs more runs. A threshold is met only once all of its runs have
+    /// finished.
     pub fn standing(&self, finished: u64, caught: u64) -> ThresholdStatus {
         let mut goal = self.0.iter();
         if goal.any(|&(runs, enough)| runs == finished && caught >= enough) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 // `hunt.json` stores the `Debug` text: a hunt resumes only if it is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
-    /// Counted from 1.
+    /// The shard's number, counted from 1.
     pub part: usize,
     pub parts: usize,
 }

@@ -22,7 +22,7 @@ use super::{Cluster, find_mut};
 /// How long a killed member may take to exit after its disk has lost power.
 const EXIT_LIMIT: Duration = Duration::from_secs(20);
 
-/// A store that writes less than this and never syncs keeps no data on its disk, at most a pid file.
+/// A store that writes fewer bytes than this and never syncs is not using its simulated disk for data.
 const USED_FROM_BYTES: u64 = 512;
 
 /// The disks of a cluster, and the process that serves them.
@@ -48,7 +48,6 @@ impl Disks {
         self.server.namespace()
     }
 
-    /// Mounts a simulated disk on a member's data directory.
     pub(super) async fn mount(&self, member: &str, data: &Path) -> anyhow::Result<()> {
         // etcd expects its data directory to have mode 0700.
         make_private(data)?;

@@ -22,7 +22,7 @@ const ERROR_EXIT_LIMIT: Duration = Duration::from_secs(3);
 /// Number of lines kept from the end of a process's log.
 const LAST_LINES: usize = 10;
 
-/// How an armed fault can terminate a process, if it can.
+/// Describes how an armed fault can terminate a process. `None` if the fault is not fatal.
 pub(super) fn how(act: &Act) -> Option<How> {
     if act.kills() {
         Some(How::Killed)
@@ -73,7 +73,6 @@ impl InjectedFaults {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a fault that takes effect now.
     pub(super) fn record(&self, how: How, by: &str) {
         let at = self.recorder.clock().now();
         let by = by.to_owned();
@@ -105,7 +104,7 @@ impl InjectedFaults {
         self.has_armed_fault.load(Ordering::Relaxed)
     }
 
-    /// Whether a fault has made one of its system calls fail.
+    /// Whether an injected fault has made a system call of this process fail.
     pub(super) async fn had_injected_errors(&self) -> bool {
         let causes = self.causes().await;
         causes.iter().any(|cause| cause.how == How::Failed)
@@ -218,7 +217,7 @@ impl InjectedFaults {
         let _ = self.recorder.observe(ObservationRecord::Process(end)).await;
     }
 
-    /// The exit event, if the process has exited.
+    /// The process's exit event, or `None` while it is running.
     pub(super) async fn end(&self, process: &Handle) -> Option<ProcessEvent> {
         process.exited()?;
         let mut events = self.end.subscribe();
@@ -226,7 +225,6 @@ impl InjectedFaults {
         end.clone()
     }
 
-    /// The time of the exit, if known.
     pub(super) fn ended_at(&self) -> Option<u64> {
         self.end.borrow().as_ref().map(|end| end.at)
     }
@@ -238,13 +236,13 @@ pub(super) struct InjectedDiskFault {
     pub(super) by: String,
     pub(super) disk: Disk,
     pub(super) rule: RuleId,
-    /// When it was first and last triggered. Set when the fault is cleared.
+    /// The times at which the disk fault was first and last triggered. Set when the fault is cleared.
     pub(super) final_hits: OnceLock<Option<(Instant, Instant)>>,
 }
 
 impl InjectedDiskFault {
-    /// When it first affected a process that started at `started`. Corrupt data that was read once may have been
-    /// written back, so it also affects every later process.
+    /// The time at which the disk fault first affected a process that started at `started`. Corrupt data that was read
+    /// once may have been written back, so it also affects every later process.
     async fn acted_on(&self, started: Instant) -> Option<Instant> {
         let (first, last) = self.acted().await?;
         (self.how == How::Damaged || last >= started).then_some(first.max(started))
@@ -269,7 +267,7 @@ impl InjectedDiskFault {
         let _ = self.final_hits.set(acted);
     }
 
-    /// Whether it can still affect a process that starts now.
+    /// Whether the disk fault can still affect a process that starts now.
     pub(super) fn lasts(&self) -> bool {
         match self.final_hits.get() {
             None => true,

@@ -18,7 +18,7 @@ pub struct Flags<'a> {
     pub(super) address: Ipv4Addr,
     /// The port on which the member actually listens for peers.
     pub(super) peer_port: u16,
-    /// `name=url` of every member, this one included.
+    /// The value of `--initial-cluster`: `name=url` of every member, including this one.
     pub(super) initial_cluster: &'a str,
     /// The advertised peer port: the proxy's, if there is one.
     pub(super) advertised_peer_port: u16,
@@ -31,7 +31,6 @@ pub struct Flags<'a> {
     pub(super) further: Vec<&'a str>,
 }
 
-/// The address on which members listen for clients.
 const CLIENT_HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
 /// Defines the placeholders that a command may use, and the value of each.

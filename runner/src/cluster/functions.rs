@@ -38,7 +38,7 @@ pub(super) fn of(binary: &Path) -> Result<Arc<Symbols>, SymbolError> {
     Ok(symbols)
 }
 
-/// Finds the first of these functions that the binary contains.
+/// Finds the first of the candidate function names that the binary contains.
 pub(super) fn first<'s>(
     symbols: &'s Symbols,
     patterns: &[String],
@@ -52,7 +52,7 @@ pub(super) fn first<'s>(
 pub enum Unfit {
     /// The store lacks the required function or failpoint.
     Store(String),
-    /// The step with this zero-based index is impossible.
+    /// The step with this zero-based index is invalid, for the stated reason.
     Step(usize, String),
 }
 

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) unix_ns: u64,
-    /// The time zone is unknown, so UTC was assumed.
+    /// The timestamp has no time zone, so it was parsed as UTC.
     pub(crate) local: bool,
 }
 

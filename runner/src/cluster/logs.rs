@@ -26,7 +26,6 @@ const RACE: &str = "WARNING: DATA RACE";
 /// Follows a growing log file from a given offset.
 pub struct LogTail {
     file: File,
-    /// The incomplete last line.
     partial: Vec<u8>,
 }
 
@@ -60,7 +59,6 @@ impl LogTail {
         }
     }
 
-    /// Whether any new line contains `text`.
     pub fn finds(&mut self, text: &str) -> anyhow::Result<bool> {
         let mut found = false;
         self.each_line(|line| found |= line.contains(text))?;
@@ -84,7 +82,7 @@ pub(super) fn is_fatal(line: &str) -> bool {
 
 /// The part of a log that one process wrote.
 pub(super) struct LogSegment {
-    /// The byte offset at which it starts. It ends where the next process's part starts.
+    /// The byte offset in the member's log at which this process's output starts.
     pub(super) from: u64,
     pub(super) pid: u32,
     pub(super) started: u64,

@@ -14,14 +14,13 @@ use failpoints::process::{ExitStatus, Process};
 use super::Program;
 use super::ends::{InjectedDiskFault, InjectedFaults};
 
-/// A member's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// Its process is running or paused.
+    /// The member's process is running or paused.
     Up,
-    /// Its process was stopped by the plan.
+    /// The plan has stopped the member's process.
     Down,
-    /// It has permanently left the cluster.
+    /// The member has permanently left the cluster.
     Removed,
 }
 
@@ -29,38 +28,38 @@ pub(super) struct Member {
     pub(super) client: PortLease,
     pub(super) peer: PortLease,
     pub(super) proxy: Option<PortLease>,
-    /// The port of its client proxy, if it has one.
+    /// The port of the proxy through which clients reach this member, if there is one.
     pub(super) client_proxy: Option<PortLease>,
     pub(super) address: Ipv4Addr,
-    /// Its network namespace. `None` means the harness's own.
+    /// The member's network namespace. `None` if it shares the harness's namespace.
     pub(super) namespace: Option<PathBuf>,
     pub(super) dir: PathBuf,
-    /// The port of its gofail HTTP endpoint.
+    /// The port of the member's gofail HTTP endpoint.
     pub(super) gofail: Option<PortLease>,
-    /// The program for its next start.
+    /// The program that the member runs from its next start.
     pub(super) program: Program,
     pub(super) id: u64,
     pub(super) learner: bool,
     pub(super) life: Life,
     pub(super) paused: bool,
     pub(super) cut: bool,
-    /// Whether link faults other than `cut` separate it from the majority.
+    /// Whether link faults other than `cut` separate the member from the majority.
     pub(super) severed: bool,
-    /// Disk faults that can also affect its future processes.
+    /// Injected disk faults that can also affect the member after a restart.
     pub(super) failing: Vec<Arc<InjectedDiskFault>>,
-    /// The flipped bits in its WAL, by file and offset.
+    /// The bits that were flipped in the member's WAL, by file and offset.
     pub(super) flipped: BTreeSet<(PathBuf, usize)>,
-    /// Whether it has been started with a corrupted WAL.
+    /// Whether the member has been started with a corrupted WAL.
     pub(super) damaged: bool,
-    /// Whether one of its writes may have been torn.
+    /// Whether an injected fault may have torn one of the member's disk writes.
     pub(super) cut_short: bool,
-    /// It has been ready at least once.
+    /// Whether the member has been ready to serve at least once.
     pub(super) has_served: bool,
-    /// The `slow_fsync` faults that have been put on its disk, with their delays.
+    /// The `slow_fsync` faults injected into the member's disk, with their delays.
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
-    /// Whether it is joining while some members do not know about it yet.
+    /// Whether the member is joining while some peers have not applied its MemberAdd yet.
     pub(super) unknown_to_some: bool,
-    /// Its processes so far, each with the byte offset at which its part of the log starts.
+    /// Every process that the member has run, with the byte offset at which its output starts in the log.
     pub(super) processes: Vec<(u64, Arc<InjectedFaults>)>,
     /// The value of `--initial-cluster`, which is reused for restarts.
     pub(super) initial_cluster: String,
@@ -71,7 +70,7 @@ pub(super) struct Member {
 pub(super) struct Running {
     pub(super) process: Process,
     pub(super) binary: PathBuf,
-    /// The byte offset at which its part of the log starts.
+    /// The byte offset in the member's log at which this process's output starts.
     pub(super) log_from: u64,
     pub(super) injected: Arc<InjectedFaults>,
 }
@@ -81,12 +80,11 @@ impl Running {
         self.process.exited()
     }
 
-    /// Whether it is running and has no fatal fault pending.
+    /// Whether the process is running and no injected fault is about to kill it.
     pub(super) async fn runs_on(&self) -> bool {
         self.injected.runs_on(&self.process.handle()).await
     }
 
-    /// Its exit event, if it has exited.
     pub(super) async fn end(&self) -> Option<ProcessEvent> {
         self.injected.end(&self.process.handle()).await
     }
@@ -133,7 +131,6 @@ impl Member {
         self.proxy.as_ref().unwrap_or(&self.peer).port()
     }
 
-    /// The advertised peer URL.
     pub(super) fn peer_url(&self, tls: bool) -> String {
         let scheme = if tls { "https" } else { "http" };
         format!(

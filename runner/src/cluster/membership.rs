@@ -121,7 +121,6 @@ impl Cluster {
         self.inner.members.lock().await.remove(name);
     }
 
-    /// Marks a learner as promoted.
     pub async fn promoted(&self, name: &str) -> anyhow::Result<()> {
         find_mut(&mut *self.inner.members.lock().await, name)?.learner = false;
         self.record_membership().await

@@ -52,7 +52,6 @@ pub use self::processes::MemberEnded;
 pub use self::template::{Program, Template, TemplateError};
 pub use self::tracing::{Armed, Happenings, tracer_killed};
 
-/// The configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub program: Program,
@@ -62,13 +61,11 @@ pub struct Options {
     pub swaps: BTreeMap<String, Program>,
     /// The executable through which members are started: gauntlet itself.
     pub launcher: PathBuf,
-    /// The plan's cluster settings.
     pub plan: ClusterPlan,
-    /// The bug to plant in every member.
     pub planted: Option<Planted>,
     /// Whether members serve failpoints, either the embedded store's or gofail's.
     pub failpoints: bool,
-    /// Whether auth will be on.
+    /// Whether the plan enables auth.
     pub auth: bool,
     /// The users that get client certificates. Empty if members do not require them.
     pub users: Vec<String>,
@@ -78,7 +75,6 @@ pub struct Options {
     pub first_port: Option<u16>,
 }
 
-/// A running cluster. Clones share it.
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Inner>,
@@ -97,7 +93,7 @@ struct Inner {
     skip: Option<tracing::Skip>,
     members: Mutex<BTreeMap<String, Member>>,
     broken_links: std::sync::Mutex<Vec<links::LinkFault>>,
-    /// Declared after `members`, so that members are dropped before their disks.
+    /// The simulated disks. Declared after `members`, so that members are dropped before their disks.
     disks: Option<disks::Disks>,
     ports: std::sync::Mutex<Ports>,
     /// Tasks that wait for removed members to exit.
@@ -242,7 +238,6 @@ impl Cluster {
         }
     }
 
-    /// The names of the matching members, in order.
     async fn names_where(&self, which: impl Fn(&Member) -> bool) -> Vec<String> {
         let members = self.inner.members.lock().await;
         let found = members.iter().filter(|(_, member)| which(member));
@@ -278,12 +273,10 @@ impl Cluster {
         self.names_where(serves).await
     }
 
-    /// Whether the member's process is running.
     pub async fn is_running(&self, name: &str) -> bool {
         self.of(name, Member::is_running).await == Some(true)
     }
 
-    /// Whether the plan has paused the member.
     pub async fn is_paused(&self, name: &str) -> bool {
         self.of(name, |member| member.paused).await == Some(true)
     }
@@ -293,7 +286,6 @@ impl Cluster {
         self.of(name, Member::is_cut_off).await == Some(true)
     }
 
-    /// The member's process, if it has one.
     pub async fn process(&self, name: &str) -> Option<Handle> {
         let process = |member: &Member| Some(member.running.as_ref()?.process.handle());
         self.of(name, process).await?
@@ -454,22 +446,21 @@ fn find_mut<'a>(
         .ok_or_else(|| anyhow!("there is no member {name}"))
 }
 
-/// An event of an armed fault.
 #[derive(Clone, Debug)]
 pub enum Happening {
     Hit {
-        /// The number of the last hit, counted from 1 in this process.
+        /// How often this process has reached the fault's location so far.
         number: u64,
         /// The number of hits that triggered the fault since the last event.
         times: u64,
         /// The thread ID and the system call's path argument, if known.
         at: Option<(i32, Option<String>)>,
     },
-    /// A held thread resumed.
+    /// A thread that the fault had blocked has resumed.
     Released {
-        /// How long it was held.
+        /// How long the thread was blocked.
         held: Duration,
-        /// Whether other threads of the process ran in the meantime.
+        /// Whether other threads of the process ran while this thread was blocked.
         advanced: bool,
         why: ReleasedBy,
     },

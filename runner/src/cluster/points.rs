@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(2);
 /// How long a newly started member may take to serve its failpoints.
 const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a thread sleeps while it waits to be killed. In effect, forever.
+/// The sleep that blocks a thread at a failpoint until its process is killed. In effect, forever.
 const UNTIL_KILLED: Duration = Duration::from_secs(60);
 
 /// How long a process may take to exit after its connections have closed.
@@ -115,7 +115,6 @@ fn terms(arm: &Arm) -> anyhow::Result<Terms> {
     Ok(format!("{before}{times}{action}").parse()?)
 }
 
-/// The polling task, and the sender whose drop stops it.
 type PollerHandle = (oneshot::Sender<()>, JoinHandle<anyhow::Result<()>>);
 
 struct HitPoller {
@@ -199,7 +198,6 @@ fn address(member: &Member) -> Option<SocketAddr> {
     Some((Ipv4Addr::LOCALHOST, port).into())
 }
 
-/// The client for a member's gofail endpoint.
 pub(super) fn endpoint_of(member: &Member) -> Option<Gofail> {
     address(member).map(Gofail::new)
 }

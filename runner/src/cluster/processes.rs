@@ -19,16 +19,16 @@ use super::{Cluster, LogTail, find, find_mut, logs, points};
 /// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
 const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 
-/// How many times that limit a member gets while the machine starves it.
+/// The shutdown time limit is extended to this multiple while the member is starved of CPU time.
 const STARVED_LIMITS_MAX: u32 = 4;
 
 /// An unexpected exit of a member.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberEnded {
-    /// It rejected a flag from the scenario or the user.
+    /// The member rejected a flag from the scenario or the user.
     #[error("{member} rejected a flag: {why}")]
     FlagRefused { member: String, why: String },
-    /// It is a new member, and contacted a member that does not know about it yet.
+    /// A new member exited because it contacted a peer that had not applied its MemberAdd yet.
     #[error(
         "{member} could not join: it exited after contacting a member that does not know about it"
     )]
@@ -37,7 +37,7 @@ pub enum MemberEnded {
     ByItself {
         member: String,
         status: String,
-        /// The lines of its log that name the cause.
+        /// The lines of the member's log that name the cause of the exit.
         lines: String,
     },
 }
@@ -227,12 +227,10 @@ impl Cluster {
         Ok(handle)
     }
 
-    /// Sends SIGSTOP.
     pub async fn pause(&self, name: &str) -> anyhow::Result<()> {
         self.set_paused(name, true).await
     }
 
-    /// Sends SIGCONT.
     pub async fn resume(&self, name: &str) -> anyhow::Result<()> {
         self.set_paused(name, false).await
     }

@@ -21,7 +21,7 @@ const LEARNED: &str = "data-dir used by this member must be removed";
 /// How long a member may take to learn of its removal. etcd takes up to a second.
 const LEARN_LIMIT: Duration = Duration::from_secs(3);
 
-/// How long it may take to exit after that. etcd takes milliseconds.
+/// How long a member may take to exit after it has learned of its removal. etcd takes milliseconds.
 const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 const POLL: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ struct Removal {
     log: LogTail,
     waits: Waits,
     removed_at: u64,
-    /// An obstacle that existed at the time of the removal.
+    /// A condition at the time of the removal that may keep the member from exiting.
     obstacle: Option<ExitObstacle>,
     has_slow_fsync: bool,
 }
@@ -99,7 +99,8 @@ impl Removal {
         self.cluster.upgrade().map(|inner| Cluster { inner })
     }
 
-    /// Waits for the exit; records and kills a member that stays. Returns whether the process is gone.
+    /// Waits for a removed member to exit. If it does not, records that and kills it. Returns whether the process is
+    /// gone.
     async fn follow(mut self) -> anyhow::Result<bool> {
         let obstacle = match self.obstacle {
             Some(obstacle) => Some(obstacle),

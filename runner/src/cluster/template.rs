@@ -14,9 +14,9 @@ const ETCD_FLAGS: &str = "{etcd_flags}";
 pub struct Program {
     /// The absolute path of the executable.
     pub binary: PathBuf,
-    /// The template of its command-line arguments.
+    /// The template of the store's command-line arguments.
     pub arguments: Template,
-    /// The etcd version that it reports or imitates. Empty if unknown.
+    /// The etcd version that the store reports or imitates. Empty if unknown.
     pub version: String,
 }
 
@@ -41,16 +41,12 @@ enum Piece {
     Placeholder(&'static str),
 }
 
-/// Why a command is not a valid template.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
-    /// It uses an unknown placeholder.
     #[error("unknown placeholder {{{name}}}; allowed: {}", allowed())]
     Unknown { name: String },
-    /// It lacks a required placeholder.
     #[error("the command has no {0}: it is required, because each member has its own")]
     Missing(&'static str),
-    /// Braces or quotes do not match.
     #[error("{0}")]
     Syntax(String),
 }
@@ -98,7 +94,6 @@ impl Template {
         Ok((program.clone(), template))
     }
 
-    /// Whether the template uses this placeholder.
     pub fn uses(&self, place: &str) -> bool {
         self.0.iter().any(|word| match word {
             Word::Own(pieces) | Word::Flag(pieces) => pieces

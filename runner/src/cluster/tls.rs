@@ -10,7 +10,6 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-/// Files of the run's certificates.
 #[derive(Clone, Debug)]
 pub(super) struct MemberFiles {
     pub(super) ca: PathBuf,
@@ -48,7 +47,7 @@ const RSA: [&str; 2] = [
 ];
 
 impl MemberFiles {
-    /// Links the files into a member's directory, unless they are already there.
+    /// Links the TLS files into a member's directory, unless they are already there.
     pub(super) fn show(&self, member: &Path) -> anyhow::Result<()> {
         let keys = KEYS.map(|name| (name, self.key.with_file_name(name)));
         for (name, file) in [(AUTHORITY, self.ca.clone())].into_iter().chain(keys) {

@@ -23,7 +23,7 @@ use super::{Cluster, Happening, ends, find_mut, points};
 /// The members' tracers, and the state for planting bugs.
 pub(super) struct Tracing {
     pub(super) tracers: Arc<Tracers>,
-    /// Skips that were already verified, since examining all callers of a function is slow.
+    /// Functions already verified as safe to skip. Cached, since examining all callers of a function is slow.
     can_skip: Mutex<HashSet<(PathBuf, u64, Returns)>>,
     planted_hits: Arc<AtomicU64>,
 }
@@ -81,7 +81,7 @@ enum EventSource {
 }
 
 impl Happenings {
-    /// The next event, or `None` once the process has exited.
+    /// The armed fault's next event, or `None` once the process has exited.
     pub async fn next(&mut self) -> Option<Happening> {
         let (id, events) = match &mut self.0 {
             EventSource::Point(hits_seen) => return hits_seen.recv().await,
@@ -226,7 +226,8 @@ impl Tracing {
         Ok(())
     }
 
-    /// Resolves a fault for a process. The result triggers on every hit unless the caller changes that.
+    /// Resolves a fault's location in a process. By default the fault triggers every time a thread reaches that
+    /// location.
     async fn arm(
         &self,
         name: &str,
@@ -272,7 +273,6 @@ impl Tracing {
     }
 }
 
-/// The error message for a run whose tracer was killed.
 pub fn tracer_killed(member: &str) -> String {
     format!(
         "the tracer of {member} was killed while a fault was armed: the fault is gone, and leftover breakpoints may crash {member}"

@@ -140,7 +140,6 @@ impl Nemesis {
     }
 }
 
-/// The targets of a step.
 struct Targets<'a> {
     action: &'static str,
     members: &'a [String],

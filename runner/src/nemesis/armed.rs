@@ -23,7 +23,6 @@ const HITS_RECORDED_MAX: u64 = 20;
 /// How long a killed member may take to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
-/// The faults that steps have armed, by name.
 #[derive(Clone)]
 pub(super) struct Faults {
     table: Arc<Mutex<BTreeMap<String, Fault>>>,
@@ -43,17 +42,17 @@ impl Default for Faults {
 #[derive(Default)]
 struct Fault {
     step: usize,
-    /// Whether any step that arms it requires a hit.
+    /// Whether the plan requires this fault to trigger at least once.
     needed: bool,
     armed: Vec<WatchedFault>,
     /// Hits that triggered the fault in the whole run.
     acted: u64,
     /// Hits that triggered the fault since it was last armed.
     acted_since: u64,
-    /// Completed holds, and how many of them let other threads of the process run.
+    /// The number of times that the fault blocked a thread, and in how many of them other threads kept running.
     holds: u64,
     advanced: u64,
-    /// Processes that it has killed.
+    /// The processes that this fault has killed.
     killed: Vec<Handle>,
 }
 

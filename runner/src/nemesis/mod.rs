@@ -34,7 +34,6 @@ const STEP_LIMIT: Duration = Duration::from_secs(20);
 /// How long a restarted member may take to serve.
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
 
-/// The nemesis of one run.
 #[derive(Clone)]
 pub struct Nemesis {
     admin: Admin,
@@ -53,14 +52,11 @@ pub struct Nemesis {
     last_round: Arc<AtomicBool>,
 }
 
-/// The outcomes of the steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Steps that had their effect.
+    /// The number of steps that took effect.
     pub done: u64,
-    /// Steps that were tried and failed.
     pub failed: u64,
-    /// The number of rounds that were started.
     pub rounds: u64,
 }
 
@@ -96,7 +92,6 @@ impl Nemesis {
         self.given_up.load(Ordering::Relaxed)
     }
 
-    /// Makes the current round the last.
     pub(crate) fn end_rounds(&self) {
         self.last_round.store(true, Ordering::Relaxed);
     }

@@ -9,7 +9,6 @@ use semver::Version;
 
 use super::{Nemesis, STEP_LIMIT};
 
-/// Interval at which a member is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limit for the leader to notice that members' versions have changed. etcd checks every 4 to 5 seconds, and

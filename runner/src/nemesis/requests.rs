@@ -15,7 +15,6 @@ use tokio::time::timeout;
 use super::{Nemesis, STEP_LIMIT};
 use crate::workload::traffic::sorted_reads;
 
-/// Delay before the next request after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// TTL of the harness's own leases, in seconds. Longer than a run.
@@ -33,8 +32,8 @@ pub(super) async fn has_ended(process: Option<Handle>) -> bool {
 }
 
 impl Nemesis {
-    /// Sends one request to a member. It had its effect if the member responded, or exited while it handled the
-    /// request: many plans aim for a crash at that moment.
+    /// Sends one request to a member. The step counts as effective if the member responded, or exited while it handled
+    /// the request: many plans aim for a crash at that moment.
     pub(super) async fn ask_once(
         &self,
         member: &str,

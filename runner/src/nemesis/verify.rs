@@ -31,10 +31,10 @@ const POLL: Duration = Duration::from_millis(50);
 const OUTSIDE_THE_GROUP: &str = "the store runs outside the process group of its command, as with docker, ssh or \
      setsid; start it directly";
 
-/// Something that the store has to use for a fault to affect it.
+/// A proxy or simulated disk. A fault on it has an effect only if the store uses it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Route {
-    /// The proxies of these links. A slow link also requires that the proxy knows who dialled.
+    /// The proxies of these links. For a slow link, the proxy must also know which member dialled.
     Links {
         links: BTreeSet<Link>,
         needs_dialler: bool,
@@ -43,13 +43,14 @@ pub(super) enum Route {
     Disk(String),
 }
 
-/// What is verified when traffic ends.
+/// Checks of whether faults took effect, postponed until traffic ends.
 #[derive(Clone, Default)]
 pub(super) struct Deferred(Arc<Mutex<DeferredChecks>>);
 
 #[derive(Default)]
 struct DeferredChecks {
-    /// By step and action. A member that has not served yet shows only later which routes it uses.
+    /// The proxies and disks that faults relied on, by step and action. A member uses them only once it serves
+    /// requests.
     routes: Vec<(usize, &'static str, Route)>,
     failpoints: Vec<FailpointWatch>,
 }
@@ -58,7 +59,7 @@ struct DeferredChecks {
 struct FailpointWatch {
     step: usize,
     failpoint: String,
-    /// Finishes with `false` if the failpoint was certainly not hit.
+    /// Watches for the first hit. Returns `false` if the failpoint was certainly not hit.
     task: JoinHandle<bool>,
 }
 
@@ -158,7 +159,7 @@ impl Nemesis {
         }
     }
 
-    /// Fails if the store bypasses a route. The check is repeated when traffic ends.
+    /// Fails if the store bypasses the proxy or disk that a fault acts on. The check is repeated when traffic ends.
     pub(super) async fn verify_route(
         &self,
         step: usize,

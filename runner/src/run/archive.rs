@@ -13,7 +13,6 @@ use zip::result::ZipError;
 /// Maximum bytes extracted from an archive, and maximum length of an entry's name.
 const EXTRACTED_MAX: u64 = 1 << 30;
 const NAME_MAX: u64 = 1 << 16;
-/// Size of a tar header, in bytes.
 const HEADER: u64 = 512;
 
 /// The error for an archive that lacks its end, and so may lack files.

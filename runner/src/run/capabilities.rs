@@ -21,7 +21,7 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// All of them, in the order of `gauntlet doctor`.
+    /// All capabilities, in the order in which `gauntlet doctor` lists them.
     pub const ALL: [Self; 4] = [Self::Symbols, Self::Syscalls, Self::Disk, Self::Namespaces];
 
     /// The name used in messages and by `gauntlet doctor`.
@@ -34,7 +34,7 @@ impl Capability {
         }
     }
 
-    /// Advice on how to enable it.
+    /// Advice on how to enable this capability on the machine.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Symbols | Self::Syscalls => {

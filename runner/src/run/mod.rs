@@ -58,16 +58,14 @@ pub struct RunOptions {
     pub first_port: Option<u16>,
 }
 
-/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct RunSummary {
     pub dir: PathBuf,
-    /// The verdict and the results of all checks.
     pub judgement: Judgement,
     pub story: Story,
     pub operations: u64,
     pub faults: Tally,
-    /// From the run's start to its verdict.
+    /// The time from the run's start to its verdict.
     pub time_to_verdict: Duration,
 }
 
@@ -132,7 +130,6 @@ pub fn put_away(dir: &Path, options: &RunOptions, verdict: Verdict) -> anyhow::R
 /// A recorded run that has not been checked yet.
 pub struct Driven<T> {
     pub dir: PathBuf,
-    /// How many requests clients made.
     pub operations: u64,
     pub result: T,
 }
@@ -315,7 +312,6 @@ pub(crate) async fn come_to_rest(
     wind_down::enter(admin, Phase::Stop).await
 }
 
-/// Starts the plan's clients and watchers.
 fn start_clients(plan: &Plan, admin: &Admin, shared: &Shared) -> JoinSet<anyhow::Result<()>> {
     let mut clients = JoinSet::new();
     let traffic = Arc::new(plan.traffic.clone());

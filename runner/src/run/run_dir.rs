@@ -38,7 +38,8 @@ const CONTENTS: [&str; 13] = [
     "witness.txt",
 ];
 
-/// The contents of `members/<name>`, besides links to TLS files. What is below them belongs to the store.
+/// The entries that gauntlet creates in `members/<name>`, besides links to TLS files. Their contents belong to the
+/// store.
 const MEMBER_CONTENTS: [&str; 4] = ["coverage", "data", "data.unsynced", "log"];
 
 /// Creates a new run directory. If `private`, only its owner can read it.
@@ -92,7 +93,6 @@ pub(crate) fn is_run_link(link: &Path) -> bool {
     std::fs::read_link(link).is_ok_and(|target| has_run_name(&target))
 }
 
-/// The paths in `dir`; none if it cannot be read.
 fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(|entry| entry.path())

@@ -17,17 +17,17 @@ pub(super) const REQUIRED_FLAGS: [&str; 7] = [
     "--initial-cluster",
 ];
 
-/// What etcd uses without `--heartbeat-interval` and `--election-timeout`, in milliseconds.
+/// etcd's default `--heartbeat-interval` and `--election-timeout`, in milliseconds.
 const DEFAULT_TIMING: (u64, u64) = (100, 1000);
 
-/// What etcd uses without `--snapshot-count`. Scenarios set this or more to have no snapshots.
+/// etcd's default `--snapshot-count`. Scenarios set this or more to avoid snapshots.
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 
 /// A flag that a plan needs and one of its binaries does not accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingFlag {
     pub(crate) flag: String,
-    /// Names the binary and the flag.
+    /// An error message that names the binary and the flag.
     pub message: String,
 }
 
@@ -76,7 +76,7 @@ pub fn fit_flags<'a>(
     missing
 }
 
-/// Enables etcd's assertions if one of the binaries is an own build.
+/// Enables etcd's assertions if one of the binaries is a custom build rather than a release.
 pub fn enable_assertions<'a>(plan: &mut Plan, programs: impl IntoIterator<Item = &'a Program>) {
     let programs = programs.into_iter();
     let mut sets = programs.filter_map(|program| program.arguments.flag_set());

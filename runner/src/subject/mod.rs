@@ -36,13 +36,11 @@ impl Subject {
     }
 }
 
-/// Why a store could not be resolved.
 #[derive(Debug, thiserror::Error)]
 pub enum SubjectError {
     /// The name does not identify a usable store.
     #[error("{0}")]
     Named(String),
-    /// The command is not a valid template.
     #[error("{0}; see docs/stores.md")]
     Template(#[from] TemplateError),
     /// A release could not be installed, or the executable could not be read.

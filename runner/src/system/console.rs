@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use reports::Text;
 
-/// Like `println!`.
+/// Like `println!`, but does not panic on a closed pipe.
 #[macro_export]
 macro_rules! outln {
     () => { $crate::system::console::out(format_args!("\n")) };
     ($($text:tt)*) => { $crate::system::console::out(format_args!("{}\n", format_args!($($text)*))) };
 }
 
-/// Like `eprintln!`.
+/// Like `eprintln!`, but does not panic on a closed pipe.
 #[macro_export]
 macro_rules! errln {
     ($($text:tt)*) => { $crate::system::console::err(format_args!("{}\n", format_args!($($text)*))) };

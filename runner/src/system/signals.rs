@@ -56,7 +56,7 @@ pub fn held() -> watch::Receiver<&'static str> {
     SIGNALS.subscribe()
 }
 
-/// The signal that arrived while they were [`held`].
+/// The name of the signal that arrived while a [`held`] guard existed, if any.
 pub fn received() -> Option<&'static str> {
     Some(*SIGNALS.borrow()).filter(|name| !name.is_empty())
 }

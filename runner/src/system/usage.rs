@@ -5,7 +5,6 @@
 #[error("{0}")]
 pub(crate) struct Usage(String);
 
-/// Returns a [`Usage`] error with this message.
 pub fn usage(message: impl Into<String>) -> anyhow::Error {
     Usage(message.into()).into()
 }

@@ -51,7 +51,7 @@ pub struct Bug {
     /// A one-line workaround for releases that have the bug.
     pub workaround: Option<String>,
     pub severity: Severity,
-    /// The guarantees that it can violate. Empty if it violates none that gauntlet checks.
+    /// The guarantees that the bug can violate. Empty if it violates none that gauntlet checks.
     #[serde(default)]
     pub breaks: Vec<Guarantee>,
     #[serde(default)]
@@ -59,31 +59,30 @@ pub struct Bug {
     /// The store that `releases` refers to: etcd, or the name of another store's program.
     #[serde(default = "etcd")]
     pub store: String,
-    /// The scenarios that reproduce it in nearly every run.
+    /// The scenarios that reproduce the bug in nearly every run.
     #[serde(default)]
     pub scenarios: Vec<String>,
-    /// The scenarios that reproduce it only in some runs.
+    /// The scenarios that reproduce the bug only in some runs.
     #[serde(default)]
     pub sometimes: Vec<String>,
-    /// The scenarios that reliably reproduce it when it is enabled in the embedded store, if they differ from
+    /// The scenarios that reliably reproduce the bug when it is enabled in the embedded store, if they differ from
     /// `scenarios`. Required for a bug that no release has.
     switched_on: Option<Vec<String>>,
-    /// How the entry was verified.
     pub source: Source,
-    /// Kinds of finding, one of which must occur for attribution by scenario.
+    /// A violation in one of the bug's scenarios is attributed to the bug only if it has one of these kinds of finding.
     #[serde(default)]
     pub marks: Vec<String>,
-    /// The most consecutive acknowledged writes that it loses at one crash, if there is a limit.
+    /// The most consecutive acknowledged writes that the bug loses in one crash, if there is a limit.
     pub loses_max: Option<usize>,
     /// Whether the entry comes from a user's file.
     #[serde(skip)]
     is_users: bool,
-    /// Its signatures, any of which identifies it in every scenario.
+    /// The bug's signatures. A finding that matches one is attributed to the bug, in any scenario.
     #[serde(default, deserialize_with = "read::signatures")]
     pub shows: Vec<Signature>,
     /// The trigger that scenarios avoid unless they are about this bug; only for minor bugs.
     pub avoid: Option<crate::Trigger>,
-    /// The symptoms in members' files by which `inspect` identifies it.
+    /// The symptoms in members' files by which `inspect` identifies the bug.
     #[serde(default)]
     pub on_disk: Vec<DiskSymptom>,
     /// Whether the embedded store always has this bug.
@@ -91,7 +90,7 @@ pub struct Bug {
     embedded: bool,
     /// Requests that most sessions of a hunt leave out, because the bug would mask others.
     pub hunt_avoids: Option<AvoidedRequests>,
-    /// How to plant it in releases that have the fix.
+    /// How to reintroduce the bug in releases that have the fix.
     pub put_back: Option<PutBack>,
 }
 
@@ -99,7 +98,7 @@ pub struct Bug {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AvoidedRequests {
-    /// Transactions that write, and have a read that a member can reject.
+    /// Transactions that contain both a write and a read that a member can reject.
     RejectableRead,
 }
 
@@ -124,15 +123,12 @@ macro_rules! severities {
         pub enum Severity { $(#[doc = $about] #[serde(rename = $name)] $step,)+ }
 
         impl Severity {
-            /// Every severity, most severe first.
             pub const ALL: &[Self] = &[$(Self::$step),+];
 
-            /// The name, as in files.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$step => $name),+ }
             }
 
-            /// Describes the bugs of this severity.
             pub fn about(self) -> &'static str {
                 match self { $(Self::$step => $about),+ }
             }
@@ -152,13 +148,13 @@ severities! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
-    /// By running an affected release.
+    /// Verified by running an affected release.
     Run,
-    /// By reading the releases' source code.
+    /// Verified by reading the releases' source code.
     Source,
-    /// From a changelog.
+    /// Taken from etcd's changelog.
     Changelog,
-    /// From a user's report. The cause is unknown, and so are the unaffected releases.
+    /// Taken from a user's report. The cause is unknown, and so are the unaffected releases.
     Report,
 }
 
@@ -181,7 +177,7 @@ impl Bug {
         self.can_name(plan.shadows_built_in) && names.contains(&plan.scenario)
     }
 
-    /// Built-in entries refer to built-in scenarios, and not to a user's scenario that has the name of one.
+    /// Whether this entry can refer to the plan's scenario. Built-in entries refer only to built-in scenarios.
     fn can_name(&self, shadows_built_in: bool) -> bool {
         self.is_users || !shadows_built_in
     }
@@ -211,7 +207,7 @@ impl Bug {
         }
     }
 
-    /// The URL of its etcd issue or pull request, if any.
+    /// The URL of the bug's etcd issue or pull request, if any.
     pub fn url(&self) -> Option<String> {
         let (kind, number) = match self.id.strip_prefix("PR ") {
             Some(number) => ("pull", number),
@@ -227,7 +223,7 @@ impl Bug {
     }
 }
 
-/// `etcd #14685`.
+/// Formats the bug as `etcd #14685`.
 impl fmt::Display for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name())

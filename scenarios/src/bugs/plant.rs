@@ -9,10 +9,8 @@ use super::{Bug, find, named, record};
 use crate::error::Error;
 use crate::plan::{Expectation, ExpectedVerdict, Plan, Planted, PlantedBy};
 
-/// The result of planting a bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Planting {
-    /// The bug was added to the plan.
     Planted,
     /// The release already has the bug, so nothing was planted.
     AlreadyPresent,

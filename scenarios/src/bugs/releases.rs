@@ -38,7 +38,6 @@ impl Releases {
         self.0.iter().find(|range| range.contains(version))
     }
 
-    /// Whether any range contains this version.
     pub fn affects(&self, version: &Version) -> bool {
         self.range_of(version).is_some()
     }
@@ -107,7 +106,7 @@ impl TryFrom<Vec<String>> for Releases {
     }
 }
 
-/// `3.4.0 to 3.4.31, since 3.7.0`.
+/// Formats the ranges as `3.4.0 to 3.4.31, since 3.7.0`.
 impl fmt::Display for Releases {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ranges: Vec<_> = self.0.iter().map(ToString::to_string).collect();

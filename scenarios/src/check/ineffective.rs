@@ -104,7 +104,7 @@ struct Simulation<'p> {
     learners_max: usize,
     facts: BTreeMap<MemberRef, MemberState>,
     acts: BTreeMap<&'p str, &'p Act>,
-    /// Set once an injected fault may make a member exit at any time. It is restarted at the end of the run.
+    /// Set once an injected fault may make a member exit at any time.
     failing: bool,
 }
 
@@ -288,7 +288,7 @@ impl<'p> Simulation<'p> {
 }
 
 impl MemberState {
-    /// The facts that both states share.
+    /// Merges two possible states of a member, keeping only the facts that hold in both.
     fn or(self, other: Self) -> Self {
         let both = |left: Option<bool>, right| left.filter(|_| left == right);
         Self {

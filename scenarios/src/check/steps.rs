@@ -74,7 +74,7 @@ struct StepValidator<'p> {
     plan: &'p Plan,
     present: BTreeSet<&'p str>,
     learners: BTreeSet<&'p str>,
-    /// The aliases bound to a leader or follower so far.
+    /// The aliases that earlier steps gave to a leader or follower with `as`.
     found: BTreeSet<&'p str>,
     granted: BTreeSet<(&'p str, &'p str)>,
     /// The active faults, by the action that ends them.
@@ -368,7 +368,6 @@ impl<'p> StepValidator<'p> {
     }
 }
 
-/// The members that a target may refer to.
 #[derive(Default)]
 struct TargetSet<'p> {
     members: BTreeSet<&'p str>,
@@ -388,7 +387,7 @@ impl<'p> ActiveFaults<'p> {
         self.0.push(reach);
     }
 
-    /// Ends the faults that `reach` covers. Returns false if it certainly covers none.
+    /// Ends the active faults on the members in `reach`. Returns false if those members certainly have none.
     fn undo(&mut self, reach: &TargetSet<'p>) -> bool {
         let any = self
             .0

@@ -53,7 +53,6 @@ pub(super) enum Entry {
     Grant,
     /// The user's role may no longer write the key.
     Revoke,
-    /// The user puts the key.
     Put,
 }
 
@@ -61,13 +60,12 @@ pub(super) enum Entry {
 pub(super) struct Store {
     index: u8,
     revision: u8,
-    /// The user may write the key.
     allowed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Member {
-    /// None before the first snapshot.
+    /// The member's replicated state. `None` until a joining member receives its first snapshot.
     store: Option<Store>,
     /// The user's cached permission, if any.
     cache: Option<bool>,
@@ -83,7 +81,7 @@ pub(super) struct State {
     restarts: u8,
 }
 
-/// An event. Members are numbered from 0.
+/// A transition of the model. Members are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Propose(Entry),
@@ -97,9 +95,9 @@ pub(super) enum Action {
 /// When the cache of permissions is filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CacheFill {
-    /// At the start and after each change.
+    /// The cache is filled at startup and after each permission change.
     Eagerly,
-    /// On the user's first request; a permission change clears it.
+    /// The cache is filled on the user's first request, and cleared by a permission change.
     WhenUsed,
 }
 
@@ -138,7 +136,7 @@ impl Model {
         })
     }
 
-    /// Two members at the same index that differ in `by`, and the index.
+    /// Finds two members that have applied the same index but differ in `by`. Also returns that index.
     fn differing<T: PartialEq>(
         &self,
         state: &State,

@@ -57,7 +57,7 @@ pub(super) enum Write {
     Delete,
 }
 
-/// The store, in memory or in the file.
+/// The key-value state, as held in memory or in the database file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Store {
     revision: u8,
@@ -109,7 +109,7 @@ pub(super) struct Process {
     defragmenting: bool,
 }
 
-/// A member: its process, if it runs, and its file.
+/// A member's database file and, while it runs, its process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Member {
     process: Option<Process>,
@@ -135,7 +135,7 @@ pub(super) struct State {
     crashes: u8,
 }
 
-/// An event. Members are numbered from 0.
+/// A transition of the model. Members are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Propose(Write),

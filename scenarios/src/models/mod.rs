@@ -30,18 +30,17 @@ pub use trace::{Checked, Counterexample, Step};
 #[derive(Debug, PartialEq, Eq)]
 pub struct Bug {
     pub issue: u32,
-    /// The mistake, as a clause.
+    /// A short description of the bug.
     pub what: &'static str,
     pub releases: &'static str,
 }
 
-/// A protocol that has a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Applying, committing in batches, the consistent index, defragmenting, crashing and
-    /// replaying; beside the scenarios `defrag-crash` and `random-kills`.
+    /// etcd's apply loop, batched commits, consistent index, defragmentation and WAL replay after a crash. Corresponds
+    /// to the scenarios `defrag-crash` and `random-kills`.
     DefragCrash,
-    /// Permissions, their cache and snapshots; beside the scenarios `auth-member-add` and
+    /// etcd's permission cache and its recovery from snapshots. Corresponds to the scenarios `auth-member-add` and
     /// `auth-stale-permissions`.
     AuthMemberAdd,
 }
@@ -49,7 +48,7 @@ pub enum Protocol {
 impl Protocol {
     pub const ALL: [Self; 2] = [Self::DefragCrash, Self::AuthMemberAdd];
 
-    /// Its name on the command line, which is also its scenario's.
+    /// The model's name on the command line, which is also the name of its scenario.
     pub const fn name(self) -> &'static str {
         match self {
             Self::DefragCrash => "defrag-crash",
@@ -57,7 +56,7 @@ impl Protocol {
         }
     }
 
-    /// The protocol, in a line.
+    /// A one-line description of the protocol.
     pub const fn title(self) -> &'static str {
         match self {
             Self::DefragCrash => defrag_crash::TITLE,

@@ -10,7 +10,7 @@ pub(super) trait DescribeModel: Model + Clone {
     /// Restricts the model to one property.
     fn only(self, property: &'static str) -> Self;
 
-    /// The event, as a sentence.
+    /// Describes a transition of the model in one sentence.
     fn sentence(&self, before: &Self::State, action: &Self::Action) -> String;
 
     fn lines(&self, state: &Self::State) -> Vec<String>;
@@ -19,10 +19,8 @@ pub(super) trait DescribeModel: Model + Clone {
     fn broken(&self, property: &str, state: &Self::State) -> String;
 }
 
-/// The result of visiting the states of a model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
-    /// The number of distinct states visited.
     pub states: usize,
     /// The depth of the search, in steps.
     pub depth: usize,
@@ -39,7 +37,6 @@ pub struct Checked {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counterexample {
     pub property: &'static str,
-    /// The events, in order.
     pub steps: Vec<Step>,
     /// How the last state breaks the property, as a sentence.
     pub broken: String,
@@ -47,7 +44,7 @@ pub struct Counterexample {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The event, as a sentence.
+    /// A one-sentence description of the step.
     pub happens: String,
     /// The new state of each member that the event changed.
     pub members: Vec<String>,
@@ -145,7 +142,6 @@ where
     model.checker().serve(address);
 }
 
-/// All unordered pairs of indexes.
 pub(super) fn pairs<T>(items: &[T]) -> impl Iterator<Item = (usize, usize)> {
     let len = items.len();
     (0..len).flat_map(move |a| (a + 1..len).map(move |b| (a, b)))

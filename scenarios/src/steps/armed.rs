@@ -21,9 +21,9 @@ pub struct Arm {
     /// The name of the failpoint at the same location, for gofail builds and the embedded store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
-    /// The first hit on which the fault fires, counted from 1 on each member.
+    /// The fault first fires when the location is reached for this time, counted from 1 on each member.
     pub hit: u64,
-    /// The number of hits on which it fires; 0 means unlimited.
+    /// How many times the fault fires; 0 means unlimited.
     pub times: u64,
     /// Fire only on calls made, directly or indirectly, by a function that matches this pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -34,7 +34,7 @@ pub struct Arm {
     pub optional: bool,
 }
 
-/// A location at which a fault can fire.
+/// A function or system call at which a fault can fire.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "in", rename_all = "snake_case")]
 pub enum Place {
@@ -62,11 +62,10 @@ const RETURNS: [(&str, Returns); 3] = [
     ("one", Returns::One),
 ];
 
-/// The mechanism by which a fault is injected into a store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Binding<'a> {
     Place(&'a Place),
-    /// By a failpoint that the store serves.
+    /// The fault is injected through the failpoint with this name.
     Point(&'a str),
 }
 

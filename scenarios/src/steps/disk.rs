@@ -56,7 +56,6 @@ impl PowerLoss {
     }
 }
 
-/// A part of a WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordPart {
@@ -97,7 +96,7 @@ impl DiskFault {
     }
 }
 
-/// The effects by their names in files, with the field that each has.
+/// The kinds of disk fault by their names in scenario files, each with its own fields.
 const EFFECTS: [(&str, &[&str]); 4] = [
     ("eio", &["op"]),
     ("enospc", &["bytes"]),

@@ -6,7 +6,6 @@ use super::Target;
 use crate::draw::{HOUR, MS, SECOND, Unit};
 use crate::fields::Fields;
 
-/// An event to wait for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct When {
     pub event: Event,

@@ -14,7 +14,7 @@ const BANDWIDTH_MAX: u64 = 10_000_000_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Network {
-    /// Loopback, through proxies if the plan has them.
+    /// Members connect over loopback, through proxies if the plan has them.
     #[default]
     Proxies,
     /// One network namespace per member, so that packets can be dropped. Requires root.
@@ -94,7 +94,6 @@ impl SlowLink {
     }
 }
 
-/// Links whose connections are reset.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DropConnections {
     pub target: Target,
@@ -125,16 +124,16 @@ const HOWS: [(&str, How); 3] = [
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
-    /// Each target from all others, both ways.
+    /// Cuts each target off from all other members, in both directions.
     #[default]
     Isolate,
-    /// The minority from the majority. The minority is the first target and the members after it in name order.
+    /// Cuts a minority off from the majority. The minority is the first target and the members after it in name order.
     Halves,
-    /// All others in two halves, which see each other only through the first target.
+    /// Splits the other members into two halves that cannot reach each other. Both can reach the first target.
     Bridge,
     /// Members form a ring in name order, so that each reaches a different majority.
     Ring,
-    /// From the targets to all others, one way.
+    /// Drops traffic from the targets to all other members, but not the reverse.
     OneWay,
 }
 

@@ -9,10 +9,8 @@ use crate::field::{Field, Table};
 use crate::fields::{Fields, IfMissing};
 use crate::names::suggest;
 
-/// One step of the nemesis.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// Part of the run that the step belongs to.
     #[serde(default, skip_serializing_if = "StepPhase::is_traffic")]
     pub phase: StepPhase,
     /// An event to wait for first. On timeout, the step is not executed and is recorded as failed.
@@ -30,7 +28,7 @@ pub struct Step {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepPhase {
-    /// While the harness waits for members, preloads keys and creates users.
+    /// The step runs during setup, while the harness waits for members, preloads keys and creates users.
     Setup,
     #[default]
     Traffic,

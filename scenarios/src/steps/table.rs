@@ -2,16 +2,15 @@
 
 use crate::stores::Feature;
 
-/// The metadata of an action.
 #[derive(Clone, Copy, Debug)]
 pub struct About {
-    /// Its name in scenario files, `faults.jsonl` and reports.
+    /// The action's name in scenario files, `faults.jsonl` and reports.
     pub name: &'static str,
     /// Whether the target must be a single member.
     pub one: bool,
-    /// The etcd features that it needs.
+    /// The etcd features that the action needs.
     pub needs: &'static [Feature],
-    /// The action that ends its effect, if the effect lasts.
+    /// The name of the action that undoes this one, such as `resume` for `pause`.
     pub until: Option<&'static str>,
     /// If an earlier step must have acted on the target, the verb for error messages, such as "pauses".
     pub after: Option<&'static str>,
@@ -49,7 +48,6 @@ macro_rules! actions {
         $(($own:ident))?
         $({ $($field:ident: $type:ty = $read:expr),+ })?
     )*) => {
-        /// An action of the nemesis.
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         #[serde(tag = "do")]
         pub enum Action { $(
@@ -71,7 +69,6 @@ macro_rules! actions {
                 match self { $(Self::$variant { .. } => $name,)* }
             }
 
-            /// The action's target, if it has one.
             pub fn target(&self) -> Option<&Target> {
                 match self {
                     $($(Self::$variant($own { target, .. }) => Some(target),)?)*

@@ -11,10 +11,9 @@ use serde::{Deserialize, Serialize};
 pub enum Target {
     /// A named member, possibly sampled from the seed.
     Member(String),
-    /// Every member but this one.
     AllBut(String),
     All,
-    /// The leader at that moment; the name binds it for later steps as `Bound`.
+    /// The member that leads when the step runs. Later steps can refer to it by this alias.
     Leader(String),
     /// A voter that does not lead at that moment: the first after the leader in name order.
     Follower(String),
@@ -44,9 +43,7 @@ impl Target {
 
 #[derive(Clone, Default)]
 pub(crate) struct TargetScope {
-    /// The number of initial members.
     pub(crate) members: u32,
-    /// The number of members that steps have added so far.
     pub(crate) added: u32,
     pub(super) bound: BTreeMap<String, Target>,
     pub(super) binding: Option<(String, Target)>,

@@ -14,10 +14,9 @@ macro_rules! features {
         pub enum Feature { $($(#[$about])* $variant,)* }
 
         impl Feature {
-            /// Every feature.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its name, as in `--without`.
+            /// The feature's name, as passed to `--without`.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
@@ -32,37 +31,25 @@ macro_rules! features {
 }
 
 features! {
-    /// Leases.
     Lease "lease"
-    /// Users, roles and permissions.
     Auth "auth"
-    /// Watches.
     Watch "watch"
     /// Compactions that clients ask for.
     Compact "compact"
-    /// Transactions.
     Txn "txn"
-    /// KV.RangeStream.
     RangeStream "range-stream" [">=3.7"]
-    /// Maintenance.Defragment.
     Defragment "defragment"
-    /// Maintenance.HashKV.
     HashKv "hashkv"
     /// Listing, adding and removing members.
     Membership "membership"
-    /// Learners.
     Learner "learner"
-    /// Maintenance.Snapshot.
     Snapshot "snapshot"
-    /// Maintenance.Alarm.
     Alarm "alarm"
-    /// Maintenance.MoveLeader.
     MoveLeader "move-leader"
-    /// Peers that dial the advertised address, where a proxy can be.
+    /// Peers connect to the advertised peer URL, so that a proxy can be placed between them.
     PeerProxies "peer-proxies"
     /// Upgrades and downgrades between etcd releases.
     Downgrade "downgrade"
-    /// TLS.
     Tls "tls"
     /// Signed JWT tokens, which every member can verify.
     Jwt "jwt"
@@ -74,13 +61,12 @@ features! {
     CorruptionChecks "corruption-checks"
     /// The corruption check after each compaction.
     CompactionChecks "compaction-checks" [">=3.5.5"]
-    /// Automatic compaction.
     AutoCompaction "auto-compaction"
     /// A WAL in etcd's format and location.
     EtcdLog "etcd-log"
-    /// A start with `--force-new-cluster`.
+    /// Support for `--force-new-cluster`.
     ForceNewCluster "force-new-cluster"
-    /// More than one member.
+    /// Clusters of more than one member.
     Clusters "clusters"
     /// Serializable reads, served from a member's local state.
     Serializable "serializable"

@@ -10,9 +10,9 @@ const OMITTED: &str = "cluster.flags_omitted";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SetBy {
-    /// The harness sets it for these releases. `text` explains why a scenario cannot.
+    /// The harness sets this flag in these releases. `text` explains why a scenario cannot set it.
     Harness,
-    /// It is never set. `text` explains why a scenario cannot.
+    /// The flag is never set. `text` explains why a scenario cannot set it.
     Nobody,
     /// Scenarios may set it. It is spelled `flag` in `releases` and `text` in `others`, and omitted in any other release.
     /// A row that includes a value applies only to that value.
@@ -24,7 +24,7 @@ struct Flag {
     flag: &'static str,
     releases: &'static str,
     text: &'static str,
-    /// The releases in which the flag is spelled `text`.
+    /// The releases in which the flag has its alternative spelling, `text`.
     others: &'static str,
 }
 
@@ -182,7 +182,7 @@ pub fn is_for_tls(flag: &str) -> bool {
     rows.any(|row| name(row.flag) == flag && row.text.ends_with("cluster.tls"))
 }
 
-/// A flag without its value.
+/// The name of a flag, without `=value`.
 pub fn name(flag: &str) -> &str {
     flag.split('=').next().unwrap_or(flag)
 }

@@ -5,18 +5,18 @@ use serde::{Deserialize, Serialize};
 /// The binary a plan is pinned to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StorePin {
-    /// As passed to `--store`.
+    /// The store's name, as passed to `--store`.
     pub spec: String,
     /// The etcd version that the binary reports or imitates. For a command, the declared version, if any.
     pub version: String,
-    /// SHA-256 of the binary, hex.
+    /// The SHA-256 of the binary, in hex.
     pub sha256: String,
     #[serde(default, skip_serializing_if = "StoreKind::is_etcd")]
     pub kind: StoreKind,
-    /// Whether it serves failpoints, as builds with gofail do.
+    /// Whether the store serves failpoints, as builds with gofail do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub points: bool,
-    /// The etcd features that it lacks, named as in `--without`.
+    /// The etcd features that the store lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,
 }
@@ -49,10 +49,8 @@ impl StorePin {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoreKind {
-    /// A release or build of etcd.
     #[default]
     Etcd,
-    /// The store built into gauntlet.
     Embedded,
     /// Any other store, started by a user's command.
     Command,

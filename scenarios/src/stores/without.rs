@@ -9,7 +9,6 @@ use crate::plan::{Action, Clients, Plan, Profile, WatchOf, WatcherPlan, Weights}
 use crate::profile;
 use crate::traffic::Operation;
 
-/// Whether a plan's store lacks this.
 pub fn lacks(plan: &Plan, feature: Feature) -> bool {
     plan.store.without.iter().any(|name| name == feature.name())
 }
@@ -31,22 +30,18 @@ impl Without {
         Self(Feature::ALL.iter().copied().filter(lacks).collect())
     }
 
-    /// The names, for a plan.
     pub fn names(&self) -> Vec<String> {
         self.0.iter().map(ToString::to_string).collect()
     }
 
-    /// Whether the store lacks this.
     pub fn lacks(&self, feature: Feature) -> bool {
         self.0.contains(&feature)
     }
 
-    /// Adds the features that `other` lacks.
     pub fn merge(&mut self, other: &Self) {
         self.0.extend(&other.0);
     }
 
-    /// Adds missing features.
     pub fn add(&mut self, features: impl IntoIterator<Item = Feature>) {
         self.0.extend(features);
     }

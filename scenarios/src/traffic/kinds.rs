@@ -11,7 +11,6 @@ macro_rules! weights {
         $(#[$about:meta])*
         $variant:ident $name:ident = $default:literal $([$($needs:ident),+])?
     )*) => {
-        /// An operation that clients send.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Operation { $($(#[$about])* $variant,)* }
 
@@ -28,22 +27,20 @@ macro_rules! weights {
             /// Every operation, in sampling order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its name in files.
+            /// The operation's name in scenario files and plans.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => stringify!($name),)* }
             }
 
-            /// The etcd features that it needs.
+            /// The etcd features that the operation needs.
             pub fn needs(self) -> &'static [Feature] {
                 match self { $(Self::$variant => &[$($(Feature::$needs,)+)?],)* }
             }
         }
 
         impl Weights {
-            /// All zero.
             pub fn none() -> Self { Self { $($name: 0,)* } }
 
-            /// The weight of an operation.
             pub fn of(&self, operation: Operation) -> u32 {
                 match operation { $(Operation::$variant => self.$name,)* }
             }
@@ -53,7 +50,6 @@ macro_rules! weights {
                 Operation::ALL.iter().map(|operation| (*operation, self.of(*operation))).collect()
             }
 
-            /// A mutable reference to an operation's weight.
             pub fn of_mut(&mut self, operation: Operation) -> &mut u32 {
                 match operation { $(Operation::$variant => &mut self.$name,)* }
             }
@@ -109,13 +105,10 @@ weights! {
     /// by their mod revisions. Lists have their own keys outside the prefixes. Off by default, and for users who lack
     /// permission on those keys.
     ListAppend list_append = 0 [Txn]
-    /// Lease grant.
     LeaseGrant lease_grant = 2 [Lease]
     /// Lease grant with a negative id.
     LeaseGrantNegative lease_grant_negative = 0 [Lease]
-    /// Lease revocation.
     LeaseRevoke lease_revoke = 1 [Lease]
-    /// Lease keep-alive.
     LeaseKeepAlive lease_keep_alive = 1 [Lease]
     /// Lease time to live, with keys.
     LeaseTimeToLive lease_time_to_live = 1 [Lease]
@@ -125,18 +118,15 @@ weights! {
     LeaseKeepAliveAny lease_keep_alive_any = 0 [Lease]
     /// Lease time to live, with keys, of a lease that any client asked for.
     LeaseTimeToLiveAny lease_time_to_live_any = 0 [Lease]
-    /// List of the leases.
     LeaseList lease_list = 1 [Lease]
     /// Compaction at the revision of this client's own put (sent first if there was none since its last compaction),
     /// so never at a delete: see `compact_delete`.
     Compact compact = 1 [Compact]
     /// A watch of a prefix or key.
     Watch watch = 2 [Watch]
-    /// A watch of a key and all after it.
+    /// A watch of all keys from a given key onwards.
     WatchFrom watch_from = 0 [Watch]
-    /// List of the members.
     MemberList member_list = 0 [Membership]
-    /// List of the alarms.
     AlarmList alarm_list = 0 [Alarm]
     /// A request that must be rejected: an empty key, a duplicate key, a future revision, or a nonexistent lease.
     Wrong wrong = 1 [Txn, Lease, Compact]
@@ -156,7 +146,6 @@ weights! {
     KubeUpdate kube_update = 0
     /// A delete, on condition that the key is unchanged since this client saw it; retried on conflict.
     KubeDelete kube_delete = 0
-    /// A read of one key.
     KubeGet kube_get = 0
     /// A paginated list of a prefix at one revision; streamed if the store supports that.
     KubeList kube_list = 0
@@ -164,7 +153,7 @@ weights! {
     KubeRevision kube_revision = 0
     /// The number of keys of a prefix, by a count or by the keys alone.
     KubeCount kube_count = 0
-    /// As `kube_update`, of a key of the last prefix, with a lease that many keys share.
+    /// Like `kube_update`, but for a Kubernetes event: its key has a lease that many keys share.
     KubeEvent kube_event = 0 [Lease]
     /// A compaction, coordinated through `compact_rev_key`: the client that wins compacts up to the revision that it
     /// saw on its previous attempt.

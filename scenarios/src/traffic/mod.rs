@@ -23,7 +23,6 @@ const UNTHROTTLED_RATE: u64 = 500;
 /// throttle their clients.
 const REQUESTS_MAX: u64 = 500_000;
 
-/// Clients and what they do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrafficPlan {
     /// The minimum duration of the traffic, in milliseconds. Clients continue until the last step is done.
@@ -42,7 +41,6 @@ pub struct TrafficPlan {
     /// The clients' mix of operations.
     pub profile: Profile,
     pub clients: Vec<ClientPlan>,
-    /// Clients that only watch.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watchers: Vec<WatcherPlan>,
 }
@@ -50,16 +48,15 @@ pub struct TrafficPlan {
 /// One client, pinned to one member for the whole run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClientPlan {
-    /// Its number, from 1.
     pub id: u32,
-    /// The member it is pinned to. A member that is added later has clients from then on.
+    /// The member that the client sends its requests to. If that member is added later, the client starts then.
     pub member: String,
-    /// Sub-seed of its operations, as a decimal string.
+    /// The seed from which the client's operations are generated, as a decimal string.
     pub seed: String,
-    /// The user it logs in as; none means no token.
+    /// The user that the client authenticates as; `None` for an anonymous client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Operations per second; 0 means closed-loop.
+    /// Operations per second; 0 means that each request is sent as soon as the previous one completes.
     #[serde(default)]
     pub rate: u32,
 }

@@ -15,11 +15,10 @@ const READERS_MAX: u64 = 256;
 /// A watcher, pinned to a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WatcherPlan {
-    /// Its client ID. Watchers are numbered after the other clients.
+    /// The watcher's client ID. Watchers are numbered after the other clients.
     pub id: u32,
-    /// The member, for example `m1`.
     pub member: String,
-    /// Sub-seed of its choices, as a decimal string.
+    /// The seed of the watcher's random choices, as a decimal string.
     pub seed: String,
     /// How long each watch lives, in milliseconds; 0 means until traffic ends.
     pub lives_ms: u64,
@@ -54,13 +53,12 @@ fn alone() -> u32 {
 }
 
 impl WatcherPlan {
-    /// Its number, and those of its readers.
+    /// The client IDs of the watcher and of the readers that share its connection.
     pub fn ids(&self) -> impl Iterator<Item = u32> + use<> {
         self.id..=self.id + self.readers
     }
 }
 
-/// The keys of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchOf {
@@ -74,7 +72,6 @@ pub enum WatchOf {
 }
 
 impl WatchOf {
-    /// All of them by name.
     pub const NAMED: [(&str, Self); 4] = [
         ("key", Self::Key),
         ("prefix", Self::Prefix),
@@ -90,19 +87,19 @@ impl WatchOf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WatchStart {
-    /// At a uniformly sampled past revision.
+    /// The watch starts at a uniformly sampled past revision.
     Past,
     Now,
-    /// At a future revision.
+    /// The watch starts at a future revision.
     Future,
-    /// At the last compacted revision, or at a past revision if there was no compaction.
+    /// The watch starts at the last compacted revision, or at a past revision if there was no compaction.
     Compacted,
-    /// Right after the revision of a list of the same keys, as caches do. The next watch resumes where this one ended.
+    /// The watch starts right after the revision of a list of the same keys, as caches do. The next watch resumes where
+    /// this one ended.
     Listed,
 }
 
 impl WatchStart {
-    /// All of them by name.
     pub const NAMED: [(&str, Self); 5] = [
         ("past", Self::Past),
         ("now", Self::Now),
@@ -111,7 +108,7 @@ impl WatchStart {
         ("listed", Self::Listed),
     ];
 
-    /// The default starts, which need no list request first.
+    /// The default kinds of start revision. None of them needs a list request first.
     const USUAL: [Self; 4] = [Self::Past, Self::Now, Self::Future, Self::Compacted];
 }
 

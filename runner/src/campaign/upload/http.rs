@@ -11,13 +11,12 @@ use ureq::tls::{RootCerts, TlsConfig};
 
 const MAX_REDIRECTS: usize = 5;
 
-/// An absolute HTTP or HTTPS URL.
 #[derive(Clone)]
 pub(super) struct Url {
     scheme: String,
     authority: String,
     path: String,
-    /// Empty, or with its `?`.
+    /// The query string including its `?`, or empty.
     query: String,
 }
 
@@ -47,7 +46,7 @@ impl Url {
         })
     }
 
-    /// Whether objects are stored under it, and not at it.
+    /// Whether the URL is a prefix to which object names are appended, rather than the URL of one object.
     pub(super) fn is_prefix(&self) -> bool {
         self.path.ends_with('/')
     }

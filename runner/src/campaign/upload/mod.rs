@@ -22,7 +22,7 @@ use crate::system::usage::usage;
 
 /// Attempts for each archive that is still pending when the command ends.
 const FINAL_ATTEMPTS: u32 = 4;
-/// The pause after a failure. It doubles with each further one.
+/// The delay after a failed upload. It doubles with each further failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -32,7 +32,6 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct UploadOptions {
     pub url: Option<String>,
     pub command: Option<String>,
-    /// The time limit for one attempt.
     pub timeout: Option<Duration>,
 }
 
@@ -144,7 +143,7 @@ impl Uploader {
         }
     }
 
-    /// Retries what is pending. Fails if anything could not be stored.
+    /// Retries the pending uploads. Fails if an archive could not be stored.
     pub fn finish(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         let limit = self.timeout.saturating_mul(FINAL_ATTEMPTS) + self.first_pause * 16;

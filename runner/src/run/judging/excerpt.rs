@@ -10,12 +10,11 @@ use checker::history::LogLine;
 
 use crate::cluster::log_time;
 
-/// Number of lines to keep before and after that time.
+/// The number of log lines to keep before and after the time of interest.
 const BEFORE: usize = 24;
 const AFTER: usize = 8;
-/// Lines further from that time than this are omitted.
+/// Log lines that are further than this from the time of interest are omitted.
 const WITHIN: Duration = Duration::from_secs(2);
-/// Longest line that is kept, in bytes.
 const LINE_BYTES_MAX: usize = 2_000;
 
 /// Returns the lines of the member's log around `at`, given the run's start time. Empty if the log is missing or has

@@ -34,7 +34,7 @@ fn is_state_of_keys(finding: &Finding) -> bool {
         .is_some_and(depends_on_keys)
 }
 
-/// Whether the comparison that ended at `end` saw a short lease, which was not revoked.
+/// Whether an unrevoked lease with a short TTL existed during the comparison of members that ended at `end`.
 fn had_short_lease(run: &Run<'_>, end: u64) -> bool {
     let latest_first = || run.traffic().iter().rev().filter(move |op| op.call <= end);
     // A comparison lists the leases once on each voter, and once more after the restart.
@@ -64,7 +64,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether a difference in `call` stands after a comparison that saw a lease with this TTL.
+    /// Whether members' differing responses to `call` still count as a violation if a lease with this TTL existed.
     fn stands(call: &str, granted_ttl: i64, is_revoked: bool) -> bool {
         let header = json!({"cluster_id": "1", "member_id": "1", "revision": 1, "raft_term": "2"});
         let mut exchanges = vec![

@@ -146,7 +146,7 @@ mod tests {
         plan
     }
 
-    /// The minor release of each start, which are 10 ns apart. The member m4 joins with 3.7.
+    /// The minor release of each process start in a test run. Starts are 10 ns apart, and m4 joins with 3.7.
     fn minors(plan: &Plan, starts: &[&str], faults: Value) -> String {
         let mut observations: Vec<_> = (0..)
             .zip(starts)

@@ -33,7 +33,7 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
     judge_in(dir, Folder::Dir(dir))
 }
 
-/// Like [`judge`], but without building the story.
+/// Like [`judge`], but returns only the verdicts, without the report's summary.
 pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
@@ -75,7 +75,6 @@ const HUNT_STEPS_MAX: u64 = 300_000;
 /// Violations that the records cannot show, found by the additional comparisons of `gauntlet hunt`.
 pub type Evidence = Vec<(Guarantee, Finding)>;
 
-/// The file that stores the [`Evidence`].
 pub const EVIDENCE: &str = "evidence.json";
 
 fn seen_in(folder: Folder<'_>) -> anyhow::Result<Evidence> {
@@ -192,7 +191,6 @@ pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, St
     Ok((judgement, story))
 }
 
-/// Writes `verdict.json`.
 fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
     output::write(
         &dir.join("verdict.json"),
@@ -222,7 +220,7 @@ pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> 
     )
 }
 
-/// Builds a run's story, with an excerpt of the faulty member's log from the time of the violation.
+/// Builds a run's summary, with an excerpt of the faulty member's log from the time of the violation.
 fn story_of(dir: &Path, report: &Report<'_>) -> Story {
     let mut story = Story::of(report);
     let started = report.run.recorded.started_unix_ns;
@@ -240,8 +238,8 @@ fn story_of(dir: &Path, report: &Report<'_>) -> Story {
     story
 }
 
-/// Adds the inspection of members' files to the story. A WAL replay overrides the majority in naming the faulty
-/// member.
+/// Inspects members' files and adds the findings to the run's summary. If replaying the WAL identifies the faulty
+/// member, that takes precedence over comparing members with the majority.
 fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) {
     match found.verdict {
         inspection::Verdict::Differ => {

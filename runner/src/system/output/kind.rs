@@ -77,17 +77,17 @@ impl OutputKind {
         }
     }
 
-    /// Whether an existing file can be replaced at all.
     pub(super) fn is_replaceable(self) -> bool {
         !matches!(self, Self::Snapshot | Self::History)
     }
 
-    /// Whether it holds a cluster's data, which only the owner may read.
+    /// Whether this kind of file contains a cluster's data, so that only its owner may read it.
     pub(super) fn is_private(self) -> bool {
         matches!(self, Self::InspectionPage | Self::Snapshot)
     }
 
-    /// Whether it is part of a run directory. That may come from someone else, so its links are not followed.
+    /// Whether this kind of file is part of a run directory. Such a directory may be untrusted, so its links are not
+    /// followed.
     pub(super) fn is_in_run_directory(self) -> bool {
         matches!(
             self,
@@ -95,7 +95,7 @@ impl OutputKind {
         )
     }
 
-    /// Whether gauntlet reads it again, so that a pipe or a device cannot take its place.
+    /// Whether gauntlet reads this kind of file again later, so that it cannot be a pipe or a device.
     pub(super) fn is_read_back(self) -> bool {
         self.is_in_run_directory()
             || matches!(

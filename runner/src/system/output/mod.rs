@@ -45,7 +45,7 @@ fn reject(path: &Path, reason: impl Into<String>) -> anyhow::Error {
 
 /// Where output goes, after following links.
 enum Destination {
-    /// A regular file, or a name that is free.
+    /// A regular file, or a path that does not exist yet.
     File(PathBuf),
     /// A pipe, a character device or an inherited file descriptor.
     Stream,
@@ -240,7 +240,6 @@ impl Output {
     }
 }
 
-/// The stream for a command's messages.
 #[derive(Clone, Copy)]
 pub enum Messages {
     Stdout,
@@ -274,7 +273,6 @@ pub fn check_in(dir: &Path, files: &[(&str, OutputKind)]) -> anyhow::Result<()> 
     files.try_for_each(|(name, kind)| check(&dir.join(name), *kind))
 }
 
-/// Writes a whole file.
 pub fn write(path: &Path, kind: OutputKind, content: &[u8]) -> anyhow::Result<()> {
     Output::create(path, kind, &[])?.write(content)
 }

@@ -15,7 +15,8 @@ const DESCRIPTORS: &str = "/proc/self/fd";
 
 pub(super) struct StagedFile {
     pub(super) file: File,
-    /// `None` if the file system supports unnamed files, which leave nothing behind even after SIGKILL.
+    /// The temporary name. `None` if the file system supports unnamed files, which leave nothing behind even after
+    /// SIGKILL.
     name: Option<TempPath>,
 }
 
