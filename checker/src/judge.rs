@@ -22,10 +22,8 @@ use crate::run::Run;
 use crate::transactions::{self, SecondOpinion};
 use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
 
-/// The inputs of a judgement other than the run.
 #[derive(Clone, Debug, Default)]
 pub struct Options<'a> {
-    /// The build that judges, for example `gauntlet 0.1.0`.
     pub build: String,
     /// The error, if the harness itself failed. The exit code is then at least [`Exit::HarnessFault`].
     pub harness_fault: Option<String>,
@@ -230,7 +228,6 @@ fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     report.findings_omitted += omitted as u64;
 }
 
-/// Adds a violation to a check's report.
 fn add_violation(check: &mut CheckReport, finding: &Finding) {
     if check.verdict != Verdict::Violated {
         check.rest = Some(match check.verdict {

@@ -11,11 +11,9 @@ pub use self::finding_kind::FindingKind;
 pub use self::guarantee::Guarantee;
 use crate::history::{EventKind, OperationId, is_default};
 
-/// The result of one check or of a whole run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The guarantee held in this run.
     Holds,
     /// The guarantee was violated, and a finding proves it.
     Violated,
@@ -40,16 +38,14 @@ impl Verdict {
 /// A known bug that occurred in a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
-    /// The display name, such as `etcd #22209`.
     pub issue: String,
-    /// The defect, in one line.
     pub title: String,
-    /// When it was introduced and fixed, such as `since 3.7.0, open`.
+    /// When the bug was introduced and fixed, such as `since 3.7.0, open`.
     #[serde(default)]
     pub state: String,
-    /// The number of responses or other findings attributed to it.
+    /// The number of wrong responses or other findings attributed to the bug.
     pub answers: u64,
-    /// The evidence for the attribution, as a phrase that follows "by".
+    /// The evidence that the violation is this bug, worded to follow "by".
     #[serde(default, skip_serializing_if = "is_default")]
     pub by: String,
     /// Whether the attribution is circumstantial, for example because the bug violates these guarantees in this
@@ -59,7 +55,7 @@ pub struct Known {
     /// Whether the evidence fits other listed bugs equally well.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ambiguous: bool,
-    /// The release on which it was seen; empty unless the run had several.
+    /// The release on which the bug was seen; empty unless the run had several.
     #[serde(default, skip_serializing_if = "is_default")]
     pub release: String,
 }
@@ -93,14 +89,14 @@ pub const FINDINGS_MAX: usize = 50;
 /// A violation, a reason for an inconclusive verdict, or a remark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
-    /// A self-contained sentence.
+    /// A one-sentence summary that can be read without the explanation.
     pub title: String,
     /// The reasoning, one sentence per line: the guarantee, the observation, and why they conflict.
     pub explanation: Vec<String>,
-    /// The operations of `history.jsonl` that prove it (two to five where possible), by id.
+    /// The IDs of the operations in `history.jsonl` that prove the finding (two to five if possible).
     #[serde(default, skip_serializing_if = "is_default")]
     pub operations: Vec<u64>,
-    /// The observations of `observations.jsonl` that prove it, by id.
+    /// The IDs of the observations in `observations.jsonl` that prove the finding.
     #[serde(default, skip_serializing_if = "is_default")]
     pub observations: Vec<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -111,14 +107,14 @@ pub struct Finding {
     /// The role of the faulty members: `voter`, `learner` or `newcomer`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: String,
-    /// When their responses began to differ from the other members', in nanoseconds since the run's start.
+    /// When the faulty members' responses began to differ from the others', in nanoseconds since the run's start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub revisions: Vec<i64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub keys: Vec<String>,
-    /// When it was observed, in nanoseconds since the run's start.
+    /// When the finding was observed, in nanoseconds since the run's start.
     #[serde(default, skip_serializing_if = "is_default")]
     pub at: Option<u64>,
     /// The classification by which findings are grouped and matched with known bugs. Set only for violations.
@@ -133,7 +129,7 @@ pub struct Finding {
     /// The number of further findings of this kind that are not listed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more: u64,
-    /// The known bug to which it is attributed, such as `etcd #22209`.
+    /// The known bug to which the finding is attributed, such as `etcd #22209`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub issue: Option<String>,
 }
@@ -176,10 +172,10 @@ pub struct Facts {
 pub struct Kind {
     /// The name of a [`FindingKind`], such as `content`. See [`Kind::new`] and [`Kind::finding_kind`].
     pub what: String,
-    /// The kind of request, as `range`.
+    /// The kind of request, such as `range`.
     #[serde(skip_serializing_if = "is_default")]
     pub request: String,
-    /// The options that the request was sent with, as `keys_only`.
+    /// The options that the request was sent with, such as `keys_only`.
     #[serde(skip_serializing_if = "is_default")]
     pub options: Vec<String>,
     /// The wrong field of the response, such as `lease`.
@@ -188,7 +184,6 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// A classification without a request, options or field.
     pub fn new(kind: FindingKind) -> Self {
         Self {
             what: kind.name().to_owned(),
@@ -217,7 +212,6 @@ impl Finding {
         }
     }
 
-    /// Adds a line to the explanation.
     pub(crate) fn because(mut self, line: impl Into<String>) -> Self {
         self.explanation.push(line.into());
         self
@@ -242,7 +236,7 @@ impl Finding {
         self
     }
 
-    /// Sets the members, and marks them as faulty.
+    /// Sets the members that the finding concerns, and marks them as faulty.
     pub(crate) fn accusing<S: AsRef<str>>(self, members: &[S]) -> Self {
         let found = self.about(members);
         let odd = found.members.clone();
@@ -281,14 +275,14 @@ impl Finding {
         line.map_or("", String::as_str)
     }
 
-    /// The operations that prove it, those of clients first.
+    /// The operations that prove the finding, those of clients first.
     pub fn cited(&self) -> impl Iterator<Item = OperationId> {
         let operations = self.operations.iter().copied().map(OperationId::History);
         let observations = self.observations.iter().copied();
         operations.chain(observations.map(OperationId::Observation))
     }
 
-    /// Lists an operation among those that prove it.
+    /// Adds an operation to the finding's proof.
     pub fn cite(&mut self, id: OperationId) {
         let (list, id) = match id {
             OperationId::History(id) => (&mut self.operations, id),
@@ -343,7 +337,7 @@ impl Exit {
             .unwrap_or(Self::HarnessFault)
     }
 
-    /// Strength when merged: higher wins.
+    /// The precedence of this exit code when the results of several runs are merged; the highest wins.
     fn strength(self) -> usize {
         let place = Self::ALL.iter().position(|exit| *exit == self);
         Self::ALL.len() - place.unwrap_or(0)
@@ -376,12 +370,10 @@ pub struct Judgement {
     pub planted: Vec<String>,
     /// Whether the run directory was complete (all three streams had their footer).
     pub complete: bool,
-    /// The run's verdict: violated if any check is; else inconclusive if any is, or if the
-    /// directory is a prefix; else holds.
+    /// The run's verdict: violated if any check is; else inconclusive if any check is or the records are truncated;
+    /// else holds.
     pub verdict: Verdict,
-    /// The resulting process exit code.
     pub exit: u8,
-    /// The verdict in a sentence.
     #[serde(default)]
     pub summary: String,
     /// The known bugs that occurred, each listed once.
@@ -401,12 +393,10 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// Parses `verdict.json`.
     pub fn read(text: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(text)
     }
 
-    /// The violated guarantees.
     pub fn broken(&self) -> impl Iterator<Item = Guarantee> {
         let broken = self
             .checks

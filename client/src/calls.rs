@@ -13,7 +13,6 @@ use tonic::codegen::http::uri::PathAndQuery;
 
 macro_rules! calls {
     ($($package:ident.$service:ident { $($method:ident)* })*) => {
-        /// A service of etcd's v3 API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum GrpcService { $($service,)* }
 
@@ -95,7 +94,6 @@ impl Call {
         &DESCRIPTORS[self as usize]
     }
 
-    /// The type of the request message.
     pub fn input(self) -> MessageDescriptor {
         self.descriptor().input()
     }

@@ -22,18 +22,17 @@ impl RunClock {
         }
     }
 
-    /// Nanoseconds since the start.
     pub fn now(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Nanoseconds from the start to `moment`, or 0 if it is before the start.
+    /// Nanoseconds from the run's start to `moment`, or 0 if `moment` is earlier.
     pub fn at(&self, moment: Instant) -> u64 {
         let since = moment.saturating_duration_since(self.start);
         u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Wall time of the start, nanoseconds since the Unix epoch.
+    /// The wall time of the run's start, in nanoseconds since the Unix epoch.
     pub fn wall_start(&self) -> u64 {
         self.wall_unix_ns
     }

@@ -27,10 +27,9 @@ use tracing::{debug, trace};
 use crate::clock::RunClock;
 use crate::secrets::Secrets;
 
-/// Maximum number of records waiting to be written.
 const QUEUE_RECORDS_MAX: usize = 16_384;
 
-/// Interval between marks, which is the most that a killed run loses.
+/// The interval between checkpoints in the history. A run that is killed loses at most this much of it.
 const MARK_EVERY_NS: u64 = 100_000_000;
 
 /// Interval at which the writer polls the queue. The queue is large enough for the records of one interval.
@@ -60,10 +59,9 @@ impl QueueEntry {
     }
 }
 
-/// A handle on the recorder; clones share it.
 #[derive(Clone)]
 pub struct Recorder {
-    /// Each line carries a timestamp taken just before it was queued.
+    /// The lines waiting to be written, each with a timestamp taken just before it was queued.
     queue: mpsc::Sender<(u64, QueueEntry)>,
     clock: RunClock,
     operations: Arc<AtomicU64>,
@@ -202,7 +200,6 @@ impl Recorder {
         Ok(id)
     }
 
-    /// Records the end of an operation.
     pub async fn returned(&self, id: u64, outcome: Outcome) -> Result<(), RecorderGone> {
         let at = self.clock.now();
         self.queue(QueueEntry::History(Record::Return(Return {
@@ -413,7 +410,7 @@ impl StreamFiles {
         Ok(())
     }
 
-    /// Writes a mark: everything queued before `at` is either written or listed as in flight. Requests are queued
+    /// Writes a checkpoint: everything queued before `at` is either written or listed as in flight. Requests are queued
     /// before they are sent, so no other request can have taken effect by then.
     fn mark(&mut self, at: u64) -> anyhow::Result<()> {
         self.marked_at = at;
@@ -437,7 +434,8 @@ impl StreamFiles {
         self.flush()
     }
 
-    /// Flushes the uncompressed streams. The history is flushed only at marks, because flushing hurts compression.
+    /// Flushes the uncompressed streams. The history is flushed only at checkpoints, because flushing hurts
+    /// compression.
     fn flush(&mut self) -> anyhow::Result<()> {
         self.faults.flush()?;
         self.observations.flush()

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 pub struct DependsOnOrder;
 
 pub struct Secrets {
-    /// Unique to this run, so that short values cannot be guessed from their hashes.
+    /// A salt that is unique to this run, so that short values cannot be guessed from their hashes.
     salt: u64,
     /// If true, only passwords are redacted.
     keep_values: bool,

@@ -7,10 +7,10 @@ const SIGKILL: i32 = 9;
 /// An action of the plan or the harness that can cause a process to exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
-    /// When it first took effect.
+    /// When the action first took effect, in nanoseconds since the run's start.
     pub at: u64,
     pub how: How,
-    /// The fault's name, or the action.
+    /// The name of the fault or of the action.
     pub by: String,
 }
 
@@ -19,9 +19,7 @@ pub struct Cause {
 #[serde(rename_all = "snake_case")]
 pub enum How {
     Killed,
-    /// The process was sent SIGTERM.
     Stopped,
-    /// The member was removed from the cluster.
     Removed,
     /// A read, write, sync or other system call failed or was incomplete.
     Failed,
@@ -29,7 +27,7 @@ pub enum How {
     Damaged,
     /// The member joined before every peer that it may have contacted knew about it.
     Unheard,
-    /// A failpoint made it panic.
+    /// A failpoint made the process panic.
     Panicked,
 }
 
@@ -135,7 +133,7 @@ pub struct ProcessEvent {
     pub member: String,
     pub pid: u32,
     pub event: ProcessEventKind,
-    /// Whether the plan or the harness caused it, as determined at recording time; see
+    /// Whether the plan or the harness caused this event, as determined at recording time; see
     /// [`is_planned`](ProcessEvent::is_planned).
     pub planned: bool,
     /// For an exit: the earlier planned actions that can have caused it.
@@ -150,24 +148,19 @@ pub struct ProcessEvent {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum ProcessEventKind {
     Started,
-    /// The process exited with this status.
-    Exited {
-        code: i32,
-    },
-    Signalled {
-        signal: i32,
-    },
+    Exited { code: i32 },
+    Signalled { signal: i32 },
 }
 
 /// A member that was removed from the cluster and kept running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoExit {
-    /// When the harness stopped waiting.
+    /// When the harness stopped waiting for the member to exit.
     pub at: u64,
     pub member: String,
     /// When the cluster acknowledged the removal.
     pub removed_at: u64,
-    /// The reason why it could not exit, if the harness knows one.
+    /// Why the member could not exit, if the harness knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<ExitObstacle>,
 }
@@ -176,16 +169,17 @@ pub struct NoExit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExitObstacle {
-    /// It has not logged that it was removed.
+    /// The member has not logged that it learned of its removal.
     Unaware,
     Paused,
-    /// Its links, or a peer that it may be waiting for, had a fault.
+    /// A fault was active on the member's links, or on a peer that it may be waiting for.
     Network,
-    /// A fault was armed in its process.
+    /// A fault was armed in the member's process.
     ArmedFault,
-    /// The machine gave it too little processor time, or its real disk was slow.
+    /// The member was starved of CPU time, or the machine's real disk was slow.
     Machine,
-    /// The plan delays its fsync calls. This is no excuse: a member is often removed because its disk is stuck.
+    /// The plan delays the member's fsync calls. It must still exit: a member is often removed because its disk is
+    /// stuck.
     SlowFsync,
 }
 

@@ -77,11 +77,10 @@ impl MachineProblem {
 /// A machine problem that affected one process of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exhaustion {
-    /// When it was noticed.
     pub at: u64,
     pub member: String,
     pub pid: u32,
     pub problem: MachineProblem,
-    /// The log line or measurement that shows it.
+    /// The log line or measurement that shows the problem.
     pub evidence: String,
 }

@@ -14,14 +14,12 @@ pub enum FaultRecord {
     Header(Header),
     /// A step of the plan changed its state.
     Fault {
-        /// Index of the step in the plan.
         step: usize,
         at: u64,
-        /// The action, for example `kill`.
         action: String,
         targets: Vec<String>,
         phase: FaultPhase,
-        /// For example the sampled time, the pid, or the error.
+        /// Details of the step, such as the sampled time, the pid or the error.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         detail: String,
     },
@@ -86,7 +84,7 @@ pub struct Asked {
     /// When the response arrived or the harness gave up.
     pub until: u64,
     pub purpose: Purpose,
-    /// The round among requests of the same purpose, from 0, for retried logins and Status polls.
+    /// Counts repeated requests of the same purpose, from 0, such as retried logins and Status polls.
     #[serde(default)]
     pub round: u32,
     pub member: String,
@@ -105,7 +103,7 @@ pub enum Purpose {
     Setup,
     /// Waiting for a member to be ready.
     Ready,
-    /// Finding the leader, or following indexes, during the run.
+    /// A Status poll during the run, to find the leader and follow members' indexes.
     Watchdog,
     /// Sent by a step of the plan (defragment, membership, auth changes, bursts of puts).
     Nemesis,
@@ -113,7 +111,7 @@ pub enum Purpose {
     LivenessWrite,
     /// Liveness: a linearizable read through one voter after healing.
     LivenessRead,
-    /// Liveness: has every member caught up?
+    /// Liveness: a check that a member has caught up after healing.
     LivenessCatchUp,
     /// Auth: a new login through one voter; must succeed.
     AuthLogin,
@@ -128,7 +126,7 @@ pub enum Purpose {
     Accounts,
     /// Membership: each voter's member list, after a barrier.
     MemberLists,
-    /// Ending the run: leases revoked, auth switched off, the last put.
+    /// Requests at the end of the run: revoking leases, disabling auth, and the last put.
     WindDown,
     /// Convergence: Status rounds; the last two rounds must be equal.
     ConvergenceStatus,
@@ -143,12 +141,12 @@ pub enum Purpose {
 pub enum Phase {
     /// Members start; keys and users are created.
     Setup,
-    /// Clients run, the nemesis acts.
+    /// Clients send requests while the nemesis injects faults.
     Traffic,
-    /// Every fault is undone, every member is up.
+    /// Every fault is undone, and stopped members are restarted.
     Heal,
     Liveness,
-    /// Auth, convergence and durability are judged.
+    /// The harness reads the state needed to check auth, convergence and durability.
     Final,
     Stop,
 }
@@ -171,7 +169,7 @@ pub struct LogLine {
     /// For a line without a timestamp, the earliest time at which it can have been written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
-    /// The process that wrote it.
+    /// The process that wrote the log line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
     pub member: String,

@@ -2,17 +2,17 @@
 
 use std::fmt;
 
-/// The record from which an operation comes.
+/// Identifies an operation by its file and its ID in that file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum OperationId {
-    /// Invocation of this number in `history.jsonl`.
+    /// A client's request, by its ID in `history.jsonl`.
     History(u64),
-    /// Request of this number in `observations.jsonl`.
+    /// One of the harness's own requests, by its ID in `observations.jsonl`.
     Observation(u64),
 }
 
 impl OperationId {
-    /// The number in its file.
+    /// The operation's ID within its file.
     pub fn number(self) -> u64 {
         match self {
             Self::History(id) | Self::Observation(id) => id,

@@ -9,7 +9,7 @@ use lzma_rust2::XzReader;
 
 /// Decompressed data up to this size is accepted at any compression ratio.
 const FREE_BYTES: u64 = 256 << 20;
-/// The maximum compression ratio beyond that size. Real records have a ratio of about 50.
+/// The maximum compression ratio for data larger than [`FREE_BYTES`]. Real records have a ratio of about 50.
 const RATIO_MAX: u64 = 400;
 /// The memory limit of the xz decoder, in KiB.
 const XZ_MEMORY_KIB: u32 = 256 << 10;
@@ -125,7 +125,6 @@ fn peek<'a>(mut input: impl BufRead + 'a) -> io::Result<(Vec<u8>, impl BufRead +
     Ok((start.clone(), Cursor::new(start).chain(input)))
 }
 
-/// Counts the bytes that are read.
 struct CountingReader<R>(R, Rc<Cell<u64>>);
 
 impl<R: Read> Read for CountingReader<R> {
@@ -177,7 +176,6 @@ impl<R: Read> Read for Unpacked<R> {
     }
 }
 
-/// Converts UTF-16 to UTF-8.
 struct Utf16<R> {
     input: R,
     is_big_endian: bool,

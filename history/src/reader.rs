@@ -13,7 +13,6 @@ pub(crate) const LINE_BYTES_MAX: usize = 64 << 20;
 /// Why a stream could not be read to its footer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ReadError {
-    /// The file could not be read.
     #[error("cannot read {what}: {message}")]
     Io {
         what: &'static str,
@@ -27,13 +26,13 @@ pub enum ReadError {
     #[error("{what} line {line}, column {column}: {message}")]
     Malformed {
         what: &'static str,
-        /// 1-based.
+        /// The line number, counted from 1.
         line: usize,
-        /// 1-based.
+        /// The column, counted from 1.
         column: usize,
         message: String,
     },
-    /// Written by a newer build with another major version.
+    /// The file was written by a newer build, with another major version.
     #[error(
         "{what} has format version {found}.x, this build reads up to {SCHEMA_MAJOR}.x: use a newer build of gauntlet"
     )]
@@ -63,9 +62,7 @@ impl ReadError {
 }
 
 pub trait StreamRecord: Sized {
-    /// Which stream it belongs to.
     const STREAM: Stream;
-    /// The stream's name in errors.
     const NAME: &'static str;
     /// Parses a record from a line. It is not generic, so that other crates do not compile the parser again.
     fn read(line: &[u8]) -> serde_json::Result<Self>;

@@ -107,7 +107,7 @@ pub enum SortTarget {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeRequest {
     pub key: Bytes,
-    /// Exclusive end; empty means the one key, `\0` means no end.
+    /// The exclusive end of the range. Empty selects only `key`, and `\0` selects all keys from `key` on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub range_end: Bytes,
     /// At most this many key-values; 0 means all.
@@ -127,7 +127,7 @@ pub struct RangeRequest {
     pub keys_only: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub count_only: bool,
-    /// Sent as KV.RangeStream. The recorded response joins the streamed parts.
+    /// Whether the request was sent as KV.RangeStream. The recorded response joins the streamed parts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stream: bool,
     /// Values were requested and returned, but not recorded. The response is checked like a keys-only one.
@@ -159,7 +159,7 @@ impl Request {
         }))
     }
 
-    /// Whether it can change a key.
+    /// Whether the request can change a key.
     pub fn writes(&self) -> bool {
         match self {
             Self::Put(_) | Self::Delete(_) => true,
@@ -212,14 +212,14 @@ impl TxnOp {
         }
     }
 
-    /// Whether it is a put or a delete.
+    /// Whether the operation is a put or a delete.
     pub fn writes(&self) -> bool {
         matches!(self, Self::Put(_) | Self::Delete(_))
     }
 }
 
 impl RangeRequest {
-    /// Whether it reads the current revision without limit, sorting, filters, `keys_only` or `count_only`.
+    /// Whether the range reads the current revision without limit, sorting, filters, `keys_only` or `count_only`.
     pub fn is_plain(&self) -> bool {
         let Self {
             key: _,
@@ -290,14 +290,12 @@ pub struct DeleteRequest {
     pub prev_kv: bool,
 }
 
-/// KV.Txn: all compares hold → `success`, else `failure`.
+/// KV.Txn: executes `success` if all comparisons hold, and `failure` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TxnRequest {
     pub compare: Vec<Compare>,
-    /// The branch to execute if all comparisons hold.
     pub success: Vec<TxnOp>,
     pub failure: Vec<TxnOp>,
-    /// The service that received the request.
     #[serde(default, skip_serializing_if = "is_default")]
     pub by: Service,
 }
@@ -310,7 +308,7 @@ pub enum Service {
     Kv,
     /// Lock.Lock of an uncontended name. It creates a key from the name and the lease, unless that key exists.
     Lock,
-    /// Election.Campaign, which has the same effect.
+    /// Election.Campaign of an uncontended name. Like Lock, it creates a key from the name and the lease.
     Election,
 }
 
@@ -338,13 +336,9 @@ pub struct Compare {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CompareResult {
-    /// Stored = given.
     Equal,
-    /// Stored > given.
     Greater,
-    /// Stored < given.
     Less,
-    /// Stored ≠ given.
     NotEqual,
 }
 
@@ -383,7 +377,6 @@ pub struct WatchRequest {
     /// First revision wanted; 0 means from now.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start_revision: i64,
-    /// Request the previous key-value with each event.
     #[serde(default, skip_serializing_if = "is_default")]
     pub prev_kv: bool,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -395,7 +388,7 @@ pub struct WatchRequest {
     /// Allow large messages to be split into fragments.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fragment: bool,
-    /// The invocation whose stream this watcher shares; `None` if it opened its own.
+    /// The ID of the watch whose gRPC stream this watch shares; `None` if it opened its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stream: Option<u64>,
 }
@@ -503,7 +496,6 @@ pub enum ClusterRequest {
     Update {
         #[serde(with = "id_string")]
         id: u64,
-        /// The member's new peer URLs.
         peer_urls: Vec<String>,
     },
 }
@@ -524,34 +516,29 @@ pub enum MaintenanceRequest {
         target: u64,
     },
     AlarmList,
-    /// Alarm: raise one for a member.
+    /// Maintenance.Alarm: raises an alarm for a member.
     AlarmRaise {
         #[serde(with = "id_string")]
         member: u64,
-        /// CORRUPT, not NOSPACE.
+        /// Whether the alarm is CORRUPT rather than NOSPACE.
         #[serde(default, skip_serializing_if = "is_default")]
         corrupt: bool,
     },
-    /// Alarm: clear a member's alarm.
+    /// Maintenance.Alarm: clears a member's alarm.
     AlarmClear {
         #[serde(with = "id_string")]
         member: u64,
-        /// CORRUPT, not NOSPACE.
+        /// Whether the alarm is CORRUPT rather than NOSPACE.
         #[serde(default, skip_serializing_if = "is_default")]
         corrupt: bool,
     },
-    /// Snapshot, read to its end.
     Snapshot,
-    /// Downgrade: check whether it is possible.
     DowngradeValidate {
-        /// The minor release to go back to, for example `3.6`.
+        /// The minor release to downgrade to, for example `3.6`.
         version: String,
     },
-    /// Downgrade: start it.
     DowngradeEnable {
-        /// The minor release to go back to.
         version: String,
     },
-    /// Downgrade: cancel it.
     DowngradeCancel,
 }

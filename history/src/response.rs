@@ -27,18 +27,15 @@ impl ResponseHeader {
     pub const UNRECORDED: i64 = -1;
 }
 
-/// A key with its value and metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyValue {
     pub key: Bytes,
-    /// Revision of the put that created the key.
     pub create_revision: i64,
-    /// Revision of the last put.
     pub mod_revision: i64,
     /// The number of puts since the key was created, including the first.
     pub version: i64,
     pub value: Bytes,
-    /// The lease it is attached to; 0 means none.
+    /// The lease that the key is attached to; 0 means none.
     #[serde(
         default = "zero",
         skip_serializing_if = "is_default",
@@ -125,7 +122,7 @@ pub enum Response {
     },
     Leases {
         header: ResponseHeader,
-        /// Their ids, in hexadecimal.
+        /// The lease IDs, in hexadecimal.
         leases: Vec<String>,
     },
     Accounts {
@@ -134,7 +131,6 @@ pub enum Response {
         listed: Vec<String>,
     },
     Snapshot {
-        /// Header of the stream's first message.
         header: ResponseHeader,
         /// Bytes of the snapshot, its checksum included.
         bytes: u64,
@@ -172,11 +168,10 @@ impl Response {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RangeResponse {
-    /// Header; in a transaction's branch it is empty.
+    /// The response header, which is empty inside a transaction.
     #[serde(default)]
     pub header: ResponseHeader,
     pub kvs: Vec<KeyValue>,
-    /// Whether the limit left out keys.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more: bool,
     /// The number of keys in the range, regardless of the limit.
@@ -197,7 +192,6 @@ pub struct DeleteResponse {
     #[serde(default)]
     pub header: ResponseHeader,
     pub deleted: i64,
-    /// The deleted key-values, if requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prev_kvs: Vec<KeyValue>,
 }
@@ -251,16 +245,16 @@ pub struct WatchResponse {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Meanwhile {
-    /// Until this time the client was not reading, or was reading earlier messages for other watches.
+    /// Until this time, the client was not reading the stream, or was reading earlier messages for other watches.
     #[serde(skip_serializing_if = "is_default")]
     pub read_from: u64,
-    /// The first progress request.
+    /// When the client sent its first progress request since the previous message.
     #[serde(skip_serializing_if = "is_default")]
     pub asked_first: u64,
-    /// The last progress request.
+    /// When the client sent its last progress request since the previous message.
     #[serde(skip_serializing_if = "is_default")]
     pub asked_last: u64,
-    /// The request to cancel the watch.
+    /// When the client asked to cancel the watch.
     #[serde(skip_serializing_if = "is_default")]
     pub taken_back: u64,
     /// When the client, after traffic had ended, gave up waiting for an event that was due.
@@ -288,13 +282,12 @@ pub struct Event {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatusResponse {
-    /// Header: this member's own revision.
     #[serde(default)]
     pub header: ResponseHeader,
     pub version: String,
     /// Backend file size in bytes.
     pub db_size: i64,
-    /// The leader; 0 means none.
+    /// The leader's member ID; 0 means none.
     #[serde(with = "id_string")]
     pub leader: u64,
     #[serde(with = "id_string")]
@@ -316,7 +309,6 @@ pub struct StatusResponse {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HashKvResponse {
-    /// Header: this member's own revision.
     #[serde(default)]
     pub header: ResponseHeader,
     pub hash: u32,
@@ -326,12 +318,11 @@ pub struct HashKvResponse {
     pub hash_revision: i64,
 }
 
-/// A member as the cluster lists it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Member {
     #[serde(with = "id_string")]
     pub id: u64,
-    /// Its name; empty until it has started.
+    /// The member's name; empty until it has started.
     pub name: String,
     pub peer_urls: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]

@@ -9,7 +9,7 @@ use crate::history::{
 };
 use crate::run::{Roster, Run, error_text};
 
-/// A member's state that did not change between the last two rounds.
+/// A member's final state: it was the same in the last two rounds of Status requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SettledMember<'a> {
     pub(super) member: &'a str,
@@ -21,7 +21,6 @@ pub(super) struct SettledMember<'a> {
     pub(super) downgrade_to: Option<&'a str>,
 }
 
-/// The outcome of the last two rounds of Status.
 #[derive(Debug, Default)]
 pub(super) struct StatusRounds<'a> {
     /// Members whose state did not change, by applied index.
@@ -33,7 +32,7 @@ pub(super) struct StatusRounds<'a> {
 }
 
 impl<'a> StatusRounds<'a> {
-    /// Reads the last two rounds that queried every current member.
+    /// Reads the last two rounds of Status requests that queried every current member.
     pub(super) fn of(run: &Run<'a>, roster: &Roster<'a>) -> Self {
         let members = roster.members();
         let mut rounds: BTreeMap<u32, BTreeMap<&str, &'a Asked>> = BTreeMap::new();
@@ -102,7 +101,7 @@ impl<'a> StatusRounds<'a> {
         quiet
     }
 
-    /// The member's state, if it did not change between the rounds.
+    /// The member's final state, if it was the same in the last two rounds of Status requests.
     pub(super) fn settled(&self, member: &str) -> Option<&SettledMember<'a>> {
         self.groups
             .values()
@@ -110,7 +109,7 @@ impl<'a> StatusRounds<'a> {
             .find(|settled| settled.member == member)
     }
 
-    /// Whether all members are settled and none has applied more than this one.
+    /// Whether every member's state has stopped changing, and none has applied more entries than this member.
     pub(super) fn is_newest(&self, member: &str) -> bool {
         let newest = self.groups.last_key_value().map(|(_, group)| group);
         self.unsettled.is_empty()
@@ -142,7 +141,7 @@ pub(super) enum CatchUp {
     /// The member had reached the target index by this time.
     Reached {
         at: u64,
-        /// The last time at which it was seen below the target.
+        /// The last time at which the member was seen below the target index.
         behind: Option<u64>,
     },
     /// The member was below the target when it was last seen.
@@ -253,7 +252,7 @@ impl FinalRead<'_> {
     }
 }
 
-/// An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
+/// Whether a key is in a range. An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
 pub(super) fn in_range(key: &Bytes, start: &Bytes, end: &Bytes) -> bool {
     if end.is_empty() {
         return key == start;

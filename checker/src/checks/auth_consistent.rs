@@ -422,7 +422,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// The response of a correct member.
+    /// Describes how a correct member responds to this probe.
     fn expectation(&self) -> &'static str {
         match self.kind {
             ProbeKind::Login | ProbeKind::Allowed => "success",
@@ -467,7 +467,6 @@ impl fmt::Display for Probe<'_> {
     }
 }
 
-/// One voter's responses to a probe.
 #[derive(Clone, Copy, Debug)]
 struct ProbeResponses<'a> {
     /// The last success or rejection by the auth layer.

@@ -14,7 +14,6 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Adds a violation of the guarantee.
     pub(super) fn add_violation(&mut self, kind: FindingKind, finding: Finding) {
         self.add_field_violation(kind, "", finding);
     }
@@ -42,7 +41,6 @@ impl Findings {
         self.inconclusive.push(finding);
     }
 
-    /// Adds a remark, which changes no verdict.
     pub(super) fn remark(&mut self, finding: Finding) {
         self.remarks.push(finding);
     }
@@ -91,7 +89,6 @@ pub(super) enum CheckResult {
     NotRun(&'static str),
     Judged {
         findings: Findings,
-        /// The summary if the guarantee held.
         holds: String,
         figures: Vec<(String, u64)>,
     },

@@ -24,7 +24,8 @@ use crate::verdict::{Finding, FindingKind};
 
 /// The time that a cluster has to serve again after healing.
 const LIMIT_NS: u64 = 30_000_000_000;
-/// Retries that stop this close to the limit count as reaching it, since the next attempt would end after it.
+/// Retries that stop this close to the liveness deadline count as reaching it, since the next attempt would end after
+/// it.
 const SLACK_NS: u64 = 2_000_000_000;
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {

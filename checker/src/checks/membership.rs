@@ -114,7 +114,6 @@ fn role(learner: bool) -> &'static str {
     if learner { "a learner" } else { "a voter" }
 }
 
-/// Describes the first difference between two members' lists.
 fn difference(by: [&str; 2], lists: [&BTreeMap<u64, &Member>; 2]) -> Option<String> {
     let [member, other] = lists;
     let ids: BTreeSet<_> = member.keys().chain(other.keys()).collect();

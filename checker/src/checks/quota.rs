@@ -70,7 +70,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &[("judged", judged as u64)])
 }
 
-/// The kind of violation that a successful request is if the store was full; `None` if it added no data.
+/// The kind of violation to report if this request succeeded while the store was full; `None` if it added no data.
 fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
     match (request, response) {
         (Request::Put(_), _) => Some(FindingKind::Added),
@@ -147,7 +147,7 @@ enum OutOfSpaceProof<'a> {
 }
 
 impl<'a> OutOfSpaceProof<'a> {
-    /// The response that proves it.
+    /// The response that shows that the store was full.
     fn shown(&self) -> &'a Op<'a> {
         match self {
             Self::Alarm(shown) | Self::Size(shown, ..) => shown,
@@ -161,7 +161,6 @@ impl<'a> OutOfSpaceProof<'a> {
         }
     }
 
-    /// The evidence, as a sentence.
     fn describe(&self) -> String {
         let shown = self.shown();
         let why = match self {
@@ -238,7 +237,7 @@ struct Sizes<'a> {
 }
 
 impl<'a> Sizes<'a> {
-    /// Keeps only the members that reached the quota.
+    /// Collects the database sizes of the members that reached the quota.
     fn of(run: &'a Run<'a>) -> Self {
         let Some(quota) = run.about.quota else {
             return Self::default();

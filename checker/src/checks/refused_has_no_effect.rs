@@ -26,7 +26,7 @@ struct Sighting<'a> {
     kv: &'a KeyValue,
 }
 
-/// A rejected request, and the sightings of its value.
+/// A rejected write, and the responses and events in which its value appeared anyway.
 struct RejectedWrite<'a> {
     op: Op<'a>,
     seen: Vec<Sighting<'a>>,
@@ -101,7 +101,7 @@ fn traced<'a>(ops: &[Op<'a>]) -> HashMap<&'a Bytes, RejectedWrite<'a>> {
     traced
 }
 
-/// Searches all responses and watch messages for the values.
+/// Searches all responses and watch messages for values that only rejected requests wrote.
 fn find_sightings<'a>(run: &Run<'a>, traced: &mut HashMap<&'a Bytes, RejectedWrite<'a>>) {
     let mut see = |seen: Sighting<'a>| {
         if let Some(traced) = traced.get_mut(&seen.kv.value)

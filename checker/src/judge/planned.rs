@@ -141,8 +141,8 @@ pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> b
     any
 }
 
-/// The members that read flipped bits, each with the time of the first such read. The causes of a process's exit record
-/// that. If there is no exit, as in an interrupted run, or it has no causes, the time of the step is used.
+/// The members that read data with injected bit flips, each with the time of the first such read. That time is recorded
+/// with the process's exit. Without such a record, as in an interrupted run, the time of the step is used.
 fn damaged<'a>(run: &Run<'a>) -> BTreeMap<&'a str, u64> {
     let mut damaged = BTreeMap::new();
     for record in &run.recorded.faults.list {

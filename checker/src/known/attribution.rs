@@ -14,21 +14,21 @@ use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Known, Verdic
 /// A known bug of one of the run's releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownBug {
-    /// The display name, such as `etcd #22209`.
     pub name: String,
-    /// The defect, in one line.
     pub title: String,
-    /// When it was introduced and fixed, such as `since 3.7.0, open`.
+    /// When the bug was introduced and fixed, such as `since 3.7.0, open`.
     pub state: String,
-    /// The guarantees that it can violate.
+    /// The guarantees that the bug can violate.
     pub breaks: Vec<Guarantee>,
-    /// Its signatures, any of which identifies it in every scenario.
+    /// The bug's signatures. A finding that matches one is attributed to the bug, in any scenario.
     pub shows: Vec<Signature>,
-    /// How often this run's scenario reproduces it.
+    /// How often this run's scenario reproduces the bug.
     pub here: Frequency,
-    /// Names of [`FindingKind`]s, one of which must occur for attribution by scenario. Empty allows any.
+    /// Without a matching signature, the bug explains a run's violations only if one of them has one of these
+    /// [`FindingKind`]s. Empty allows any kind.
     pub marks: Vec<String>,
-    /// The most consecutive acknowledged writes that it loses at one crash. It explains nothing in a run that loses more.
+    /// The most consecutive acknowledged writes that the bug loses in one crash. A run that loses more is not
+    /// attributed to it.
     pub loses_max: Option<usize>,
 }
 
@@ -36,14 +36,14 @@ pub struct KnownBug {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frequency {
     Always,
-    /// Too rarely for attribution by scenario.
+    /// The scenario reproduces the bug too rarely to attribute a violation to it without a signature.
     Sometimes,
-    /// The scenario is not known to reproduce it.
+    /// The scenario is not known to reproduce the bug.
     Unknown,
 }
 
 impl KnownBug {
-    /// Whether a violation of this guarantee can be the bug without matching a signature.
+    /// Whether a violation of this guarantee can be attributed to the bug even if it matches no signature.
     fn can_break(&self, guarantee: Guarantee) -> bool {
         self.breaks.contains(&guarantee)
             && !self
@@ -52,7 +52,7 @@ impl KnownBug {
                 .any(|signature| signature.is_required_for(guarantee))
     }
 
-    /// The bug as the verdict lists it, if a process in `scope` ran an affected release.
+    /// The bug's entry for the verdict, or `None` if no process in `scope` ran an affected release.
     fn in_release(&self, run: &Run<'_>, finding: &Finding, scope: Scope) -> Option<Known> {
         let (release, state) = match releases::processes(run, finding, scope) {
             None => (String::new(), &self.state),
@@ -82,7 +82,6 @@ impl KnownBug {
     }
 }
 
-/// The result of attributing a run's violations.
 #[derive(Default)]
 pub(crate) struct Attribution {
     pub(crate) known: Vec<Known>,
@@ -123,8 +122,8 @@ struct MatchedBug<'b> {
 }
 
 impl MatchedBug<'_> {
-    /// Whether the finding can be a consequence: it is later and on the same members, or on any member if half of
-    /// them are affected. A crash always needs a signature.
+    /// Whether the finding can be a consequence of the matched bug: it is later and on the same members, or on any
+    /// member if half of them are affected. A crash is attributed only by its own signature.
     fn explains(&self, guarantee: Guarantee, finding: &Finding, voters: usize) -> bool {
         guarantee != Guarantee::ProcessStaysUp
             && self.bug.can_break(guarantee)
@@ -283,7 +282,7 @@ struct Unmatched<'f> {
 }
 
 impl Unmatched<'_> {
-    /// The bug as the verdict lists it, if it can have caused this violation.
+    /// The bug's entry for the verdict, or `None` if the bug cannot have caused this violation.
     fn as_bug(&self, bug: &KnownBug) -> Option<Known> {
         bug.in_release(self.run, self.finding, Scope::ProducersSince(0))
             .filter(|_| bug.can_break(self.guarantee))
@@ -293,7 +292,8 @@ impl Unmatched<'_> {
         bugs.iter().any(|bug| self.as_bug(bug).is_some())
     }
 
-    /// Whether it is evidence for the bug: the bug can have caused it, and its `marks` allow the kind.
+    /// Whether this violation is evidence for the bug: the bug can have caused it, and its kind is among the bug's
+    /// `marks`.
     fn indicates(&self, bug: &KnownBug) -> bool {
         let has_mark = |kind: FindingKind| bug.marks.iter().any(|mark| mark == kind.name());
         (bug.marks.is_empty() || self.finding.finding_kind().is_some_and(has_mark))

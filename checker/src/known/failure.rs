@@ -15,7 +15,7 @@ pub struct Failure {
     pub guarantee: Option<Guarantee>,
     /// The kind of finding, the request, and the wrong field of its response.
     pub kind: [String; 3],
-    /// The known bugs that it may be; empty if it is new.
+    /// The known bugs that may have caused this failure; empty if it is new.
     pub known: Vec<String>,
     /// The role of the faulty member, if known.
     pub role: String,
@@ -27,13 +27,12 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The distinct failures of a run.
     pub fn of(judgement: &Judgement) -> Vec<Self> {
         let failure = Self::each(judgement).map(|(failure, _)| failure);
         BTreeSet::from_iter(failure).into_iter().collect()
     }
 
-    /// The failure of each violation.
+    /// Converts each violation of a run to a [`Failure`].
     pub fn each(judgement: &Judgement) -> impl Iterator<Item = (Self, &Finding)> {
         let likely = judgement.known.iter().filter(|known| known.likely);
         let likely: Vec<_> = match judgement.new {
@@ -64,7 +63,6 @@ impl Failure {
         })
     }
 
-    /// Whether no known bug explains it.
     pub fn is_new(&self) -> bool {
         self.known.is_empty()
     }
@@ -80,7 +78,8 @@ impl Failure {
         }
     }
 
-    /// Whether both have the same symptom, attribution and role. A detail that either run did not record is ignored.
+    /// Whether two failures have the same symptom, known bugs and member role. A detail that either run did not record
+    /// is ignored.
     pub fn is(&self, other: &Self) -> bool {
         // One known bug can crash in several functions.
         self.matches(other, self.is_new())
@@ -108,7 +107,7 @@ impl Failure {
     }
 }
 
-/// Addresses, indexes and lengths differ from run to run.
+/// Removes numbers from a log message, because addresses, indexes and lengths differ from run to run.
 fn without_numbers(text: &str) -> String {
     let words = text
         .split_whitespace()
@@ -156,7 +155,7 @@ mod tests {
     use super::*;
     use crate::verdict::{Kind, Known};
 
-    /// A verdict by findings: their kind, role, last log message and known bug.
+    /// Builds a verdict from findings, each specified by its kind, role, last log message and known bug.
     fn judged(found: &[(&str, &str, &str, Option<&str>)]) -> Judgement {
         let finding = |(what, role, says, issue): &(&str, &str, &str, Option<&str>)| Finding {
             kind: Some(Kind {

@@ -8,7 +8,8 @@ use crate::model::is_serializable;
 use crate::run::{Class, Op, OperationId, Run};
 use crate::verdict::{Finding, FindingKind};
 
-/// The depth of the deepest loss that the run's revisions or these findings show.
+/// The longest sequence of consecutive acknowledged writes that the run lost, according to its revisions and these
+/// findings.
 pub(super) fn depth<'f>(run: &Run<'_>, findings: impl Iterator<Item = &'f Finding>) -> usize {
     let mut exits: Vec<_> = run
         .processes()
@@ -45,7 +46,8 @@ fn is_acknowledged_write(op: &Op<'_>) -> bool {
     op.class == Class::Ok && is_key_value && op.request.writes()
 }
 
-/// How far a lost write is from the next exit of a member. Without such an exit, no crash explains the loss.
+/// The number of consecutive writes between a lost write and the next exit of a member. Without such an exit, no crash
+/// explains the loss.
 fn depth_of_write(lost: &Op<'_>, writes: &[&Op<'_>], exits: &[u64]) -> usize {
     let Some(exit) = exits.iter().find(|exit| **exit >= lost.call) else {
         return usize::MAX;
@@ -54,7 +56,7 @@ fn depth_of_write(lost: &Op<'_>, writes: &[&Op<'_>], exits: &[u64]) -> usize {
     1 + longest_sequence(writes.iter().copied().filter(is_between).collect())
 }
 
-/// The deepest loss among the writes whose revisions the store no longer had after the exit of a member.
+/// The longest sequence of consecutive writes whose revisions the store no longer had after a member's exit.
 fn depth_of_rollbacks(run: &Run<'_>, writes: &[&Op<'_>], exits: &[u64]) -> usize {
     // For each exit, the lowest revision returned to a request that was sent before the next exit.
     let mut lowest = vec![i64::MAX; exits.len()];
@@ -106,7 +108,8 @@ mod tests {
     use crate::run::{About, Recorded, Records};
     use crate::verdict::Kind;
 
-    /// Puts, each with its call time and revision, that take 10 ns. The member is killed at 1,000 and 2,000 ns.
+    /// Measures the loss for puts that take 10 ns each, specified by call time and revision. The member is killed at
+    /// 1,000 and 2,000 ns.
     fn depth_of(puts: &[(u64, i64)], lost: &[u64]) -> usize {
         let mut history = Vec::new();
         for (id, (at, revision)) in (0..).zip(puts) {

@@ -21,7 +21,7 @@ use crate::verdict::{Finding, FindingKind};
 /// The event that satisfies a precondition.
 pub(super) struct Trigger {
     pub(super) at: u64,
-    /// A description that follows "after".
+    /// Describes the event, worded to follow "after".
     pub(super) text: String,
 }
 
@@ -35,7 +35,6 @@ macro_rules! preconditions {
         #[non_exhaustive]
         pub enum Precondition { $(#[doc = $meaning] $variant,)+ }
 
-        /// The name and meaning of each [`Precondition`].
         pub const PRECONDITIONS: &[(&str, &str)] = &[$(($name, $meaning)),+];
 
         impl Precondition {
@@ -96,7 +95,8 @@ preconditions! {
 }
 
 impl Precondition {
-    /// Whether it only identifies the wrong response: such a bug does no damage to the store.
+    /// Whether the precondition only identifies the wrong response. A bug with such a signature leaves the store's data
+    /// intact.
     pub(super) fn only_selects_response(self) -> bool {
         matches!(
             self,
@@ -104,12 +104,12 @@ impl Precondition {
         )
     }
 
-    /// Whether it is a property of the run or the finding, and not an earlier event.
+    /// Whether the precondition is a property of the run or the finding, rather than an earlier event.
     pub(super) fn is_timeless(self) -> bool {
         self.only_selects_response() || self == Self::Tls
     }
 
-    /// Whether any member with the bug can make another member look faulty, by outvoting it.
+    /// Whether, after this precondition, members with the bug can outnumber a correct member and make it look faulty.
     pub(super) fn involves_all_members(self) -> bool {
         self == Self::RejectedReadInTxn
     }
@@ -393,8 +393,8 @@ pub fn writes_with_rejectable_read(request: &Request, checks_permissions: bool) 
     request.writes() && txn.ops().any(is_rejectable)
 }
 
-/// Only the member that responds evaluates a transaction's reads. The others, and that member when it replays its
-/// WAL, apply the writes.
+/// Finds a transaction with writes whose read was rejected. Only the member that responds evaluates the reads. The
+/// other members, and that member when it replays its WAL, apply the writes.
 fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let was_rejected_at_apply = |op: &Op<'_>| {
         let rule = op.outcome.and_then(|outcome| rule_of(op.request, outcome));
@@ -528,7 +528,8 @@ fn killed_in_compaction(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
         })
 }
 
-/// Not limited to the faulty members: one member's wrong hash raises an alarm that stops all of them.
+/// Finds a compaction that was interrupted on any member, faulty or not: one member's wrong hash raises an alarm that
+/// stops all of them.
 fn interrupted_compaction(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
     let mut stops = run.processes().filter(|event| {
         event.planned && event.event != ProcessEventKind::Started && event.at >= since

@@ -11,7 +11,8 @@ use crate::verdict::Finding;
 pub(super) enum Scope {
     /// The processes that produced the finding.
     Producers,
-    /// Also earlier processes of those members, back to this time: damage survives an upgrade.
+    /// The processes that produced the finding, and earlier ones of those members back to this time: damaged data
+    /// survives an upgrade.
     ProducersSince(u64),
     /// The processes of all members, back to this time.
     ClusterSince(u64),

@@ -19,11 +19,9 @@ pub struct Signature {
     /// Names of [`FindingKind`]s, one of which the finding must have.
     #[serde(deserialize_with = "one_or_more")]
     pub what: Vec<String>,
-    /// The finding's [`Kind::request`].
     pub request: String,
     /// Options that the request must have; it may have others.
     pub options: Vec<String>,
-    /// The finding's [`Kind::field`].
     pub field: String,
     /// Text in the last log message of a crashed process.
     pub says: String,
@@ -35,13 +33,12 @@ pub struct Signature {
     pub after: Vec<String>,
 }
 
-/// A successful match of a signature against a finding.
 pub(super) struct SignatureMatch {
     /// The earliest time at which the bug can have had an effect.
     pub(super) since: u64,
     /// The processes of which one must run an affected release.
     pub(super) scope: Scope,
-    /// The evidence, for readers to check; empty if the kind of finding is sufficient.
+    /// Describes why the signature matched, for the report. Empty if the kind of finding is sufficient.
     pub(super) evidence: String,
 }
 
@@ -66,7 +63,6 @@ impl Signature {
         "maintenance",
     ];
 
-    /// The values of `options`.
     pub const OPTIONS: &[&str] = &[
         "serializable",
         "keys_only",
@@ -120,18 +116,17 @@ impl Signature {
         !self.identifies_crash() && self.after.is_empty()
     }
 
-    /// Whether it relies on preconditions, after which another bug could produce the same finding.
+    /// Whether the signature relies on preconditions, after which another bug could produce the same finding.
     pub(super) fn is_circumstantial(&self) -> bool {
         !self.identifies_crash() && !self.after.is_empty()
     }
 
-    /// Whether `what` admits this kind.
     pub(super) fn admits(&self, kind: FindingKind) -> bool {
         self.what.is_empty() || self.what.iter().any(|name| name == kind.name())
     }
 
-    /// Whether a violation of this guarantee is the bug only if it matches a signature. Other violations may be
-    /// consequences of damage that the bug has done.
+    /// Whether a violation of this guarantee is attributed to the bug only if it matches a signature. Other violations
+    /// may be consequences of damage that the bug has done.
     pub(super) fn is_required_for(&self, guarantee: Guarantee) -> bool {
         self.is_kind_only()
             || self
@@ -219,7 +214,7 @@ pub fn fingerprint(site: &str) -> String {
     format!("{hash:016x}")
 }
 
-/// `the finding "content" of a range (keys_only), field lease`.
+/// Describes the signature, for example `the finding "content" of a range (keys_only), field lease`.
 fn describe(kind: &Kind) -> String {
     let mut text = format!("the finding {:?}", kind.what);
     if !kind.request.is_empty() {

@@ -31,7 +31,7 @@ impl Symptom {
         self.by == Guarantee::Live.name()
     }
 
-    /// Whether both are equal, or are crashes in the same function or for the same stated reason.
+    /// Whether two symptoms are equal, or are crashes in the same function or for the same stated reason.
     pub fn is_same(&self, other: &Self) -> bool {
         let same_function = !self.site.is_empty() && self.function() == other.function();
         let same_reason = self.reason().is_some() && self.reason() == other.reason();
@@ -74,13 +74,13 @@ pub enum DiskSymptom {
     RejectableRead,
     /// A member applied entries twice, or will at its next start.
     AppliedTwice,
-    /// The same in a cluster that has taken a snapshot.
+    /// A member applied entries twice, or will at its next start, in a cluster that has taken a snapshot.
     AppliedTwiceAfterSnapshot,
     /// Members diverge at a request of an authenticated user.
     UserRequest,
     /// A member lacks the effect of an entry that uses a lease with a negative ID.
     NegativeLease,
-    /// A member lacks the effect of any other entry below its consistent index.
+    /// A member lacks the effect of an entry below its consistent index, and the entry uses no negative lease ID.
     LostEntry,
     /// A member's revisions are too low.
     RevisionBehind,

@@ -13,7 +13,7 @@ use crate::run::OperationId;
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub id: OperationId,
-    /// `None` for the harness's own requests.
+    /// The client's ID; `None` for the harness's own requests.
     pub client: Option<u32>,
     pub member: &'a str,
     /// The invocation time, in nanoseconds since the start of the run.
@@ -33,7 +33,6 @@ struct RecordIndices {
 
 const NONE: u32 = u32::MAX;
 
-/// The number of records prefetched at once.
 pub(super) const PREFETCH_BATCH: usize = 64;
 
 const NO_RECORDS: RecordIndices = RecordIndices {
@@ -44,7 +43,7 @@ const NO_RECORDS: RecordIndices = RecordIndices {
 pub(super) struct Calls<'a> {
     history: &'a [Record],
     observations: &'a [ObservationRecord],
-    /// Indexed by operation ID, since IDs are usually consecutive.
+    /// The record positions of operations, indexed by operation ID, since IDs are usually consecutive.
     dense: Vec<RecordIndices>,
     /// Operations whose IDs are too large for `dense`.
     sparse: BTreeMap<u64, RecordIndices>,
@@ -53,7 +52,6 @@ pub(super) struct Calls<'a> {
     watched: Vec<u32>,
     /// Lease requests, serializable reads, and requests that read at a past revision.
     aside: Vec<OperationId>,
-    /// The number of invocations, of any API.
     pub invoked: usize,
     /// A description of the defect if the recording itself is invalid.
     pub damaged: Option<String>,
@@ -207,7 +205,6 @@ impl<'a> Calls<'a> {
         clients.map(OperationId::History).chain(harness_call)
     }
 
-    /// All requests, in order of ID.
     pub(super) fn all(&self) -> impl Iterator<Item = Call<'a>> {
         self.ids().filter_map(|id| self.get(id))
     }

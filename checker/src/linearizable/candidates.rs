@@ -7,7 +7,8 @@ use super::facts::{Facts, event_is_put};
 use super::operation::{Op, Operations, Role};
 use crate::history::{Bytes, EventKind, PutRequest, Request, TxnOp};
 
-/// A candidate for filling a revision gap. Lower ranks are tried first.
+/// An indeterminate write or lease expiry that may have produced a revision gap (a revision that no acknowledged write
+/// has). Lower ranks are tried first.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub step: Step,
@@ -49,7 +50,6 @@ impl Candidate {
 /// The operations and lease expiries that could fill one revision gap.
 #[derive(Debug, Default)]
 pub(super) struct GapCandidates {
-    /// Indeterminate writes, sorted by rank.
     pub candidates: Vec<Candidate>,
     /// A bit mask of the leases whose expiry or revocation could fill the gap, and of the keys that may be attached to
     /// them. The actual candidates depend on the store's state.
@@ -60,9 +60,10 @@ pub(super) struct GapCandidates {
 
 /// All indeterminate writes, and the revisions to which responses tie some of them.
 pub(super) struct MaybeWrites {
-    /// Sorted by invocation time.
+    /// The writes with an unknown outcome, sorted by invocation time.
     maybe: Vec<Op>,
-    /// Maps the only possible writer of a value that was read with a gap's mod revision to that gap.
+    /// Writes that must have produced a specific revision: each is the only possible source of a value that was read
+    /// with that mod revision.
     tied: HashMap<Op, i64>,
 }
 

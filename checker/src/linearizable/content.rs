@@ -14,7 +14,7 @@ pub(super) struct Check<'a> {
 
 #[derive(Clone, Copy)]
 enum CheckScope<'a> {
-    /// The whole request, which must change nothing.
+    /// Compare the whole response. The request must not change the store.
     Whole,
     /// A range that explicitly reads at this revision.
     Pinned(&'a RangeRequest, &'a RangeResponse),

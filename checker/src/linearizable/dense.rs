@@ -31,9 +31,9 @@ pub struct Dense {
 #[derive(Clone, Copy)]
 struct DenseOp {
     call: u64,
-    /// [`NEVER`] for a put whose result is unknown.
+    /// The return time; [`NEVER`] for a put whose result is unknown.
     ret: u64,
-    /// 0 for a put whose result is unknown.
+    /// The revision in the response; 0 for a put whose result is unknown.
     revision: u32,
     key: u32,
     /// The value that was written or read.
@@ -42,7 +42,6 @@ struct DenseOp {
     modified: Option<u32>,
 }
 
-/// Statistics of a history that was ordered successfully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ordered {
     /// The highest revision reached.
@@ -51,7 +50,6 @@ pub struct Ordered {
     pub gaps: u64,
 }
 
-/// Operations indexed by revision.
 struct RevisionIndex {
     /// The put that produced each revision, or [`NONE`].
     writer: Vec<u32>,

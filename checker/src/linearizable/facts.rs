@@ -11,7 +11,6 @@ use crate::history::{
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ObservedKv<'a> {
     pub kv: &'a KeyValue,
-    /// Whether the response included the value.
     pub with_value: bool,
     /// A revision at which this was the key's latest version.
     pub current_at: i64,
@@ -20,12 +19,11 @@ pub(super) struct ObservedKv<'a> {
     pub op: Op,
 }
 
-/// The facts known about one key.
 #[derive(Default)]
 pub(super) struct KeyFacts<'a> {
-    /// One observation per mod revision, ascending: the one with the highest `current_at`.
+    /// The key's observed versions, in order of mod revision. Of several observations of one version, the latest is
+    /// kept.
     pub shown: Vec<ObservedKv<'a>>,
-    /// Revisions of acknowledged puts, ascending.
     pub puts: Vec<(i64, Op)>,
     /// The spans between consecutive observed versions of one generation of the key, ascending.
     pub spans: Vec<Span>,
@@ -34,12 +32,11 @@ pub(super) struct KeyFacts<'a> {
     settled: Vec<(i64, i64)>,
 }
 
-/// The revisions between two versions of one generation of a key, and the number of unexplained puts among them.
+/// The revisions strictly between two observed versions of a key that was not deleted in between, and the number of
+/// unacknowledged puts among them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
-    /// Exclusive.
     pub after: i64,
-    /// Exclusive.
     pub before: i64,
     /// The number of puts strictly between the two versions that no acknowledged write accounts for.
     pub missing: i64,
@@ -55,7 +52,8 @@ pub(super) struct Facts<'a> {
     pub maybe_ignore_value: HashSet<&'a Bytes>,
     /// The rejected writes that put each (key, value), to be reported if the value is read anyway.
     pub refused_puts: HashMap<(&'a Bytes, &'a Bytes), Vec<Op>>,
-    /// For each revision gap, the observed key-values (with values) that have it as their mod revision.
+    /// For each revision that no acknowledged write produced, the observed key-values that have it as their mod
+    /// revision.
     pub gap_values: HashMap<i64, Vec<ObservedKv<'a>>>,
 }
 

@@ -8,17 +8,15 @@ use super::operation::{Op, Operations};
 use crate::history::{Bytes, Compare, DeleteRequest, PutRequest, RangeRequest, Request, TxnOp};
 use crate::model::bounds;
 
-/// The number of mask bits that represent keys.
 pub(super) const KEY_BITS: usize = 96;
-/// The number of mask bits that represent leases.
 const LEASE_BITS: usize = 32;
 
 /// Assigns a bit to each lease and to each key that some request puts (other keys never exist).
 pub(super) struct Footprints<'a> {
     keys: BTreeMap<&'a Bytes, u128>,
-    /// Each lease's own bit, and the bits of the keys that are put with it.
+    /// For each lease, a mask of its own bit and the bits of the keys that are put with it.
     leases: HashMap<i64, u128>,
-    /// The key of each bit that represents exactly one key.
+    /// For each mask bit, its key, unless several keys share the bit.
     sole_key: [Option<&'a Bytes>; KEY_BITS],
 }
 

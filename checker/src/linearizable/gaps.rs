@@ -1,7 +1,5 @@
-//! The fast path: orders operations by revision, and guesses which write or lease expiry produced each revision gap.
-//!
-//! The order is replayed as it is built, so a wrong guess costs only time. If the replay fails, the exhaustive search
-//! decides.
+//! The fast path: orders operations by revision, and guesses which write or lease expiry produced each *gap*, a
+//! revision that no acknowledged write has. If replaying that order fails, the exhaustive search decides.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -24,13 +22,13 @@ use crate::model::Store;
 /// The number of most recently invoked indeterminate writes, other than plain puts, that are tried for a gap.
 const RECENT_WRITES_MAX: usize = 64;
 
-/// The maximum number of candidates tried for one gap.
+/// The maximum number of indeterminate writes and lease expiries that are tried as the source of one revision.
 const FILLERS_MAX: usize = 4;
 
 /// The budget for steps repeated after wrong guesses, in addition to a quarter of all steps.
 const REPEATED_STEPS_MAX: usize = 4096;
 
-/// The maximum number of steps examined after a gap.
+/// How many operations after an unexplained revision are examined to guess which write produced it.
 const STEPS_AHEAD: usize = 1024;
 
 /// The changes that responses and watch events reveal about individual revisions.
@@ -39,7 +37,7 @@ pub(super) struct RevisionHints<'a> {
     /// For each revision, a key that it put, and the value if known.
     put: Vec<Option<(&'a Bytes, Option<&'a Bytes>)>>,
     deleted: HashMap<i64, &'a Bytes>,
-    /// Puts at higher revisions are not recorded.
+    /// The highest revision for which puts are recorded in this index.
     revisions_max: usize,
 }
 
@@ -112,7 +110,6 @@ fn guarded<'a>(op: &Operation<'a>, mut f: impl FnMut(&'a Bytes, i64)) {
     }
 }
 
-/// An order that was verified by replay.
 pub(super) struct ReplayedOrder {
     pub order: Vec<OrderStep>,
     pub revisions: usize,
@@ -120,13 +117,13 @@ pub(super) struct ReplayedOrder {
     pub gaps: usize,
 }
 
-/// A backtracking point: a gap with several candidates.
+/// A backtracking point: a revision that several indeterminate writes could have produced.
 struct Guess {
-    /// The gap's index in the steps. `done` is the length of the order at that point.
+    /// The index of that revision's step. `done` is the length of the order at that point.
     at: usize,
     done: usize,
     mark: Savepoint,
-    /// The untried candidates, best last.
+    /// The writes and lease expiries that have not been tried for this revision yet, best last.
     fillers: Vec<OrderStep>,
 }
 
@@ -234,7 +231,7 @@ enum Fit {
     Excluded,
 }
 
-/// The writes to a key after a gap, up to the next observation of the key.
+/// The writes to a key between an unexplained revision and the next response that shows the key.
 #[derive(Default)]
 struct KeyFuture<'a> {
     /// The number of acknowledged puts before the key is deleted or observed.
@@ -243,12 +240,11 @@ struct KeyFuture<'a> {
     seen: Option<NextObservation<'a>>,
 }
 
-/// The first observation of a key after a gap.
+/// What the first response after an unexplained revision shows about a key.
 #[derive(Clone, Copy)]
 enum NextObservation<'a> {
-    /// The key is absent at this revision.
     Absent(i64),
-    /// The key is unchanged since before the gap.
+    /// The key has not changed since before the unexplained revision.
     Unchanged,
     Present(&'a KeyValue),
 }
@@ -261,7 +257,7 @@ struct GapFiller<'a, 's> {
     unknown: HashMap<OperationId, &'s OrderedOp>,
     /// Indeterminate writes that have not been invoked yet, the next one last.
     waiting: Vec<&'s OrderedOp>,
-    /// Invoked plain puts, by key. All other invoked writes are in `others`.
+    /// The indeterminate plain puts that have been invoked so far, by key. Other invoked writes are in `others`.
     puts: BTreeMap<&'a Bytes, Vec<&'s OrderedOp>>,
     others: Vec<&'s OrderedOp>,
     /// The indeterminate writes that put each (key, value).
@@ -314,7 +310,8 @@ impl<'a, 's> GapFiller<'a, 's> {
         this
     }
 
-    /// The candidates for the replay's next revision, best last. `next` is the index of the step after the gap.
+    /// The writes and lease expiries that could have produced the next revision, best last. `next` is the index of the
+    /// following step.
     fn fillers(&mut self, replay: &mut Replay<'a, '_>, next: usize) -> Vec<OrderStep> {
         let revision = replay.store.revision() + 1;
         let deadline = self.places.deadline[revision as usize];
@@ -368,7 +365,8 @@ impl<'a, 's> GapFiller<'a, 's> {
         }
     }
 
-    /// Adds a write to the candidate pools, which are sorted by invocation time.
+    /// Makes an indeterminate write available as the source of later revisions. The pools are sorted by invocation
+    /// time.
     fn pool(&mut self, op: &'s OrderedOp) {
         let pool = match operation(self.calls, op.id).request {
             Request::Put(put) if put.lease == 0 && !put.ignore_value && !put.ignore_lease => {
@@ -466,7 +464,7 @@ impl<'a, 's> GapFiller<'a, 's> {
         fillers
     }
 
-    /// Scans the steps after a gap until `keys` keys have been observed.
+    /// Scans the operations after an unexplained revision until `keys` keys have been observed.
     fn look_ahead(&self, next: usize, gap: i64, keys: usize) -> LookAhead<'a> {
         let mut ahead = LookAhead::default();
         let mut revision = gap;
@@ -545,13 +543,11 @@ fn changes(store: &mut Store, request: &Request) -> Vec<(Bytes, bool)> {
     changes
 }
 
-/// A summary of the operations after a gap.
 #[derive(Default)]
 struct LookAhead<'a> {
     keys: HashMap<&'a Bytes, KeyFuture<'a>>,
-    /// The number of keys observed.
     seen: usize,
-    /// Leases that are used later, and so cannot have expired at the gap.
+    /// Leases that later requests use, and that therefore cannot have expired yet.
     leases: HashSet<i64>,
 }
 
@@ -576,7 +572,8 @@ impl<'a> LookAhead<'a> {
         }
     }
 
-    /// The combined fit of several changes: the worst one, or the most urgent needed one if none is a bad fit.
+    /// How well several changes agree with later responses: the worst fit or, if none is bad, that of the most urgently
+    /// needed change.
     fn fit(
         &self,
         store: &Store,
@@ -603,7 +600,7 @@ impl<'a> LookAhead<'a> {
 }
 
 impl KeyFuture<'_> {
-    /// How well a put (or else a delete) at `revision` fits, given the key's current state `now`.
+    /// How well a put or delete at `revision` agrees with later responses, given the key's current state `now`.
     fn fit(&self, now: Option<&KeyValue>, put: bool, revision: i64) -> Fit {
         match (self.seen, self.ended) {
             (Some(NextObservation::Unchanged), _) => Fit::Excluded,

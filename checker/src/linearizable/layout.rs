@@ -12,10 +12,11 @@ use super::revisions::{Revisions, slot};
 use super::search::Placement;
 use crate::history::Request;
 
-/// A position in the order.
+/// A position in the total order of operations.
 #[derive(Clone, Copy, Debug)]
 struct Node {
-    /// The earliest time, and the operation whose invocation determines it.
+    /// The earliest time at which this operation can take effect, and the operation whose invocation determines that
+    /// time.
     earliest: (u64, Option<Op>),
     step: Step,
 }
@@ -36,7 +37,6 @@ pub(super) enum Conflict {
     NeverCompacted { error: Op, revision: i64 },
 }
 
-/// The reason that the layout failed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum LayoutError {
     Conflict(Conflict),
@@ -68,14 +68,15 @@ pub(super) struct Layout<'a, 's> {
     /// Whether the store may be compacted by something other than the recorded clients.
     foreign_compactions: bool,
     chain: Vec<Node>,
-    /// For each revision, the number of chain nodes up to and including its write.
+    /// For each revision, the number of ordered operations up to and including its write.
     through_write: Vec<usize>,
     earliest_write: Vec<(u64, Option<Op>)>,
     pins: Vec<PinnedRead>,
     compactions: Vec<Compaction>,
 }
 
-/// Lays out a complete placement, or with `None` only the operations whose order does not depend on the revision gaps.
+/// Orders all operations, given the write that produced each revision. With `None`, orders only the operations whose
+/// position does not depend on indeterminate writes.
 pub(super) fn lay_out(
     operations: &Operations,
     revisions: &Revisions,
@@ -317,8 +318,8 @@ impl Layout<'_, '_> {
         Ok(earliest)
     }
 
-    /// Places the operations outside the chain, as (number of preceding chain nodes, earliest time, tie-breaker,
-    /// operation).
+    /// Places compactions, and errors about compacted or future revisions, among the other operations. Returns (number
+    /// of preceding operations, earliest time, tie-breaker, operation) for each.
     fn floating(&self) -> Result<Vec<(usize, u64, i64, Op)>, LayoutError> {
         self.pins_respect_compactions()
             .map_err(LayoutError::Conflict)?;
@@ -383,7 +384,7 @@ impl Layout<'_, '_> {
         Ok(())
     }
 
-    /// The number of chain nodes whose earliest time is before `time`.
+    /// The number of ordered operations whose earliest time is before `time`.
     fn after(&self, time: u64) -> usize {
         self.chain.partition_point(|node| node.earliest.0 < time)
     }
@@ -460,7 +461,7 @@ impl Layout<'_, '_> {
 }
 
 struct CompactionCause {
-    /// The compaction's earliest time, and the number of chain nodes that precede it.
+    /// The compaction's earliest time, and the number of ordered operations that precede it.
     place: (u64, usize),
     /// The compaction, if its result is unknown.
     maybe: Option<Op>,

@@ -7,7 +7,6 @@ use crate::history::{Request, Response};
 
 pub(super) const NANOS: u64 = 1_000_000_000;
 
-/// Grants and renewals, by lease.
 pub(super) struct Leases {
     /// Acknowledged renewals, sorted by return, as (return time, latest invocation among the renewals returned by
     /// then).

@@ -14,17 +14,17 @@ use crate::run::{ExcludedPart, LeftOut};
 /// is considered lost, and nothing from the first such revision on is checked.
 const WRITES_MAX: usize = 8;
 
-/// The maximum number of excluded responses that prove a phantom revision. Beyond it, the revision is assumed to exist.
+/// The maximum number of responses that are excluded for showing a revision that no request can have produced. Beyond
+/// it, the revision is assumed to exist.
 const PHANTOMS_MAX: usize = 2;
 
 impl LeftOut {
-    /// A measure that increases with every exclusion.
+    /// A count that grows with every excluded response, used to tell whether a round made progress.
     pub(super) fn size(&self) -> usize {
         let whole = |part: &&ExcludedPart| **part == ExcludedPart::Whole;
         self.answers.len() + self.answers.values().filter(whole).count() + self.beyond.len()
     }
 
-    /// Excludes a response, or a part of it.
     pub(super) fn answer(&mut self, id: OperationId, part: ExcludedPart) {
         let known = self.answers.entry(id).or_insert(part);
         *known = part.max(*known);
@@ -46,8 +46,8 @@ impl LeftOut {
         }
     }
 
-    /// Excludes the first response that proves a phantom revision, or, if there are too many, everything from that
-    /// revision on.
+    /// Excludes the first response that shows a revision that no request can have produced or, if there are too many
+    /// such responses, everything from that revision on.
     pub(super) fn phantom(&mut self, operations: &Operations, proof: Op, revision: i64) {
         self.phantoms += 1;
         if self.phantoms <= PHANTOMS_MAX {
@@ -57,7 +57,6 @@ impl LeftOut {
         }
     }
 
-    /// Excludes everything from `revision` on.
     pub(super) fn end_at(&mut self, operations: &Operations, revision: i64) {
         let is_beyond = |op: &&Operation| match op.role {
             Role::SawFuture(future) => future >= revision,

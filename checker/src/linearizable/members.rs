@@ -12,11 +12,11 @@ pub(super) struct RevisionOffset {
     /// The bounds of the offset, in revisions; negative means behind.
     pub least: i64,
     pub most: i64,
-    /// The number of the member's responses that have the offset.
+    /// The number of the member's responses whose revision is off by this amount.
     pub responses: usize,
 }
 
-/// The minimum number of responses needed to report an offset.
+/// The minimum number of responses needed to report that a member's revisions are offset from the others'.
 const RESPONSES_MIN: usize = 3;
 
 impl RevisionOffset {

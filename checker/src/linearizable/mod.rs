@@ -52,7 +52,6 @@ use crate::history::{ObservationRecord, Record};
 use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Verdict};
 use calls::NEVER;
 
-/// The name and version of this algorithm, as shown in reports.
 pub const ENGINE: &str = "revision-order 2";
 
 /// Limits and settings of the check. The verdict depends only on these and on the history.
@@ -68,7 +67,7 @@ pub struct Options<'a> {
     pub foreign_compactions: bool,
     /// Whether key-values in responses may lack versions and revisions, which are then 0.
     pub partial: bool,
-    /// Whether to try a single replay before the search.
+    /// Whether to try one replay in revision order before starting the exhaustive search.
     pub fast_path: bool,
     /// Set by the caller to stop the search early; the outcome is then inconclusive.
     pub stop: Option<&'a AtomicBool>,
@@ -96,7 +95,6 @@ pub enum OrderStep {
     },
 }
 
-/// The result of the check.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     Holds {
@@ -113,7 +111,6 @@ pub enum Outcome {
     Inconclusive {
         /// The revision that the search had reached.
         reached: i64,
-        /// The reason that the check could not decide.
         why: String,
     },
 }
@@ -121,7 +118,6 @@ pub enum Outcome {
 /// The result of checking a history without the responses that fit no order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rest {
-    /// The excluded responses and operations.
     pub left_out: LeftOut,
     /// A linearization of the remaining history, or the reason that none was found.
     pub order: Result<Vec<OrderStep>, String>,

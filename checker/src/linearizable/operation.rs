@@ -12,11 +12,11 @@ use crate::model::is_serializable;
 pub use crate::run::OperationId;
 use crate::run::{Class, class_of};
 
-/// A request, with the available knowledge of its effect.
+/// A request, with everything that is known about its effect.
 #[derive(Clone, Debug)]
 pub(super) struct Operation<'a> {
     pub id: OperationId,
-    /// `None` for the harness's own requests.
+    /// The client's ID; `None` for the harness's own requests.
     pub client: Option<u32>,
     pub member: &'a str,
     /// The invocation time, in nanoseconds since the start of the run.
@@ -52,9 +52,9 @@ pub(super) enum NoEffect {
 /// The role of an operation in the revision order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Changed the store and produced this revision.
+    /// The operation changed the store and produced this revision.
     Write(i64),
-    /// Saw this revision and changed no key.
+    /// The operation saw this revision and changed no key.
     Read(i64),
     /// A lease revocation acknowledged at this revision. It produced the revision if the lease had keys.
     Revoke(i64),
@@ -80,7 +80,6 @@ pub(super) enum Role {
 /// All operations of the client history and of the harness's observations.
 pub(super) struct Operations<'a> {
     pub all: Vec<Operation<'a>>,
-    /// The indices of lease operations.
     pub of_leases: Vec<Op>,
     /// The indices of serializable reads and of requests that read at an explicit revision.
     pub aside: Vec<Op>,

@@ -13,7 +13,7 @@ pub(super) struct Revisions {
     /// The earliest return of any operation after each revision's write. An operation invoked later cannot have
     /// produced the revision.
     pub deadline: Vec<u64>,
-    /// Like `deadline`, but including the return of the revision's own write.
+    /// For each revision, the earliest return of its write or of any operation after that write.
     pub deadline_with: Vec<u64>,
     /// The latest invocation of any operation before each revision's write.
     pub started: Vec<u64>,

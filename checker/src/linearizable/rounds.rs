@@ -20,16 +20,14 @@ use crate::history::{ObservationRecord, Record};
 use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::Finding;
 
-/// The maximum number of rounds. Every round but the last excludes something.
+/// The maximum number of times that the check is repeated, each time without the responses found invalid so far.
 const ROUNDS_MAX: usize = 16;
 
 /// The step budget of the second search, which confirms a contradiction that was reached after making choices.
 const SECOND_SEARCH_STEPS: u64 = 1_000_000;
 
-/// The result of one round.
 enum Round {
     Holds(Vec<OrderStep>),
-    /// Violations, most informative first.
     Violated(Vec<Finding>),
     /// Responses that etcd could never send. They do not prove a violation by the store.
     Malformed(Vec<Finding>),
@@ -158,7 +156,7 @@ fn append_count(finding: &mut Finding) {
     }
 }
 
-/// Checks a history once, and excludes the responses that the findings blame.
+/// Checks a history once, and excludes the responses that were found invalid.
 fn round(
     result: Streams<'_>,
     options: &Options,
@@ -313,7 +311,7 @@ fn by_search(
     }
 }
 
-/// Excludes the response that a layout conflict blames.
+/// Excludes the response for which no position in the order exists.
 fn exclude_conflict(conflict: Conflict, operations: &Operations, out: &mut LeftOut) {
     let is_write = |op: Op| matches!(operations.all[op].role, Role::Write(_));
     let op = match conflict {
@@ -333,7 +331,7 @@ fn exclude_conflict(conflict: Conflict, operations: &Operations, out: &mut LeftO
     out.answer(operations.all[op].id, ExcludedPart::Whole);
 }
 
-/// Excludes the response that a replay mismatch blames.
+/// Excludes the response that differed from the model's during the replay.
 fn exclude_mismatch(mismatch: &Mismatch, operations: &Operations, out: &mut LeftOut) {
     let Mismatch { revision, op, why } = mismatch;
     let (op, only_shown) = match (op, why) {
@@ -353,7 +351,7 @@ fn exclude_mismatch(mismatch: &Mismatch, operations: &Operations, out: &mut Left
     }
 }
 
-/// Builds the order for a complete placement and verifies it by replay.
+/// Builds the order once every revision has a write assigned, and verifies it by replay.
 fn build_and_verify(
     calls: &Calls<'_>,
     operations: &Operations,

@@ -1,4 +1,4 @@
-//! Finds contradictions that two or three operations prove by themselves, however the revision gaps are filled.
+//! Finds contradictions that two or three operations prove by themselves, whichever indeterminate writes took effect.
 
 use std::collections::BinaryHeap;
 
@@ -19,7 +19,6 @@ struct Group {
     first: Finding,
 }
 
-/// The kinds of contradiction, in the order in which they are reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     FirstRevision,
@@ -55,12 +54,12 @@ struct DirectChecks<'a, 's> {
     explainer: Explainer<'a, 's>,
     found: Vec<Group>,
     out: &'s mut LeftOut,
-    /// Operations already blamed for a contradiction, which later checks skip.
+    /// Operations already reported in a contradiction, which later checks skip.
     blamed: Vec<bool>,
     writes: Vec<Op>,
 }
 
-/// Returns all such contradictions, grouped, and excludes the responses that they blame.
+/// Finds the contradictions that need no search, groups them, and excludes the responses at fault.
 pub(super) fn contradictions(
     explainer: &Explainer,
     domains: &MaybeWrites,
@@ -162,7 +161,7 @@ impl DirectChecks<'_, '_> {
         }
     }
 
-    /// Blames an operation and excludes its whole response. A write also loses its position in the order.
+    /// Marks an operation as faulty and excludes its whole response. A write also loses its position in the order.
     fn blame(&mut self, op: Op) {
         if std::mem::replace(&mut self.blamed[op], true) {
             return;
@@ -213,7 +212,7 @@ impl DirectChecks<'_, '_> {
         Some((revision, !matches!(operation.role, Role::Write(_))))
     }
 
-    /// The ordered reads (or else writes) that are not blamed yet, sorted by invocation time.
+    /// The reads (or else the writes) that are not yet part of a contradiction, sorted by invocation time.
     fn placed(&self, reads: bool) -> Vec<Op> {
         let is_wanted =
             |op: &Op| !self.blamed[*op] && self.place(*op).is_some_and(|(_, read)| read == reads);
@@ -420,8 +419,8 @@ impl DirectChecks<'_, '_> {
         }
     }
 
-    /// Finds a phantom revision by comparing the number of gaps with the number of candidates invoked in time. The set
-    /// of candidates only grows with the revision, so counting suffices.
+    /// Finds a revision that no request can have produced, by comparing the number of unacknowledged revisions with the
+    /// number of indeterminate writes invoked in time. That set only grows with the revision, so counting suffices.
     fn phantom(&mut self, domains: &MaybeWrites) {
         let Explainer {
             operations,

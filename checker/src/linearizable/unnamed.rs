@@ -12,7 +12,8 @@ use super::leases::lease_of;
 use super::operation::{CallResult, Operation, OperationId, Operations, Role};
 use crate::history::{ObservationRecord, Record, Request};
 
-/// A copy of the records in which such grants have the IDs of such leases; `None` unless both exist.
+/// Copies the records, and assigns the lease IDs that no grant explains to the grants that got no response. `None` if
+/// there is nothing to assign.
 pub(super) fn named(
     history: &[Record],
     observations: &[ObservationRecord],

@@ -50,7 +50,6 @@ pub(super) fn confirm(
     replay.finish()
 }
 
-/// The set of operations replayed so far.
 pub(super) struct ReplayedSet {
     /// History operations, indexed by ID, since IDs are usually consecutive.
     dense: Vec<bool>,
@@ -106,9 +105,9 @@ pub(super) struct Replay<'a, 's> {
     grants: Vec<(i64, Option<Operation<'a>>)>,
     /// The latest invocation time so far.
     pub latest: u64,
-    /// The value of `latest` when each revision was produced.
+    /// For each revision, the latest invocation time of any operation that was replayed before it was produced.
     reached: Vec<u64>,
-    /// The compactions so far, each with its revision and the value of `latest` at that point.
+    /// The compactions replayed so far, each with its revision and the latest invocation time up to that point.
     compactions: Vec<(i64, u64)>,
     /// Acknowledged compactions, each with its header revision and return time.
     acknowledged: Vec<(OperationId, i64, u64)>,
@@ -117,7 +116,6 @@ pub(super) struct Replay<'a, 's> {
     forgotten: usize,
 }
 
-/// A checkpoint of a replay, for backtracking.
 pub(super) struct Savepoint {
     forgotten: usize,
     store: Checkpoint,
@@ -210,7 +208,6 @@ impl<'a, 's> Replay<'a, 's> {
         grants.find(|grant| !self.done.contains(*grant))
     }
 
-    /// Replays the next step of the order.
     pub(super) fn take(&mut self, step: OrderStep) -> Result<(), String> {
         let id = match step {
             OrderStep::Operation(id) => id,

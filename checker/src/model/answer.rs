@@ -17,11 +17,9 @@ pub enum Answer {
         revision: i64,
     },
     Put {
-        /// The previous key-value, if requested.
         previous: Option<Rc<KeyValue>>,
     },
     Delete {
-        /// How many keys were deleted.
         deleted: i64,
         /// The deleted key-values in key order, if requested.
         previous: Vec<Rc<KeyValue>>,
@@ -168,7 +166,7 @@ fn txn_agrees(
 }
 
 impl RangeAnswer {
-    /// Compares with a recorded range response.
+    /// Whether the model's result matches a recorded range response.
     pub fn agrees_with(&self, response: &RangeResponse) -> Result<(), Difference> {
         if !self.agrees_one_by_one(response) {
             self.find_difference(response)
@@ -205,7 +203,7 @@ impl RangeAnswer {
         }
     }
 
-    /// The common case: the same key-values in the model's order.
+    /// Whether the response has the model's key-values in the model's order, which is the common case.
     fn agrees_one_by_one(&self, response: &RangeResponse) -> bool {
         response.kvs.len() == self.kept
             && self
@@ -293,7 +291,8 @@ impl RangeAnswer {
     }
 }
 
-/// In a partial history, 0 means unknown, and a key-value without a create revision also lacks its lease.
+/// Compares revisions, version and lease. In a partial history, 0 means unknown, and a key-value without a create
+/// revision also lacks its lease.
 pub(super) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) -> bool {
     let agrees = |own, answered| own == answered || partial && answered == 0;
     let lease_agrees = own.lease == answered.lease
@@ -304,12 +303,10 @@ pub(super) fn numbers_agree(own: &KeyValue, answered: &KeyValue, partial: bool) 
         && lease_agrees
 }
 
-/// The model's result of a range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeAnswer {
     /// All key-values that pass the filters, sorted, before the limit is applied.
     pub kvs: Vec<Rc<KeyValue>>,
-    /// The number of key-values in the response.
     pub kept: usize,
     /// The number of keys in the range, regardless of filters and limit.
     pub count: i64,
@@ -321,12 +318,10 @@ pub struct RangeAnswer {
 }
 
 impl RangeAnswer {
-    /// Whether the limit left out keys.
     pub fn more(&self) -> bool {
         self.kept < self.kvs.len()
     }
 
-    /// Compares two key-values by the sort target.
     pub fn compare(&self, a: &KeyValue, b: &KeyValue) -> Ordering {
         compare(self.sorted_by, a, b)
     }

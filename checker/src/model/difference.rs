@@ -8,9 +8,7 @@ use crate::verdict::FindingKind;
 /// The part of a recorded response that differs from the model's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DifferenceKind {
-    /// The number of keys in a range.
     Count,
-    /// The `more` flag of a range.
     More,
     /// A key is returned that does not exist, or is missing although it exists.
     Presence,
@@ -20,11 +18,9 @@ pub enum DifferenceKind {
     Order,
     /// The previous key-value of a put or delete.
     Previous,
-    /// The number of keys deleted.
     Deleted,
     /// The request succeeded when it had to fail, or the reverse.
     Refusal,
-    /// The branch of a transaction.
     Branch,
     /// The response belongs to a different kind of request.
     Shape,
@@ -33,7 +29,6 @@ pub enum DifferenceKind {
 }
 
 impl DifferenceKind {
-    /// The name, as in files.
     pub fn name(self) -> &'static str {
         self.finding_kind().name()
     }
@@ -57,10 +52,9 @@ impl DifferenceKind {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// A key-value, or its absence.
     KeyValue(Option<Box<KeyValue>>),
     Number(i64),
-    /// Anything else, in words.
+    /// A value that is described by this text.
     Words(&'static str),
 }
 
@@ -84,7 +78,6 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// A difference that is not about one key.
     pub(crate) fn of(kind: DifferenceKind, expected: Side, answered: Side) -> Self {
         Self {
             kind,
@@ -121,7 +114,6 @@ impl Difference {
         .unwrap_or("value")
     }
 
-    /// A difference about one key's key-value.
     pub(crate) fn of_key(
         kind: DifferenceKind,
         expected: Option<&KeyValue>,
@@ -171,7 +163,6 @@ pub(crate) fn describe(kv: Option<&KeyValue>) -> String {
     )
 }
 
-/// Truncates a text to 60 characters.
 fn shorten(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     if text.chars().count() <= CHARS_MAX {

@@ -18,7 +18,7 @@ pub enum Refusal {
     LeaseExists,
     /// The revision is below the compact revision or, for a compaction, not above it.
     Compacted,
-    /// A revision above the store's.
+    /// The requested revision is above the store's current revision.
     FutureRevision,
     /// The request is outside the key-value and lease APIs, or does not change the model (keep-alive, time-to-live,
     /// watch).
@@ -69,7 +69,6 @@ pub struct Store {
     pub(super) past: Option<BTreeMap<Bytes, Versions>>,
     /// Whether keys have changed since the revision was last incremented.
     pub(super) dirty: bool,
-    /// See [`Store::told_in_part`].
     pub(super) partial: bool,
     log: Vec<Change>,
 }
@@ -143,7 +142,6 @@ impl Store {
         self.compacted
     }
 
-    /// The key-value stored under a key.
     pub fn get(&self, key: &Bytes) -> Option<&Rc<KeyValue>> {
         self.live.get(key)
     }
@@ -153,7 +151,6 @@ impl Store {
         self.leases.get(&lease)
     }
 
-    /// All leases with the keys attached to them, by id.
     pub fn leases(&self) -> impl Iterator<Item = (i64, &BTreeSet<Bytes>)> {
         self.leases.iter().map(|(id, keys)| (*id, keys))
     }
@@ -325,12 +322,10 @@ impl Store {
         }
     }
 
-    /// The current position in the undo log.
     pub fn checkpoint(&self) -> Checkpoint {
         Checkpoint(self.log.len())
     }
 
-    /// How many changes can be undone.
     pub(crate) fn changes(&self) -> usize {
         self.log.len()
     }

@@ -37,7 +37,6 @@ fn keys(answer: &RangeAnswer) -> Vec<String> {
         .collect()
 }
 
-/// Create revision, mod revision and version.
 fn metadata(store: &Store, key: &str) -> (i64, i64, i64) {
     let kv = store.get(&key.into()).expect("it is there");
     (kv.create_revision, kv.mod_revision, kv.version)

@@ -8,7 +8,7 @@ use crate::history::{Compare, CompareTarget, KeyValue, RangeRequest, Request, Tx
 struct ResolvedTxn<'a> {
     succeeded: bool,
     branch: &'a [TxnOp],
-    /// One for each nested transaction of the branch, in order.
+    /// The branches chosen for the nested transactions of this branch, in order.
     nested: Vec<ResolvedTxn<'a>>,
 }
 

@@ -4,7 +4,6 @@ use api::errors::{ErrorClass, RequestKind, Rule, classify, is_final};
 
 use crate::history::{ClusterRequest, ErrorOrigin, Outcome, Request};
 
-/// Whether a request took effect, as far as its outcome shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     Ok,
@@ -28,7 +27,6 @@ impl Class {
         }
     }
 
-    /// A description for legends.
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Ok => "succeeded",
@@ -75,7 +73,7 @@ pub fn is_last_word(request: &Request, outcome: &Outcome) -> bool {
     }
 }
 
-/// The row of the error table that an outcome falls under.
+/// The entry of `api::errors` that matches an outcome.
 pub(crate) fn rule_of(request: &Request, outcome: &Outcome) -> Option<&'static Rule> {
     match outcome {
         Outcome::Error {

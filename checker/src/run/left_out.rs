@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, HashSet};
 
 use crate::history::OperationId;
 
-/// The part of a response that is excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ExcludedPart {
     /// The data that a write returns: previous key-values, and the ranges of its transaction. The write keeps its
     /// position and its effect.
     ReturnedData,
-    /// The whole response, as if none had arrived.
+    /// The whole response is excluded, as if it had never arrived.
     Whole,
 }
 

@@ -74,7 +74,6 @@ pub struct MemberRelease {
     pub member: String,
     /// Start of the process, in nanoseconds since the run's start.
     pub since: u64,
-    /// The version, such as `3.7.4`.
     pub release: String,
     /// The release's known bugs: [`KnownBug::name`](crate::known::KnownBug::name) to
     /// [`KnownBug::state`](crate::known::KnownBug::state).
@@ -90,7 +89,6 @@ pub struct Run<'a> {
     /// the order of its stream.
     pub ops: Vec<Op<'a>>,
     pub watches: Vec<Watch<'a>>,
-    /// Inconsistencies in the recorded history.
     pub oddities: Oddities,
     /// Responses that the linearizability check excluded. The other checks do not use them as evidence.
     pub left_out: LeftOut,
@@ -104,7 +102,6 @@ impl<'a> Run<'a> {
         &self.ops[..self.traffic]
     }
 
-    /// An operation by its number.
     pub fn op(&self, id: OperationId) -> Option<&Op<'a>> {
         self.place(id).map(|place| &self.ops[place])
     }
@@ -114,7 +111,6 @@ impl<'a> Run<'a> {
         self.places.get(&id).copied()
     }
 
-    /// All of the harness's own requests, in order.
     pub fn asked(&self) -> impl Iterator<Item = &'a Asked> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {
@@ -128,7 +124,6 @@ impl<'a> Run<'a> {
         self.asked().filter(move |asked| asked.purpose == purpose)
     }
 
-    /// Starts and exits of members' processes.
     pub fn processes(&self) -> impl Iterator<Item = &'a ProcessEvent> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {
@@ -137,7 +132,6 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Fatal and panic lines in members' logs.
     pub fn fatal_lines(&self) -> impl Iterator<Item = &'a LogLine> + use<'a> {
         let observations = self.recorded.observations.list.iter();
         observations.filter_map(|record| match record {

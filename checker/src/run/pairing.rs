@@ -12,7 +12,7 @@ pub struct Oddities {
     pub ids_twice: u64,
     /// Returns and watch messages of operations that were not invoked before.
     pub returns_without_invocation: u64,
-    /// Second returns of an operation.
+    /// The number of operations that have a second return record.
     pub returns_twice: u64,
     /// Returns at a time before their invocation.
     pub returns_before_invocation: u64,
@@ -33,7 +33,6 @@ pub(crate) struct Paired<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Pairs the requests of a run with their responses.
     pub fn of(recorded: &'a Recorded, about: About) -> Self {
         let Paired {
             ops,

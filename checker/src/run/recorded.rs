@@ -12,11 +12,8 @@ const HEADERS_WITHIN_NS: u64 = 1_000_000_000;
 /// The three streams of a run directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recorded {
-    /// `history.jsonl`.
     pub history: Records<Record>,
-    /// `faults.jsonl`.
     pub faults: Records<FaultRecord>,
-    /// `observations.jsonl`.
     pub observations: Records<ObservationRecord>,
     /// The run's start in nanoseconds since the Unix epoch, if a header has it.
     pub started_unix_ns: Option<u64>,
@@ -40,7 +37,6 @@ impl<T> Default for Records<T> {
 }
 
 impl<T> Records<T> {
-    /// A complete stream.
     pub fn whole(list: Vec<T>) -> Self {
         Self {
             list,
@@ -92,7 +88,6 @@ impl Recorded {
             .map(|(name, trouble)| (name, trouble.as_ref()))
     }
 
-    /// Whether all three streams are complete.
     pub fn is_whole(&self) -> bool {
         self.troubles().all(|(_, trouble)| trouble.is_none())
     }

@@ -39,7 +39,6 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The final members, by role.
 #[derive(Clone, Debug, Default)]
 pub struct Roster<'a> {
     pub voters: BTreeSet<&'a str>,

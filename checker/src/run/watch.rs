@@ -3,13 +3,11 @@
 use super::Op;
 use crate::history::{Bytes, Response, WatchDelivery, WatchRequest};
 
-/// A watch with its messages.
 #[derive(Clone, Debug)]
 pub struct Watch<'a> {
     /// The operation that created the watch.
     pub op: Op<'a>,
     pub request: &'a WatchRequest,
-    /// The messages, in order.
     pub messages: Vec<&'a WatchDelivery>,
 }
 

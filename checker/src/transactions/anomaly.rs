@@ -14,11 +14,7 @@ pub enum Dependency {
         then: u64,
     },
     /// wr: the second transaction read a list that ends in the first one's element.
-    WriteRead {
-        key: u32,
-        /// The element that was appended and read.
-        element: u64,
-    },
+    WriteRead { key: u32, element: u64 },
     /// rw: the first transaction read a list that lacks the second one's element.
     ReadWrite {
         key: u32,
@@ -36,9 +32,7 @@ pub enum Dependency {
 /// A dependency between two transactions, by their indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Step {
-    /// The earlier transaction.
     pub from: usize,
-    /// The later transaction.
     pub to: usize,
     pub because: Dependency,
 }
@@ -46,11 +40,11 @@ pub struct Step {
 /// Kinds of cycles by their dependencies, the strongest evidence first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CycleKind {
-    /// ww only.
+    /// A cycle of write-write dependencies only.
     G0,
     G1c,
     GSingle,
-    /// Several rw edges, no two of them adjacent.
+    /// A cycle with several read-write dependencies, no two of which are adjacent.
     GNonadjacent,
     G2Item,
 }
@@ -204,7 +198,6 @@ impl Anomaly {
         }
     }
 
-    /// The keys involved.
     pub fn keys(&self) -> Vec<u32> {
         match self {
             Self::Internal { key, .. }

@@ -4,7 +4,6 @@
 use super::graph::{EdgeKinds, Graph};
 use super::index::NONE;
 
-/// The strongly connected components of a subgraph.
 pub(super) struct Components {
     /// Each node's component, or `NONE` if the node was not visited. An edge between two components leads from the
     /// higher number to the lower.

@@ -38,7 +38,6 @@ const ORDERINGS: [(Ordering, EdgeKinds); 3] = [
     ),
 ];
 
-/// Looks for cycles in the components of the whole graph.
 pub(super) fn search(
     graph: &Graph,
     whole: &Components,
@@ -93,7 +92,6 @@ pub(super) fn search(
     }
 }
 
-/// Classifies a cycle.
 fn classify(steps: &[Step]) -> (CycleKind, Ordering) {
     let is_rw = |step: &Step| matches!(step.because, Dependency::ReadWrite { .. });
     let any = |f: fn(&Dependency) -> bool| steps.iter().any(|step| f(&step.because));
@@ -129,7 +127,6 @@ struct CycleSearch<'a> {
     queue: VecDeque<u32>,
 }
 
-/// The constraints on a cycle.
 #[derive(Clone, Copy)]
 struct CycleConstraints {
     /// The edge kinds allowed after the first edge.

@@ -225,7 +225,6 @@ impl Graph {
         self.starts[node as usize] as usize..self.starts[node as usize + 1] as usize
     }
 
-    /// The edge at an index from [`range`](Self::range).
     pub(super) fn edge(&self, at: usize) -> Edge {
         self.edges[at]
     }

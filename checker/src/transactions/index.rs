@@ -9,20 +9,19 @@ pub(super) struct Append {
     pub(super) key: u32,
     pub(super) element: u64,
     pub(super) transaction: u32,
-    /// The append's index when all are sorted by transaction, key and position in the transaction.
+    /// The append's index in the list of all appends, sorted by transaction, key and position in the transaction.
     sent: u32,
     /// Whether this is its transaction's last append to the key.
     pub(super) is_last: bool,
     pub(super) status: Status,
 }
 
-/// The appends of a history. Keys are renumbered consecutively.
 pub(super) struct Index {
     /// All keys, sorted. A key's index is its number.
     pub(super) keys: Vec<u32>,
     /// For each key number, whether some element was appended to the key twice.
     pub(super) ambiguous: Vec<bool>,
-    /// Sorted by key number and element.
+    /// All appends, sorted by key number and element.
     pub(super) appends: Vec<Append>,
     /// For each key number, the index of its first append, followed by the total.
     starts: Vec<u32>,
@@ -153,7 +152,6 @@ pub(super) fn key_of(operation: &Operation) -> u32 {
     }
 }
 
-/// Groups the operations of a transaction by key.
 #[derive(Default)]
 pub(super) struct KeyGroups {
     places: Vec<(u32, usize)>,

@@ -58,15 +58,13 @@ pub enum Status {
     Committed,
     /// The transaction is known to have had no effect.
     Aborted,
-    /// The transaction may take effect at any time, or never. Its reads must be the values that it would read if it
-    /// did.
+    /// The transaction may take effect at any time, or never. Its reads must hold the values that it would see if it
+    /// took effect.
     Unknown,
 }
 
-/// A step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// Appends an element to a list.
     Append {
         key: u32,
         /// The element, which must be unique for its key in the whole history.
@@ -88,11 +86,9 @@ pub struct Transaction {
     /// `call`.
     pub ret: Option<u64>,
     pub status: Status,
-    /// The transaction's operations, in order.
     pub operations: Vec<Operation>,
 }
 
-/// Limits for [`check`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The maximum number of edges examined when searching for cycles shorter than the first one found.
@@ -110,7 +106,6 @@ impl Default for Options {
     }
 }
 
-/// The verdict on a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Holds {
@@ -141,7 +136,6 @@ pub struct Figures {
     pub edges: u64,
 }
 
-/// Result of [`check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
     pub outcome: Outcome,

@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-/// A consistency model of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Model {
     /// Writes are totally ordered (PL-1).
@@ -75,7 +74,6 @@ impl Model {
                 .any(|weaker| weaker.implies(other))
     }
 
-    /// The model's name, as used in explanations.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadUncommitted => "read uncommitted",

@@ -38,11 +38,10 @@ pub struct Projection<'a> {
     pub transactions: Vec<Transaction>,
     pub origins: Vec<OperationId>,
     pub keys: Vec<&'a Bytes>,
-    /// The number of keys skipped because they hold lists but were also written in other ways.
+    /// The number of keys that are not checked because they hold lists but were also written in other ways.
     pub spoiled: u64,
 }
 
-/// Decodes a value as a list.
 pub fn parse(value: &Bytes) -> Option<Vec<u64>> {
     let text = std::str::from_utf8(value.as_slice()).ok()?;
     let numbers = text.strip_prefix("a:")?.split(',');
@@ -55,7 +54,6 @@ pub fn parse(value: &Bytes) -> Option<Vec<u64>> {
         .collect()
 }
 
-/// Encodes a list as a value.
 pub fn format(elements: &[u64]) -> Bytes {
     let numbers: Vec<_> = elements.iter().map(u64::to_string).collect();
     Bytes::from(format!("a:{}", numbers.join(",")))

@@ -18,18 +18,17 @@ pub(super) struct ExternalRead<'a> {
 pub(super) struct Order<'a> {
     pub(super) elements: &'a [u64],
     pub(super) reader: u32,
-    /// The append ID of each element.
+    /// The append that wrote each element of the list.
     pub(super) appends: Vec<u32>,
     /// Whether all reads agree with this order, and each element was appended exactly once.
     pub(super) sound: bool,
 }
 
-/// The reads of a history.
 pub(super) struct Reads<'a> {
     /// For each transaction, whether it took effect.
     pub(super) committed: Vec<bool>,
     pub(super) external: Vec<ExternalRead<'a>>,
-    /// Indexed by key number.
+    /// The order of each key's elements, indexed by key number.
     pub(super) orders: Vec<Order<'a>>,
     /// For each append, its position in its key's order.
     pub(super) places: Vec<u32>,

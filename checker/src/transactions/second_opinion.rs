@@ -6,14 +6,12 @@ use crate::history::{ObservationRecord, Record};
 use crate::linearizable::OperationId;
 use crate::verdict::{Finding, Kind};
 
-/// The name and version of this algorithm, as shown in reports.
 pub const ENGINE: &str = "list-append 1";
 
 /// The result of the list-append check. An anomaly proves a violation. If the revision-order check holds for the same
 /// history, one of the two checks has a bug.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecondOpinion {
-    /// One finding per anomaly.
     pub violations: Vec<Finding>,
     /// Statistics of the check; all zero if no key holds a list.
     pub figures: Figures,

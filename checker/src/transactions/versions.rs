@@ -4,7 +4,6 @@ use super::index::{Index, NONE};
 use super::reads::{ExternalRead, Order, Reads};
 use super::{Anomaly, AnomalyList, Status};
 
-/// The versions of one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions<'a> {
     pub(super) key: u32,

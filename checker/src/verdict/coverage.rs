@@ -15,11 +15,10 @@ pub struct Coverage {
     pub not_judged: Vec<Cases>,
 }
 
-/// A number of cases of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cases {
     pub count: u64,
-    /// What is counted, as a singular noun whose plural ends in `s`: `lease`.
+    /// The thing that is counted, as a singular noun whose plural ends in `s`, such as `lease`.
     pub what: String,
     /// Why the cases were not judged; empty for judged cases.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -27,12 +26,10 @@ pub struct Cases {
 }
 
 impl Coverage {
-    /// Counts cases that were judged.
     pub fn add_judged(&mut self, count: usize, what: &str) {
         add(&mut self.judged, count, what, "");
     }
 
-    /// Counts cases that were not judged.
     pub fn add_not_judged(&mut self, count: usize, what: &str, why: &str) {
         add(&mut self.not_judged, count, what, why);
     }

@@ -14,12 +14,11 @@ macro_rules! finding_kinds {
             /// Every kind, grouped by guarantee.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
-            /// The name in verdicts and signatures.
+            /// The kind's name in `verdict.json` and in known-bug signatures.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name),+ }
             }
 
-            /// The meaning, in one line.
             pub fn meaning(self) -> &'static str {
                 match self { $(Self::$variant => $meaning),+ }
             }

@@ -21,7 +21,7 @@ macro_rules! guarantees {
             /// All guarantees, in the order of reports.
             pub const ALL: [Self; [$($name),+].len()] = [$(Self::$guarantee),+];
 
-            /// The name, as in files and flags.
+            /// The guarantee's name in files and flags.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$guarantee => $name),+ }
             }

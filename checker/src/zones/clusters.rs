@@ -7,7 +7,6 @@ use std::hash::Hash;
 use super::hash::BuildFxHasher;
 use super::{Contradiction, Figures, Kind, Operation, Violation};
 
-/// The return time of an operation that never returned.
 const NEVER: u64 = u64::MAX;
 
 /// A write and the reads that returned its value.
@@ -39,7 +38,6 @@ struct Register {
     skipped: bool,
     /// The invocation time and index of the latest read that saw the initial value.
     initial: Option<(u64, u32)>,
-    /// A violation found while building the clusters.
     violation: Option<Violation>,
     clusters: u32,
 }
@@ -214,7 +212,7 @@ impl Clusters {
     }
 }
 
-/// Looks for two clusters of one register that precede each other. `zones` is sorted by earliest return.
+/// Looks for two values of one register of which each must come before the other. `zones` is sorted by earliest return.
 fn sweep<K, V>(
     all: &[Cluster],
     zones: &[(u64, u32)],
@@ -257,7 +255,8 @@ fn sweep<K, V>(
     Some(value_reappeared(a, b, operations))
 }
 
-/// Builds the smallest set of operations, including both writes, that proves that two clusters precede each other.
+/// Builds the smallest set of operations, including both writes, that proves that two values must each come before the
+/// other.
 pub(super) fn value_reappeared<K, V>(
     a: &Cluster,
     b: &Cluster,

@@ -8,7 +8,6 @@ use crate::history::{Bytes, ObservationRecord, Record};
 use crate::linearizable::OperationId;
 use crate::verdict::Finding;
 
-/// The name and version of this algorithm, as shown in reports.
 pub const ENGINE: &str = "zones 1";
 
 /// The result of the cross-check. A finding proves a violation. If the revision-order check holds for the same history,
@@ -17,9 +16,7 @@ pub const ENGINE: &str = "zones 1";
 pub struct CrossCheck {
     /// One finding for each key whose operations are not linearizable.
     pub violations: Vec<Finding>,
-    /// Statistics of the projection onto registers.
     pub counts: Counts,
-    /// Statistics of the check.
     pub figures: Figures,
 }
 
@@ -39,7 +36,6 @@ pub fn cross_check(history: &[Record], observations: &[ObservationRecord]) -> Cr
 }
 
 impl CrossCheck {
-    /// The statistics by name, for reports.
     pub fn named_figures(&self) -> Vec<(String, u64)> {
         let Self {
             counts, figures, ..

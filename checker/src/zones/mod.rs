@@ -35,11 +35,9 @@ pub use projection::{Counts, Projection, Value, project};
 
 use std::hash::Hash;
 
-/// One operation on one register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation<K, V> {
     pub key: K,
-    /// Read or write, with its value.
     pub kind: Kind<V>,
     pub call: u64,
     /// The return time; `None` if the result is unknown.
@@ -75,7 +73,6 @@ pub struct Violation {
     pub operations: Vec<usize>,
 }
 
-/// The verdict of the check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Every register that could be checked is linearizable.
@@ -89,7 +86,6 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     pub keys: u64,
-    /// The number of operations checked.
     pub operations: u64,
     /// Writes dropped because they got no response and their value was never read.
     pub writes_dropped: u64,
@@ -100,7 +96,6 @@ pub struct Figures {
     pub operations_skipped: u64,
 }
 
-/// Result of [`check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
     /// The verdict on all registers that were checked.

@@ -29,7 +29,6 @@ use crate::history::{
 use crate::model::{bounds, is_serializable};
 use crate::run::{Class, Op, OperationId, Paired};
 
-/// The value of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Value<'a> {
     Put(&'a Bytes),
@@ -37,12 +36,11 @@ pub enum Value<'a> {
     Deleted(usize),
 }
 
-/// Statistics of a projection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// The number of recorded ranges, puts, deletes and transactions.
     pub recorded: u64,
-    /// The number of those that were serializable or read at a past revision.
+    /// The number of recorded requests that were ignored because they were serializable or read at a past revision.
     pub local_or_past: u64,
     /// Reads of an absent key that were dropped because the key may have been deleted or have expired.
     pub absences: u64,

@@ -19,11 +19,11 @@ use super::session::MAX_RESPONSE_BYTES;
 /// When to stop reading the responses of a call.
 #[derive(Clone, Copy, Debug)]
 pub enum Until {
-    /// When the server closes the stream.
+    /// Read until the server closes the stream.
     End,
-    /// After the first response. The request stream stays open until then.
+    /// Read only the first response. The request stream stays open until it arrives.
     First,
-    /// When no response has arrived for this long.
+    /// Read until no response has arrived for this long.
     Quiet(Duration),
 }
 

@@ -52,7 +52,7 @@ pub(super) struct Args {
 }
 
 impl Args {
-    /// The name of the first of these flags that was passed, if any.
+    /// The name of the first history-file flag that the user passed, if any.
     pub(super) fn given(&self) -> Option<&'static str> {
         let configurations = self.budget_configurations.is_some();
         let flags = [
@@ -146,7 +146,8 @@ struct Read {
     operations: usize,
     /// Where and why the file is truncated, if it is.
     cut: Option<String>,
-    /// Only for a Jepsen log, the one format in which lines may be ignored.
+    /// Counts of the lines that were read and ignored. Only for Jepsen logs, the one format in which lines may be
+    /// ignored.
     lines: Option<LogLines>,
     judged: Judged,
 }

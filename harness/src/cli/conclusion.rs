@@ -20,7 +20,7 @@ pub(crate) struct Coverage {
 }
 
 impl Coverage {
-    /// A count that is stated, but that a pass does not depend on.
+    /// A count that the summary states, but that a pass does not depend on.
     pub(crate) fn any(count: impl TryInto<u64>, noun: &str) -> Self {
         let count = count.try_into().unwrap_or(u64::MAX);
         Self {
@@ -30,7 +30,7 @@ impl Coverage {
         }
     }
 
-    /// A count that must be at least 1.
+    /// A count that must be at least 1 for the command to pass.
     pub(crate) fn some(count: impl TryInto<u64>, noun: &str) -> Self {
         let coverage = Self::any(count, noun);
         Self {
@@ -39,7 +39,7 @@ impl Coverage {
         }
     }
 
-    /// A count of which at least 1 of `total` is required.
+    /// A count out of `total` that must be at least 1 for the command to pass.
     pub(crate) fn some_of<N: TryInto<u64>>(count: N, total: N, noun: &str) -> Self {
         let [count, total] = [count, total].map(|n| n.try_into().unwrap_or(u64::MAX));
         let noun = inflect(noun, total);
@@ -50,7 +50,7 @@ impl Coverage {
         }
     }
 
-    /// A count that must reach `total`.
+    /// A count that must reach `total` for the command to pass.
     pub(crate) fn all_of<N: TryInto<u64> + PartialOrd>(count: N, total: N, noun: &str) -> Self {
         Self {
             is_sufficient: count >= total,
@@ -87,7 +87,7 @@ fn inflect(noun: &str, count: u64) -> String {
 pub(crate) struct Conclusion {
     /// The exit code that the command's findings alone would give.
     claimed: Exit,
-    /// Empty if the command checks nothing. The first entry is the command's unit of work.
+    /// The amounts that the command checked, starting with its unit of work. Empty if it checks nothing.
     coverage: Vec<Coverage>,
     /// Whether standard output is reserved for JSON.
     json: bool,
@@ -115,7 +115,6 @@ impl Conclusion {
         Self::new(exit, Coverage::some(0, "check(s)"))
     }
 
-    /// Adds further coverage.
     pub(crate) fn and(mut self, coverage: Coverage) -> Self {
         self.coverage.push(coverage);
         self

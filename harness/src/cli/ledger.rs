@@ -171,7 +171,6 @@ enum ReleaseRole {
     Newest,
 }
 
-/// Installs releases on first use.
 struct ReleaseCache {
     /// Releases that are installed or listed by a source, oldest first.
     known: Vec<Version>,
@@ -213,7 +212,7 @@ impl ReleaseCache {
         found.into_iter().collect()
     }
 
-    /// The first of these that can be installed.
+    /// The first of these releases that can be installed.
     fn first<'v>(&mut self, mut versions: impl Iterator<Item = &'v Version>) -> Option<Version> {
         versions.find(|version| self.has(version)).cloned()
     }

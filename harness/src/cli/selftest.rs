@@ -70,12 +70,12 @@ pub(super) struct Args {
 /// The outcomes of a test's runs: a row of the table.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Row {
-    /// The bug, or `sound`.
+    /// The planted bug's name, or `sound` for runs without a bug.
     bug: &'static str,
     scenario: &'static str,
     runs: u64,
     as_expected: u64,
-    /// `ok`, `missed`, `skipped` or `open`.
+    /// The row's result: `ok`, `missed`, `skipped` or `open`.
     result: &'static str,
     /// Each violated guarantee, with the number of runs that violated it.
     broken: Vec<(Guarantee, u64)>,

@@ -55,7 +55,7 @@ struct Match {
     name: String,
     entry: String,
     size: u64,
-    /// `None` if the function's code cannot be decoded.
+    /// The addresses of the function's return instructions; `None` if its code cannot be decoded.
     returns: Option<Vec<String>>,
     tail_jumps: Option<Vec<String>>,
     skip: &'static str,

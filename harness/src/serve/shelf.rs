@@ -26,9 +26,7 @@ use scenarios::plan::Plan;
 /// Maximum number of runs listed. The newest are kept.
 const RUNS_MAX: usize = 20_000;
 const DIRS_MAX: usize = 200_000;
-/// Maximum number of findings shown per hunt.
 const FINDS_MAX: usize = 200;
-/// Maximum depth of a run below the root directory.
 const DEPTH_MAX: usize = 32;
 /// A directory with a plan and one of these files is a run directory, whatever its name.
 const RUN_FILES: [&str; 3] = ["faults.jsonl", "verdict.json", "story.json"];
@@ -46,12 +44,11 @@ pub(crate) struct RunIndex {
 
 /// The cached contents of a run's `story.json` or a suite's `results.json`.
 struct CachedRuns {
-    /// The file's modification time. `None` if the run has no story.
+    /// The file's modification time. `None` if the run has no `story.json`.
     modified: Option<SystemTime>,
     runs: Vec<Arc<Entry>>,
 }
 
-/// The directories that a scan found.
 #[derive(Default)]
 struct ScanResult {
     runs: Vec<RunLocation>,
@@ -60,11 +57,9 @@ struct ScanResult {
     hunts: Vec<String>,
 }
 
-/// Everything that the list page shows.
 struct Listing {
-    /// Newest first.
+    /// The runs, newest first.
     runs: Vec<Arc<Entry>>,
-    /// Whether older runs were omitted.
     older: bool,
     hunts: Vec<String>,
 }
@@ -74,12 +69,11 @@ struct Listing {
 struct RunLocation {
     dir: String,
     scenario: String,
-    /// Empty if the directory was renamed.
+    /// The run's seed, from its directory name. Empty if the directory was renamed.
     seed: String,
     began: u64,
 }
 
-/// The page for a single run.
 pub(crate) enum RunPage {
     Page(String),
     /// The URL of the run's report.
@@ -356,7 +350,7 @@ impl RunIndex {
         CachedRuns { modified, runs }
     }
 
-    /// Describes a checked run from its story or, without one, from its verdict.
+    /// Describes a checked run from its `story.json` or, without one, from its verdict.
     fn describe(&self, place: &RunLocation, story: Option<&File>) -> Entry {
         let judgement = || self.judgement(&place.dir);
         let story = match story {

@@ -102,7 +102,7 @@ fn response_words(response: &Response, detail: Detail) -> String {
     }
 }
 
-/// `k/1 = "v" (mod 12)`.
+/// Formats a key-value as `k/1 = "v" (mod 12)`.
 fn key_value(kv: &KeyValue, detail: Detail) -> String {
     let (key, value) = (detail.key(&kv.key), detail.value(&kv.value));
     format!("{key} = {value} (mod {})", kv.mod_revision)

@@ -17,10 +17,10 @@ const QUOTE_CHARS_MAX: usize = 60;
 /// Length limits for formatted keys, values and lists.
 #[derive(Clone, Copy, Debug)]
 pub struct Detail {
-    /// Characters of a key or value.
+    /// The maximum number of characters shown of a key or value.
     pub value_chars: usize,
     pub items: usize,
-    /// Characters of the whole text.
+    /// The maximum number of characters of the whole line.
     pub text_chars: usize,
 }
 
@@ -30,7 +30,7 @@ impl Detail {
         items: 3,
         text_chars: 220,
     };
-    /// For tooltips and expanded views.
+    /// The most generous limits, for tooltips and expanded views.
     pub const FULL: Self = Self {
         value_chars: 160,
         items: 12,
@@ -55,7 +55,7 @@ impl Detail {
         format!("{head}…(+{})", length - self.value_chars)
     }
 
-    /// `a, b, … (+3)`.
+    /// Formats a truncated list, such as `a, b, … (+3)`.
     pub(super) fn list<T>(
         self,
         items: &[T],
@@ -102,7 +102,7 @@ pub fn ms(at: u64) -> String {
     format!("{}.{} ms", at / 1_000_000, at / 100_000 % 10)
 }
 
-/// `m1`, `m1 and m2`, `m1, m2 and m3`.
+/// Joins names as in English: `m1`, `m1 and m2`, `m1, m2 and m3`.
 pub fn and<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
     let mut names: Vec<_> = names.into_iter().collect();
     let Some(last) = names.pop() else {
@@ -121,7 +121,7 @@ pub fn verb<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
     if count == 1 { one } else { many }
 }
 
-/// `1 key`, `2 keys`.
+/// Formats a count with its noun: `1 key`, `2 keys`.
 pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

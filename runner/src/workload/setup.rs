@@ -12,13 +12,11 @@ use scenarios::stores::{Feature, lacks};
 
 use crate::workload::admin::Admin;
 
-/// Number of concurrent puts when preloading keys.
 const PRELOADED_AT_ONCE: usize = 64;
 
 /// How long members may take to serve for the first time.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// How often starting members are checked for an exit.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits for every member, then creates the plan's keys, users, roles and permissions. Fails if the cluster does not
@@ -164,7 +162,7 @@ pub(crate) fn content(plan: &Plan) -> RangeRequest {
     }
 }
 
-/// Returns the name of user `number`, and the name from which its final password is derived.
+/// Returns the name of the user with this number, and the label from which that user's final password is derived.
 pub fn account(number: u32) -> (String, String) {
     (format!("user-{number}"), format!("user-{number} later"))
 }

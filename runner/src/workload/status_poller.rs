@@ -11,7 +11,6 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::workload::admin::Admin;
 
-/// Interval between Status requests to a member.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of polls per member. Longer runs poll less often.

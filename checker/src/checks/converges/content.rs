@@ -8,7 +8,6 @@ use crate::checks::findings::Findings;
 use crate::history::Bytes;
 use crate::history::words::{and, count, verb};
 
-/// The maximum number of differing keys that a finding lists.
 const KEYS_SHOWN_MAX: usize = 5;
 
 pub(super) fn compare(

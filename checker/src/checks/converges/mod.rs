@@ -19,7 +19,7 @@ use crate::history::{Phase, Purpose, Response};
 use crate::run::Run;
 use crate::verdict::{Finding, FindingKind};
 
-/// Added to a finding if no group of members is larger than the others.
+/// The sentence that is added to a finding if members disagree and no group of them is the largest.
 const TIE: &str =
     "No group of members is larger than the others, so this does not identify the faulty one.";
 
@@ -193,11 +193,11 @@ pub(super) struct DivergedGroup<'c, K, T> {
     pub(super) group: &'c [T],
     pub(super) usual: &'c K,
     pub(super) others: &'c [T],
-    /// Whether `others` is larger than every other group.
+    /// Whether the reference group, `others`, is larger than every other group of members.
     pub(super) has_majority: bool,
 }
 
-/// All groups except the largest. On a tie, the first is the reference.
+/// The groups of members whose state differs from that of the largest group. On a tie, the first counts as the largest.
 pub(super) fn diverged_groups<K: Ord, T>(
     groups: &BTreeMap<K, Vec<T>>,
 ) -> Vec<DivergedGroup<'_, K, T>> {

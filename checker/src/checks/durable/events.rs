@@ -10,10 +10,10 @@ use crate::run::{Class, Op};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Write<'a> {
     pub(super) op: Op<'a>,
-    /// `None` if the put kept the key's value (`ignore_value`).
+    /// The value written; `None` if the put kept the key's value (`ignore_value`).
     pub(super) value: Option<&'a Bytes>,
     pub(super) acknowledged: bool,
-    /// The latest time at which it can have taken effect.
+    /// The latest time at which the put can have taken effect.
     pub(super) latest: u64,
     lease: Lease,
 }
@@ -30,7 +30,7 @@ enum Lease {
 pub(super) struct Removal<'a> {
     pub(super) op: Op<'a>,
     pub(super) acknowledged: bool,
-    /// The latest time at which it can have taken effect.
+    /// The latest time at which the delete can have taken effect.
     pub(super) latest: u64,
     start: &'a Bytes,
     end: &'a Bytes,
@@ -57,8 +57,8 @@ pub(super) struct KeyChanges<'a> {
 }
 
 impl<'a> KeyChanges<'a> {
-    /// Skips operations that certainly had no effect. Rejected requests count as possible writes, because another check
-    /// judges whether a rejection really had no effect.
+    /// Indexes a run's writes, except those that certainly had no effect. Rejected requests count as possible writes,
+    /// because another check judges whether a rejection really had no effect.
     pub(super) fn of(ops: &[Op<'a>]) -> Self {
         let mut events = Self::default();
         for op in ops {
@@ -114,7 +114,8 @@ impl<'a> KeyChanges<'a> {
         }
     }
 
-    /// Adds one branch of a transaction. With `responses` it was executed; without, it may have been.
+    /// Indexes the writes in one branch of a transaction. With `responses` the branch was executed; without, it may
+    /// have been.
     fn branch(&mut self, op: &Op<'a>, branch: &'a [TxnOp], responses: Option<&'a [TxnOpResponse]>) {
         let certain = responses.is_some();
         for (index, step) in branch.iter().enumerate() {
@@ -165,7 +166,6 @@ impl<'a> KeyChanges<'a> {
         }
     }
 
-    /// Deletes that cover a key.
     pub(super) fn removals(&self, key: &Bytes) -> impl Iterator<Item = &Removal<'a>> {
         let single = self.single.get(key).into_iter().flatten();
         single.chain(self.ranges.iter().filter(|removal| removal.covers(key)))

@@ -108,7 +108,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &figures)
 }
 
-/// Counts the acknowledged writes that the final reads can and cannot judge. Returns the number of the former.
+/// Counts the acknowledged writes whose durability the final reads can and cannot show. Returns the first count.
 fn count_coverage(
     events: &KeyChanges<'_>,
     final_reads: &[(&FinalRead<'_>, u64)],
@@ -194,7 +194,7 @@ impl Loss<'_, '_> {
         }
     }
 
-    /// Members whose losses have the same identity are reported together.
+    /// A key for grouping: members with equal keys lost the same data and are reported in one finding.
     fn identity(&self) -> String {
         let held = self.content.keys.get(self.key).map(|kv| &kv.value);
         let (kind, writes) = (self.kind(), self.writes());

@@ -25,7 +25,6 @@ pub(super) struct Sighting<'a> {
     pub(super) at: u64,
 }
 
-/// The result of checking one lease's expiry.
 pub(super) enum Expiry {
     /// The lease was found gone, and no request can have revoked it.
     Expired,
@@ -42,13 +41,13 @@ struct StablePeriod {
     end: u64,
 }
 
-/// Computes the deadlines of leases in a run.
 pub(super) struct Deadlines {
     periods: Vec<StablePeriod>,
     served: ServedSeconds,
-    /// What a new leader adds to each TTL, in seconds.
+    /// The seconds that a new leader adds to each lease's TTL.
     extension: u64,
-    /// [`LATE_MAX`], plus the time that the store needs to revoke many leases.
+    /// How many seconds a lease may outlive its TTL: [`LATE_MAX`], plus the time that the store needs to revoke many
+    /// leases.
     late_max: u64,
 }
 
@@ -120,8 +119,8 @@ impl Deadlines {
         }
     }
 
-    /// Finds a stable period in which a lease was late beyond the limit. Without a new leader, the lease's TTL ended at
-    /// `due`; it existed without a renewal up to `alive_until`.
+    /// Finds a period with a stable leader in which a lease outlived its TTL by more than the limit. `due` is the end
+    /// of the TTL if the leader never changed; the lease existed without a renewal up to `alive_until`.
     fn lateness(&self, due: u64, ttl: u64, alive_until: u64) -> Option<Lateness> {
         let first = self.periods.partition_point(|period| period.end <= due);
         let mut periods = self.periods[first..]
@@ -182,7 +181,7 @@ impl Deadlines {
 
 struct Lateness {
     deadline: u64,
-    /// The start of the stable period, if that moved the deadline.
+    /// The time of the leader change that restarted the lease's TTL, if that moved its deadline.
     restarted_at: Option<u64>,
     /// Seconds with acknowledged writes after the deadline.
     seconds: u64,
@@ -208,7 +207,7 @@ impl Term<'_> {
     }
 }
 
-/// The stable periods of a run, in order and without overlap.
+/// The periods of a run in which nothing can have restarted leases' TTLs, in order and without overlap.
 fn stable_periods(run: &Run<'_>) -> Vec<StablePeriod> {
     let mut terms: BTreeMap<u64, Term<'_>> = BTreeMap::new();
     for op in &run.ops {

@@ -146,7 +146,8 @@ impl<'a> Lease<'a> {
         granted.any(|grant| grant.latest() >= gone.call && grant.call <= op.latest())
     }
 
-    /// The requests of one kind that the linearizability check excluded.
+    /// The lease requests of one kind whose responses the linearizability check found invalid, and which are therefore
+    /// not evidence.
     fn doubtful(&self, is_of_kind: fn(&Request) -> bool) -> impl Iterator<Item = &'a Op<'a>> {
         let all = self.left_out.iter().copied();
         all.filter(move |op| is_of_kind(op.request))

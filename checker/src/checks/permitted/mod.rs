@@ -25,7 +25,7 @@ use crate::verdict::{Finding, FindingKind};
 /// A request that succeeded without the required permission.
 struct Violation<'a> {
     op: Op<'a>,
-    /// `None` if the client had not logged in.
+    /// The permission that the user lacked; `None` if the client had not logged in.
     need: Option<RequiredPermission<'a>>,
     at: u64,
 }
@@ -36,7 +36,7 @@ const LEASES_MAX: usize = 200;
 const AUTH_MAY_BE_OFF: &str = "the member may have had auth disabled";
 const OVER_LEASES_MAX: &str = "more than the check examines";
 
-/// The first violation of each kind, and their number.
+/// The first violation of each kind, and how many of that kind occurred.
 #[derive(Default)]
 struct Violations<'a>(BTreeMap<FindingKind, (Violation<'a>, usize)>);
 

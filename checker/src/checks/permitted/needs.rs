@@ -19,12 +19,13 @@ use crate::run::{Class, Op, Run};
 /// The way in which a request accessed keys. For each, some etcd release omitted the permission check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AccessPath {
-    /// Directly, or in a top-level transaction.
+    /// The keys were accessed directly, or in a top-level transaction.
     Plain,
     Nested,
-    /// As the previous key-value of a put in a transaction.
+    /// The key was read as the previous key-value of a put in a transaction.
     Previous,
-    /// As the previous key-value of a put in a nested transaction. Either missing check allows it.
+    /// The key was read as the previous key-value of a put in a nested transaction. This succeeds if either the check
+    /// of nested transactions or the check of previous key-values is missing.
     NestedPrevious,
     Watch,
     LeaseKeys,

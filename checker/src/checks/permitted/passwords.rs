@@ -24,7 +24,7 @@ struct Change<'a> {
 
 #[derive(Default)]
 struct User<'a> {
-    /// In the order in which they were sent.
+    /// The password changes, in the order in which they were sent.
     changes: Vec<Change<'a>>,
     /// The time of the first request that set each password.
     passwords: HashMap<&'a str, u64>,
@@ -32,7 +32,7 @@ struct User<'a> {
 }
 
 impl<'a> User<'a> {
-    /// The change that was certainly in effect throughout this login.
+    /// The password change that was certainly in effect throughout this login.
     fn certain(&self, log_in: &Op<'_>) -> Option<&Change<'a>> {
         let ret = log_in.ret?;
         let sent = self.changes.partition_point(|change| change.op.call <= ret);

@@ -6,7 +6,6 @@ use crate::history::words::{Detail, range};
 use crate::history::{Access, AuthRequest, Bytes, Request};
 use crate::run::{Class, Run};
 
-/// The role that may do everything.
 const ROOT: &str = "root";
 
 /// The roles of each user and the permissions of each role. If in doubt, a permission counts as granted.
@@ -28,9 +27,9 @@ struct Permission<'a> {
     range_end: &'a Bytes,
     /// The exclusive end of the range; `None` if it is unbounded.
     end: Option<Vec<u8>>,
-    /// When the grant was sent, and the latest time at which it took effect.
+    /// When the request to grant the permission was sent, and the latest time at which it took effect.
     granted: (u64, u64),
-    /// The time by which it was certainly revoked.
+    /// The time by which the permission was certainly revoked.
     until: u64,
 }
 
@@ -157,7 +156,6 @@ impl<'a> Roles<'a> {
         }
     }
 
-    /// Describes the user's permissions for a finding.
     pub(super) fn describe(&self, user: &str) -> String {
         let roles = self.roles_of.get(user).into_iter().flatten();
         let permissions = roles.filter_map(|role| self.permissions.get(role));

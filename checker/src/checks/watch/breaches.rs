@@ -22,11 +22,11 @@ pub(super) enum Property {
     Reliable,
     PrevKv,
     IsCreate,
-    /// Specific to gauntlet: etcd's documentation sets no time limit.
+    /// Events arrive within a time limit. This is gauntlet's own guarantee: etcd's documentation sets no limit.
     Prompt,
     Progress,
     CanceledTwice,
-    /// Both cancellations were for compaction.
+    /// The watch was canceled twice, both times because of a compaction.
     CompactedTwice,
     AfterCancel,
     UnknownWatch,
@@ -120,7 +120,6 @@ impl Violations {
         self.0.is_empty()
     }
 
-    /// Adds the violations to the findings of the check.
     pub(super) fn report(self, watch: &Watch<'_>, findings: &mut Findings) {
         for (property, finding) in self.findings(watch) {
             let field = match property {
@@ -168,7 +167,7 @@ pub(super) fn describe_event(event: &Event) -> String {
     }
 }
 
-/// Describes a fact: `a put of "v" (version 2, created at 5, lease 7)`.
+/// Describes a known event's content: `a put of "v" (version 2, created at 5, lease 7)`.
 pub(super) fn content(fact: &Fact<'_>) -> String {
     if fact.kind == EventKind::Delete {
         return "a delete".to_owned();

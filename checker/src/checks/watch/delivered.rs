@@ -19,7 +19,6 @@ pub(super) struct Deliveries<'a> {
     pub(super) breaches: Violations,
     /// The lowest and highest revision at which the watch can have started.
     pub(super) start: Option<RangeInclusive<i64>>,
-    /// Every event, by revision, key and kind.
     pub(super) events: HashSet<(i64, &'a Bytes, EventKind)>,
     /// Revision and time of the first event.
     pub(super) first: Option<(i64, u64)>,
@@ -36,7 +35,7 @@ pub(super) struct Deliveries<'a> {
     is_canceling: bool,
     /// The last revision and the arrival time of the latest message with events.
     ended_with: Option<(i64, u64)>,
-    /// Whether that message was a fragment, so more events of its last revision will follow.
+    /// Whether the latest message with events was a fragment, so that more events of its last revision will follow.
     unfinished: bool,
     last_of: HashMap<&'a Bytes, &'a Event>,
 }
@@ -172,7 +171,7 @@ impl<'a> Deliveries<'a> {
         self.breaches.add(Property::Resumable, found);
     }
 
-    /// A revision must not be split between this message and the one before.
+    /// Checks that no revision's events are split between this message and the previous one.
     fn whole(&mut self, response: &WatchResponse, at: u64) {
         let (Some(first), Some(last)) = (response.events.first(), response.events.last()) else {
             return;
@@ -202,7 +201,7 @@ impl<'a> Deliveries<'a> {
         }
     }
 
-    /// A header must not name a revision that the member had not reached.
+    /// Checks that a message's header does not name a revision that the member had not reached.
     fn ahead(&mut self, watch: &Watch<'a>, message: &WatchDelivery, reached: &MemberRevisions<'a>) {
         let revision = message.response.header.revision;
         let member = watch.op.member;

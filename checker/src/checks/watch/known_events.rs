@@ -18,9 +18,9 @@ use crate::run::{Class, LeftOut, Op, OperationId, Run, Watch};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Origin<'a> {
-    /// The acknowledged write itself.
+    /// The event is known from the acknowledged write that caused it.
     Write(Op<'a>),
-    /// A response that contains the key-value.
+    /// The event is known from a response that contains the key-value.
     Answer(Op<'a>),
     Watch(Op<'a>),
 }
@@ -32,7 +32,6 @@ impl Origin<'_> {
         }
     }
 
-    /// Describes the origin for a finding.
     pub(super) fn words(&self) -> String {
         match self {
             Self::Write(op) => format!("the {} through {}", op.name(), op.member),
@@ -53,7 +52,7 @@ pub(super) struct Fact<'a> {
     pub(super) origin: Origin<'a>,
 }
 
-/// Converts a field that is recorded as 0 if unknown.
+/// Converts a field to an `Option`, since the history records an unknown field as 0.
 fn known(field: i64) -> Option<i64> {
     (field > 0).then_some(field)
 }
@@ -111,10 +110,10 @@ impl<'a> Fact<'a> {
     }
 }
 
-/// The part in which two facts about one key and revision contradict each other.
+/// The field in which two observations of one key at one revision contradict each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
-    /// Kind, value or lease.
+    /// The event's kind, value or lease differs.
     Content,
     Creation,
 }
@@ -132,7 +131,7 @@ pub(super) struct EventIndex<'a> {
     /// Operations that the linearizability check excluded. Their writes count as facts; the key-values that they
     /// returned do not.
     left_out: LeftOut,
-    /// By key, then by [`place`](Self::place).
+    /// The known events by key, then by revision (see [`place`](Self::place)).
     keys: BTreeMap<&'a Bytes, BTreeMap<(i64, EventKind), Fact<'a>>>,
     /// Whether any transaction deletes and puts the same key, so that one revision can have both events.
     rewrites: bool,
@@ -268,7 +267,7 @@ impl<'a> EventIndex<'a> {
         }
     }
 
-    /// Returns whether all deleted keys are known, or `None` if no key was deleted.
+    /// Adds the events of a delete. Returns whether all deleted keys are known, or `None` if no key was deleted.
     fn delete(
         &mut self,
         op: &Op<'a>,
@@ -358,7 +357,7 @@ impl<'a> EventIndex<'a> {
         (revision, kind)
     }
 
-    /// Adds a fact from a watch, or returns the evidence that contradicts it.
+    /// Adds an event that a watch delivered, or returns the evidence that contradicts it.
     pub(super) fn compare(
         &mut self,
         revision: i64,

@@ -17,10 +17,10 @@ use crate::history::{Meanwhile, Response, WatchResponse};
 use crate::run::{Run, Watch};
 use crate::verdict::Finding;
 
-/// This many requests without any response cannot be explained by chance.
+/// The number of ignored progress requests from which a member that never responds to one is reported.
 const IGNORED_MIN: usize = 10;
 
-/// How long a stream must stay open after a request for that request to count.
+/// How long a stream must stay open after a progress request for that request to count as ignored.
 const RESPONSE_NS: u64 = 250_000_000;
 
 /// The recorder keeps only the first and last request between two messages. On a quiet stream, requesting for this long

@@ -27,7 +27,7 @@ const SILENT_MAX: u64 = 5;
 /// The maximum number of revisions in one etcd watch message (`watchBatchMaxRevs`).
 const BATCH_MAX: i64 = 1_000;
 
-/// The limit is extended by one second for each this many bytes of pending values.
+/// A watch's time limit grows by one second for each multiple of this many bytes of undelivered values.
 const BYTES_PER_SECOND: usize = 500_000;
 
 /// Whether a watch that has all events up to `reported` has been silent for too long. Its next message, or that of
@@ -55,7 +55,6 @@ struct Stream {
     /// The highest start revision of the stream's watches.
     start: i64,
     watches: usize,
-    /// When messages arrived, in order.
     messages: Vec<u64>,
 }
 

@@ -41,7 +41,7 @@ pub(super) fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     })
 }
 
-/// The keys that acknowledged writes leave, each with its lease.
+/// The keys that exist after the acknowledged writes so far, each with its lease.
 #[derive(Default)]
 struct Keys(BTreeMap<Bytes, i64>);
 

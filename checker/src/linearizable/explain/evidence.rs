@@ -79,7 +79,7 @@ impl Explainer<'_, '_> {
         self.finding(title, lines, &[later, earlier])
     }
 
-    /// A response contains a key-value that the write at its mod revision did not put.
+    /// Explains a response that contains a key-value that the write at its mod revision did not put.
     pub(in super::super) fn not_written(&self, shown: ObservedKv, writer: Op) -> Finding {
         let (revision, key) = (shown.kv.mod_revision, &shown.kv.key);
         let mut put = None;
@@ -113,7 +113,7 @@ impl Explainer<'_, '_> {
         with_key_value(shown, self.finding(title, lines, &[writer, shown.op]))
     }
 
-    /// A response contains a key with a different lease from the one that it was put with.
+    /// Explains a response that contains a key with a different lease from the one that it was put with.
     pub(in super::super) fn wrong_lease(&self, shown: ObservedKv, writer: Op) -> Finding {
         let (revision, key) = (shown.kv.mod_revision, &shown.kv.key);
         let mut put = 0;
@@ -159,7 +159,7 @@ impl Explainer<'_, '_> {
         facts.puts.iter().copied().find(|(_, op)| wrote(*op))
     }
 
-    /// A response contains a value that no request can have written at that revision.
+    /// Explains a response that contains a value that no request can have written at that revision.
     pub(in super::super) fn never_written(&self, shown: ObservedKv) -> Finding {
         let (revision, key, value) = (shown.kv.mod_revision, &shown.kv.key, &shown.kv.value);
         let observed = format!(
@@ -206,7 +206,7 @@ impl Explainer<'_, '_> {
         with_key_value(shown, self.finding(title, lines, &ops))
     }
 
-    /// A write changed a key, but a response at the same or a later revision returned the older version.
+    /// Explains a response that returned a key's older version at or after the revision of a write to that key.
     pub(in super::super) fn unseen_write(
         &self,
         shown: ObservedKv,
@@ -267,8 +267,8 @@ impl Explainer<'_, '_> {
         self.finding(title, lines, &[op])
     }
 
-    /// The title and first line of a phantom revision finding, and the earliest operation that proves that the revision
-    /// exists.
+    /// Starts a finding about a revision that no request can have produced. Returns its title, its first line, and the
+    /// earliest operation that proves that the revision exists.
     pub(in super::super) fn must_exist(&self, gap: i64) -> (String, String, Op) {
         let all = &self.operations.all;
         let proves = |op: &Op| {
@@ -294,8 +294,8 @@ impl Explainer<'_, '_> {
         (title, line, op)
     }
 
-    /// There are more unacknowledged revisions up to `gap` than indeterminate writes and lease expiries to explain
-    /// them.
+    /// Explains that there are more unacknowledged revisions up to `gap` than indeterminate writes and lease expiries
+    /// that could have produced them.
     pub(in super::super) fn phantom(&self, gap: i64, gaps: usize, candidates: usize) -> Finding {
         let (title, first, op) = self.must_exist(gap);
         let mut lines = vec![first];

@@ -77,7 +77,6 @@ fn key_values(answer: &TxnOpResponse) -> &[KeyValue] {
 
 static NO_END: Bytes = Bytes::EMPTY;
 
-/// The names of the options that are set.
 fn set<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static str> {
     let set = options.into_iter().filter(|(_, set)| *set);
     set.map(|(name, _)| name).collect()

@@ -14,7 +14,6 @@ use crate::verdict::Finding;
 /// The maximum number of keys listed in a sentence.
 const KEYS_MAX: usize = 3;
 
-/// Formats nanoseconds as milliseconds.
 pub(super) fn millis(nanos: u64) -> String {
     format!("{}.{:03} ms", nanos / 1_000_000, nanos / 1_000 % 1_000)
 }
@@ -55,7 +54,6 @@ impl<'a> Explainer<'a, '_> {
         }
     }
 
-    /// Describes an operation together with its timing.
     fn full(&self, op: Op) -> String {
         format!("{} ({})", self.name(op), self.times(op))
     }

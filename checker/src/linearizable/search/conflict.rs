@@ -8,7 +8,7 @@ use crate::history::{KeyValue, RangeRequest, Request};
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Side};
 
-/// A set of search frames, identified by their stack index.
+/// The search's earlier choices that a contradiction depends on, as indexes into the stack of choices.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Conflict {
     words: Vec<u64>,
@@ -36,7 +36,6 @@ impl Conflict {
         self.words.iter().all(|word| *word == 0)
     }
 
-    /// Removes a frame and returns whether it was present.
     pub(super) fn take(&mut self, frame: usize) -> bool {
         let Some(word) = self.words.get_mut(frame / 64) else {
             return false;
@@ -57,8 +56,8 @@ struct RelevantKeys<'a, 's> {
 }
 
 impl RelevantKeys<'_, '_> {
-    /// Marks changes to these keys and leases as relevant from `floor` up to just before revision `before`. Skips
-    /// revisions at which a response has already determined the key's state.
+    /// Marks changes to these keys and leases as possible causes of the contradiction, from revision `floor` up to just
+    /// before `before`. Skips revisions at which a response has already determined the key's state.
     fn add(&mut self, mask: u128, before: i64, floor: i64) {
         let mut bits = mask;
         while bits != 0 {
@@ -77,7 +76,7 @@ impl RelevantKeys<'_, '_> {
         self.mask |= mask;
     }
 
-    /// The bits of `mask` for which a change at `revision` is relevant.
+    /// The keys and leases in `mask` whose change at `revision` could have caused the contradiction.
     fn at(&self, revision: i64, mask: u128) -> u128 {
         let mut bits = mask & self.mask;
         let mut left = bits;
@@ -103,8 +102,8 @@ impl<'a, 's> Search<'a, 's> {
         }
     }
 
-    /// The frames at which any candidate writes a relevant key. If the chosen candidate is a transaction, the keys in
-    /// its comparisons become relevant too.
+    /// The earlier choices at which any candidate writes a key involved in the contradiction. If the chosen candidate
+    /// is a transaction, the keys in its comparisons are involved too.
     fn blame(&self, mut relevant: RelevantKeys) -> Conflict {
         let mut conflict = Conflict::default();
         for fill in self.fills.iter().rev() {
@@ -121,7 +120,7 @@ impl<'a, 's> Search<'a, 's> {
         conflict
     }
 
-    /// The frames that determine the state of these keys and leases before a revision.
+    /// The earlier choices that determine the state of these keys and leases before a revision.
     pub(super) fn culprits(&self, mask: u128, before: i64) -> Conflict {
         let mut relevant = self.relevant();
         relevant.add(mask, before, 0);
@@ -134,7 +133,7 @@ impl<'a, 's> Search<'a, 's> {
         conflict
     }
 
-    /// The frames that a mismatch depends on.
+    /// The earlier choices that a mismatching response depends on.
     pub(super) fn conflict(&self, mismatch: &Mismatch<'a>) -> Conflict {
         let Some(op) = mismatch.op else {
             return self.all_frames();
@@ -189,7 +188,7 @@ impl<'a, 's> Search<'a, 's> {
         conflict
     }
 
-    /// The frames that a candidate's own effect depends on.
+    /// The earlier choices that determine the effect of a candidate write.
     pub(super) fn behind(&self, op: Op, revision: i64) -> Conflict {
         self.culprits(self.footprints.decides(self.operations, op), revision)
     }

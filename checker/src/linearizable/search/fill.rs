@@ -16,14 +16,15 @@ use crate::linearizable::candidates::Step;
 use crate::linearizable::operation::Op;
 use crate::model::{Checkpoint, DifferenceKind};
 
-/// The reason that a revision cannot be produced, and the frames that the failure depends on.
+/// Why a revision cannot be produced, and the earlier choices of the search that caused this.
 type Failure<'a> = Box<(Mismatch<'a>, Conflict)>;
 
-/// The number of keys whose fingerprinting counts as one step.
+/// Hashing this many keys of the store counts as one step of the search budget.
 const KEYS_PER_STEP: u64 = 4;
 
 impl<'a> Search<'a, '_> {
-    /// Produces a revision, with its acknowledged write or with a candidate for the gap.
+    /// Replays one revision: with its acknowledged write or, if it has none, with an indeterminate write or lease
+    /// expiry.
     pub(super) fn fill(&mut self, revision: i64) -> Result<(), Failure<'a>> {
         if revision > 1 && self.revisions.writer[slot(revision, self.revisions.last)].is_none() {
             return self.fill_gap(revision);
@@ -95,7 +96,8 @@ impl<'a> Search<'a, '_> {
         })
     }
 
-    /// Applies a frame's next working candidate, and pushes the frame if alternatives may be needed later.
+    /// Applies the next candidate write that fits a revision, and saves a choice point if the other candidates may be
+    /// needed later.
     pub(super) fn advance(&mut self, mut frame: Frame) -> Result<(), Failure<'a>> {
         let revision = frame.revision;
         let domain = self.domain(revision);
@@ -153,7 +155,7 @@ impl<'a> Search<'a, '_> {
             || matches!(candidate.step, Step::Op(made) if all[made].role != Role::MaybeWrite)
     }
 
-    /// The candidates for a gap that do not depend on the store's state.
+    /// The indeterminate writes that could have produced a revision, judging only by times and responses.
     fn domain(&mut self, revision: i64) -> Rc<GapCandidates> {
         if let Some(domain) = self.gaps.get(&revision) {
             return domain.clone();
@@ -182,8 +184,8 @@ impl<'a> Search<'a, '_> {
         domain
     }
 
-    /// The latest possible invocation time of the gap's writer. Every revocation acknowledged at this revision comes
-    /// after the writer, unless it is the writer (`made_by`).
+    /// The latest time at which the write that produced an unexplained revision can have been invoked. Every revocation
+    /// acknowledged at this revision comes after that write, unless it is the write (`made_by`).
     fn gap_deadline(&self, revision: i64, made_by: Option<Op>) -> u64 {
         let revokes = self
             .revisions
@@ -198,7 +200,7 @@ impl<'a> Search<'a, '_> {
         first.min(self.revisions.deadline[slot(revision, self.revisions.last)])
     }
 
-    /// Adds the revocations acknowledged at a gap, and the lease expiries, that the current state allows.
+    /// Adds the lease revocations and expiries that could have produced this revision in the current state.
     fn lease_candidates(&self, revision: i64, found: &mut Vec<Candidate>) {
         for (_, op) in self.revisions.revokes_at(revision) {
             let operation = &self.operations.all[*op];

@@ -31,7 +31,7 @@ pub(super) use fill::is_data_only;
 #[derive(Clone, Debug)]
 pub(super) struct Mismatch<'a> {
     pub revision: i64,
-    /// The operation whose response does not match; `None` for a gap.
+    /// The operation whose response does not match; `None` if no write could be found for the revision.
     pub op: Option<Op>,
     pub why: Reason<'a>,
 }
@@ -52,24 +52,23 @@ pub(super) enum Reason<'a> {
         key: &'a Bytes,
         before: i64,
     },
-    /// No candidate can have produced this revision.
+    /// No indeterminate write or lease expiry can have produced this revision.
     Unfilled {
         tried: usize,
     },
 }
 
-/// The result of a search.
 pub(super) struct SearchResult<'a> {
     pub found: SearchOutcome<'a>,
-    /// Responses that mismatch however the gaps are filled, and that did not stop the search.
+    /// Responses that are wrong whichever indeterminate writes took effect. The search continued past them.
     pub noted: Vec<Mismatch<'a>>,
-    /// The maximum number of gaps with open alternatives at any one time.
+    /// The largest number of choice points that had untried alternatives at one time.
     pub choices: usize,
 }
 
 pub(super) enum SearchOutcome<'a> {
     Complete(Placement),
-    /// The history is contradictory however the gaps are filled.
+    /// The history is contradictory whichever indeterminate writes took effect.
     Contradiction(Mismatch<'a>),
     Inconclusive {
         reached: i64,
@@ -79,7 +78,7 @@ pub(super) enum SearchOutcome<'a> {
 
 /// The step that produced each revision, and the lease operations between revisions.
 pub(super) struct Placement {
-    /// Indexed by revision; `None` for 0 and 1.
+    /// The write or lease expiry that produced each revision; `None` for revisions 0 and 1.
     pub writes: Vec<Option<Step>>,
     /// The lease operations in order, each with the revision that precedes it.
     pub between: Vec<(i64, Step)>,
@@ -87,19 +86,18 @@ pub(super) struct Placement {
     pub lossy: Option<&'static str>,
 }
 
-/// A choice point: a filled gap and its remaining candidates.
+/// A choice point of the search: a revision without an acknowledged write, and the untried candidates for it.
 struct Frame {
     revision: i64,
     candidates: Vec<Candidate>,
     next: usize,
     mark: Savepoint,
-    /// The fingerprint of the state in which the candidates are tried.
+    /// A hash of the store's state before this revision, in which the candidates are tried.
     state: u128,
-    /// Earlier frames that the failures so far depend on.
+    /// The earlier choice points that caused the candidates tried so far to fail.
     conflict: Conflict,
 }
 
-/// A checkpoint of the search, for backtracking.
 #[derive(Clone, Copy)]
 struct Savepoint {
     store: Checkpoint,
@@ -114,7 +112,7 @@ enum Undo<'a> {
     Supplied(&'a Bytes, i64),
 }
 
-/// A filled gap, as needed to compute the dependencies of a contradiction.
+/// The write chosen for a revision gap, summarized to find the choices that a later contradiction depends on.
 #[derive(Clone, Copy)]
 struct Fill {
     revision: i64,
@@ -135,16 +133,16 @@ pub(super) struct Search<'a, 's> {
     footprints: &'s Footprints<'a>,
     leases: &'s Leases,
     checks: &'s Checks<'a>,
-    /// Lease grants acknowledged at a revision, by revision.
+    /// Acknowledged lease grants, by the revision in their response.
     grants: HashMap<i64, Vec<Op>>,
     gaps: HashMap<i64, Rc<GapCandidates>>,
     store: Store,
-    /// The indeterminate operations used so far, each with the frame that chose it.
+    /// The indeterminate operations that the current order uses, each with the choice point that chose it.
     used: HashMap<Op, Option<usize>>,
-    /// The fingerprint of the set of used operations.
+    /// A hash of the set of indeterminate operations that the current order uses.
     used_print: u128,
     granted_by: HashMap<i64, Op>,
-    /// The filled gaps that put a key within one of its version spans, by key and span end.
+    /// The indeterminate puts placed between two observed versions of a key, by key and the later version's revision.
     supplied: HashMap<(&'a Bytes, i64), Vec<Fill>>,
     writes: Vec<Option<Step>>,
     between: Vec<(i64, Step)>,
@@ -152,7 +150,7 @@ pub(super) struct Search<'a, 's> {
     undo: Vec<Undo<'a>>,
     frames: Vec<Frame>,
     held: usize,
-    /// The (gap, state fingerprint) pairs for which every candidate has failed.
+    /// Dead ends: pairs of a revision and a hash of the store's state for which every candidate write has failed.
     failed: HashSet<(i64, u128)>,
     steps: u64,
     /// Set if a choice was made without keeping its alternatives, with the reason.
@@ -329,8 +327,8 @@ impl<'a, 's> Search<'a, 's> {
         stopped.then(|| "stopped by the caller".to_owned())
     }
 
-    /// Backtracks to the latest frame in `conflict` that has a working untried candidate, applies that candidate, and
-    /// returns the frame's revision.
+    /// Backtracks to the latest choice point in `conflict` that has an untried candidate that fits. Applies that
+    /// candidate and returns its revision.
     fn backjump(&mut self, mut conflict: Conflict) -> Option<i64> {
         while let Some(mut frame) = self.frames.pop() {
             self.undo_to(frame.mark);

@@ -38,21 +38,18 @@ pub type Identities = BTreeMap<String, (String, String)>;
 pub struct Tls {
     /// The run's CA certificate, in PEM format.
     pub ca_pem: String,
-    /// Empty if members do not require client certificates.
+    /// Client certificates by user. Empty if members do not require them.
     pub identities: Arc<Identities>,
 }
 
-/// A member's client endpoint.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    /// For example `127.0.0.1:20001`.
+    /// Host and port, for example `127.0.0.1:20001`.
     pub address: String,
-    /// Present when members serve TLS.
     pub tls: Option<Tls>,
 }
 
 impl Endpoint {
-    /// The address with its scheme.
     pub fn url(&self) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.address)
@@ -63,7 +60,7 @@ impl Endpoint {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
     pub user: String,
-    /// Never written to the history.
+    /// The password, which is never written to the history.
     password: String,
 }
 
@@ -109,7 +106,6 @@ fn password_by_name(name: &str) -> String {
     Credentials::of(user).password
 }
 
-/// One channel to one member.
 #[derive(Clone)]
 pub struct Session {
     channel: Channel,
@@ -180,7 +176,6 @@ impl Session {
         &self.channel
     }
 
-    /// Whether requests carry a token.
     pub fn has_token(&self) -> bool {
         self.token.is_some()
     }

@@ -21,7 +21,6 @@ use tokio::sync::Mutex;
 use self::leftovers::Leftovers;
 use crate::cluster::Cluster;
 
-/// Time limit of one of the harness's own requests.
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
 /// Time limit of requests that process a member's whole database: defragmentation, which blocks the member, and
@@ -30,7 +29,6 @@ const FULL_SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// One session for each member and user.
 type Sessions = Arc<Mutex<HashMap<(String, String), Arc<Mutex<Session>>>>>;
 
 /// Sends the harness's requests to members, as root if auth is enabled. Clones share sessions.
@@ -57,7 +55,7 @@ impl Admin {
         }
     }
 
-    /// Returns a clone with its own connections, so that its requests do not block others.
+    /// Returns a clone with its own connections, so that its requests do not block those of other tasks.
     pub fn apart(&self) -> Self {
         Self {
             sessions: Arc::default(),

@@ -17,7 +17,6 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 
 pub type ClientEnd = Result<(), RecorderGone>;
 
-/// A client, ready to run.
 pub struct Client {
     plan: ClientPlan,
     request_timeout: Duration,

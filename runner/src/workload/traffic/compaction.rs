@@ -13,7 +13,6 @@ use checker::history::{Outcome, Request, Response};
 /// Maximum number of put revisions to remember. The oldest are dropped first.
 const RECENT_PUTS_MAX: usize = 64;
 
-/// The revisions a client may compact at.
 #[derive(Default)]
 pub(super) struct Compaction {
     /// Revisions of acknowledged puts, ascending, all above this client's last compaction.
@@ -21,14 +20,13 @@ pub(super) struct Compaction {
 }
 
 impl Compaction {
-    /// Returns the newest put at or below `newest`, or else the oldest. `None` if there has been no put since the
-    /// last compaction.
+    /// Chooses a revision to compact at: that of the newest put at or below `newest`, or else of the oldest put. `None`
+    /// if the client has made no put since its last compaction.
     pub(super) fn at(&self, newest: i64) -> Option<i64> {
         let below = self.puts.partition_point(|&put| put <= newest);
         self.puts.get(below.saturating_sub(1)).copied()
     }
 
-    /// Updates the candidates from the outcome of a request.
     pub(super) fn learn(&mut self, request: &Request, outcome: &Outcome) {
         if let (Request::Compact { revision, .. }, Outcome::Ok { .. }) = (request, outcome) {
             self.puts.retain(|put| put > revision);

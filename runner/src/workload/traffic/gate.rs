@@ -12,7 +12,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Waits until the gate is open. It cannot shut until the returned guard is dropped.
+    /// Waits until client requests are admitted. They cannot be blocked again until the returned guard is dropped.
     pub(super) async fn pass(&self) -> OwnedRwLockReadGuard<()> {
         self.sending.clone().read_owned().await
     }
@@ -25,7 +25,6 @@ impl Gate {
         }
     }
 
-    /// Admits requests again.
     pub async fn open(&self) {
         self.shut.lock().await.take();
     }

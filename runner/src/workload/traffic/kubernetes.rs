@@ -11,7 +11,6 @@ use checker::history::{
     Request, Response, TxnOp, TxnOpResponse, TxnRequest,
 };
 
-/// Maximum number of keys that share a lease.
 const KEYS_PER_LEASE: u32 = 1_000;
 
 /// A lease is reused for at most this many seconds, and at most 1/`LEASE_SHARED_PART` of the TTL.
@@ -27,9 +26,9 @@ pub(super) struct ApiServer {
     /// The purpose of the request in flight.
     pending: Option<PendingRequest>,
     next: Option<Request>,
-    /// The version of the compaction key at this server's last attempt.
+    /// The version of `compact_rev_key` at this API server's last attempt to compact.
     turns: i64,
-    /// The store's revision at that attempt, or 0 before the first.
+    /// The store's revision at this API server's last attempt to compact, or 0 before the first.
     turn_at: i64,
     /// The lease to reuse for further keys.
     lease: Option<Lease>,
@@ -70,12 +69,10 @@ impl ObjectWrite {
 }
 
 impl ApiServer {
-    /// Takes the follow-up request to the last response, if any.
     pub(super) fn take(&mut self) -> Option<Request> {
         self.next.take()
     }
 
-    /// Creates an object if it does not exist.
     pub(super) fn create(key: Bytes, value: Bytes) -> Request {
         let put = PutRequest {
             key: key.clone(),
@@ -113,7 +110,7 @@ impl ApiServer {
         })
     }
 
-    /// Writes an object that expires.
+    /// Writes an object with a lease, as Kubernetes does for events.
     pub(super) fn expiring(&mut self, key: Bytes, value: Bytes, known: i64, ttl: i64) -> Request {
         let mut write = ObjectWrite {
             key,
@@ -136,7 +133,7 @@ impl ApiServer {
         }
     }
 
-    /// Lists in pages of the request's limit.
+    /// Starts a paginated list, with the request's limit as the page size.
     pub(super) fn list(&mut self, page: RangeRequest) -> Request {
         self.pending = Some(PendingRequest::Page(page.clone()));
         Request::Range(page)
@@ -181,7 +178,7 @@ impl ApiServer {
         })
     }
 
-    /// Processes the outcome of a request. An error has no follow-up request.
+    /// Updates the API server's state from a response, and prepares the follow-up request. An error has none.
     pub(super) fn learn(&mut self, outcome: &Outcome) {
         let Some(pending) = self.pending.take() else {
             return;

@@ -26,7 +26,7 @@ pub(super) struct Lists {
     appends: u64,
     /// For each list slot, how many full lists this client has abandoned.
     generations: Vec<u32>,
-    /// The slots of the read in flight.
+    /// The indexes of the lists that the request in flight reads.
     reading: Vec<usize>,
     next: Option<TxnRequest>,
 }
@@ -43,7 +43,6 @@ impl Lists {
         }
     }
 
-    /// Takes the follow-up transaction to the last response, if any.
     pub(super) fn take(&mut self) -> Option<TxnRequest> {
         self.next.take()
     }
@@ -73,7 +72,6 @@ impl Lists {
         })
     }
 
-    /// Processes the outcome of the list read, if one was sent.
     pub(super) fn learn(&mut self, outcome: &Outcome) {
         let reading = std::mem::take(&mut self.reading);
         let Some(Response::Txn(reply)) = outcome.response() else {

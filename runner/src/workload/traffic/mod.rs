@@ -31,7 +31,6 @@ pub use self::watchers::Watcher;
 #[derive(Debug, Default)]
 pub struct Counters {
     pub ok: AtomicU64,
-    /// Operations that ended in an error of any kind.
     pub errors: AtomicU64,
 }
 
@@ -70,14 +69,13 @@ impl Seen {
 pub struct Shared {
     /// Becomes true when traffic ends or the client's member is removed.
     pub stop: watch::Receiver<bool>,
-    /// The gate that every client request must pass.
     pub gate: Gate,
     pub counters: Arc<Counters>,
     /// Every requested lease, whether or not the grant was acknowledged. They are revoked at the end of the run.
     pub leases: Arc<Mutex<Vec<i64>>>,
     /// The most recently revoked lease.
     pub revoked: watch::Sender<i64>,
-    /// Revisions, for watchers to start from.
+    /// The revisions that clients have seen, from which watchers choose their start revisions.
     pub seen: Arc<Seen>,
     /// Whether the store is believed to support KV.RangeStream. If so, the Kubernetes workload lists with it.
     pub streams: Arc<AtomicBool>,
@@ -93,7 +91,7 @@ impl Shared {
         }
     }
 
-    /// Stops using RangeStream if the store responds with `Unimplemented`.
+    /// Counts a completed request. Stops using RangeStream if the store responds with `Unimplemented`.
     fn count(&self, request: &Request, outcome: &Outcome) {
         const UNIMPLEMENTED: i32 = 12;
         if let (Request::Range(range), Outcome::Error { code, .. }) = (request, outcome)

@@ -44,7 +44,7 @@ impl RecentWrites {
         }
     }
 
-    /// The highest of these revisions with an event that the watch asks for.
+    /// The highest revision of a recent write that matches the watch's range and filters.
     pub(super) fn last_for(
         &self,
         watch: &WatchRequest,

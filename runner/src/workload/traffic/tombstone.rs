@@ -4,16 +4,15 @@ use checker::history::{
     Bytes, DeleteRequest, Outcome, PutRequest, Request, Response, TxnOp, TxnRequest, WatchRequest,
 };
 
-/// A client's progress through this sequence.
+/// A client's progress through the sequence of a delete, a compaction at its revision, and a watch from there.
 #[derive(Default)]
 pub(super) struct Tombstone {
-    /// The key, while a request is in flight.
+    /// The key being deleted and watched, while a request is in flight.
     key: Option<Bytes>,
     next: Option<Request>,
 }
 
 impl Tombstone {
-    /// Starts the sequence with a delete.
     pub(super) fn delete(&mut self, key: Bytes) -> Request {
         self.key = Some(key.clone());
         Request::Delete(DeleteRequest {
@@ -22,8 +21,8 @@ impl Tombstone {
         })
     }
 
-    /// Starts the sequence with a transaction that deletes a key and puts it again. etcd rejects that as a duplicate
-    /// key, unless the delete covers all keys from this one onwards.
+    /// Sends, in place of the plain delete, a transaction that deletes a key and puts it again. etcd rejects that as a
+    /// duplicate key, unless the delete covers all keys from this one onwards.
     pub(super) fn rewrite(&mut self, put: PutRequest) -> Request {
         self.key = Some(put.key.clone());
         let delete = DeleteRequest {
@@ -37,7 +36,6 @@ impl Tombstone {
         })
     }
 
-    /// Takes the follow-up request to the last response, if any.
     pub(super) fn take(&mut self) -> Option<Request> {
         self.next.take()
     }

@@ -40,16 +40,14 @@ pub(super) struct WatchClient<'a> {
     pub(super) drains: bool,
 }
 
-/// How a watch stream is used and read.
 #[derive(Clone, Copy)]
 pub(super) struct WatchOptions {
-    /// How long it stays open. `None` means until traffic ends.
+    /// How long the watch stream stays open. `None` means until traffic ends.
     pub(super) lives: Option<Duration>,
-    /// The interval between progress requests.
     pub(super) progress: Option<Duration>,
-    /// How long it is read slowly after it opens, and the delay between two reads during that time.
+    /// For a slow reader: how long it stays slow after the stream opens, and its delay between two reads.
     pub(super) slow: Option<(Duration, Duration)>,
-    /// Whether the store should close it if the member has no leader.
+    /// Whether the store should close the stream if the member has no leader.
     pub(super) needs_leader: bool,
 }
 
@@ -61,14 +59,13 @@ pub(super) struct WatchResult {
     pub(super) at: Instant,
 }
 
-/// A watch on a stream.
 struct StreamWatch {
-    /// The ID of its invocation in the history.
+    /// The ID of the watch's invocation in the history.
     id: u64,
     request: WatchRequest,
-    /// The store's revision when it confirmed the creation.
+    /// The store's revision when it confirmed the watch's creation.
     created_at: i64,
-    /// The ID that the store assigned.
+    /// The watch ID that the store assigned.
     watch_id: Option<i64>,
     messages: u64,
     next: i64,
@@ -98,7 +95,8 @@ impl StreamWatch {
         Outcome::Ok { response }
     }
 
-    /// Records a message. One that arrives after the end of the watch, or is for an unknown ID, changes nothing else.
+    /// Records a watch message. A message after the watch's end, or for an unknown ID, does not update the watch's
+    /// state.
     async fn record(
         &mut self,
         recorder: &Recorder,

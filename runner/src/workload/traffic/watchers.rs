@@ -21,7 +21,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of keys in a watch cache's list request.
 const LIST_MAX: i64 = 10_000;
 
-/// A watcher, ready to run.
 pub struct Watcher {
     plan: WatcherPlan,
     profile: Profile,
@@ -32,7 +31,6 @@ pub struct Watcher {
     opened: tokio::sync::watch::Sender<bool>,
 }
 
-/// Sends one request at a time as one client.
 #[derive(Clone)]
 struct UnaryClient {
     id: u32,

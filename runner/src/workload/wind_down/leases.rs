@@ -16,7 +16,8 @@ const TTL_MAX: u64 = 5;
 /// The longest TTL that a scenario about leases waits for, in seconds.
 const TESTED_TTL_MAX: u64 = 30;
 
-/// Seconds after the deadline: the check's limit of 5 whole seconds, a partial second at each end, and one to spare.
+/// How many seconds to keep waiting after a lease's deadline: the `lease` check's limit of 5 whole seconds, a partial
+/// second at each end, and one to spare.
 const OVERDUE: u64 = 8;
 
 const POLL: Duration = Duration::from_millis(200);

@@ -34,7 +34,6 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 /// How long to poll Status until two consecutive rounds are equal.
 const REST_LIMIT: Duration = Duration::from_secs(20);
 
-/// The lease ID used for lock requests.
 const LOCK_LEASE: i64 = 0x6761_756e_746c_6574;
 
 const ROUND: Duration = Duration::from_millis(100);
@@ -492,7 +491,6 @@ async fn wait_at_rest(
     Ok(before)
 }
 
-/// Records the beginning of a phase.
 pub async fn enter(admin: &Admin, phase: Phase) -> anyhow::Result<()> {
     let at = admin.recorder().clock().now();
     let record = ObservationRecord::Phase { at, phase };

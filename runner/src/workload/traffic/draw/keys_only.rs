@@ -1,11 +1,11 @@
-//! Keeps keys-only reads and keys with a lease apart, if the plan asks for that.
+//! Prevents keys-only reads from returning keys with a lease, if the plan avoids that known bug.
 
 use checker::history::{Bytes, PutRequest, RangeRequest};
 use scenarios::plan::Profile;
 
 use super::Draw;
 
-/// How many keys are sampled to find one that may have a lease.
+/// How many keys are sampled to find one that is allowed to have a lease.
 const ATTEMPTS: usize = 32;
 
 impl Draw {
@@ -31,7 +31,7 @@ impl Draw {
         }
     }
 
-    /// A put that attaches the lease to a key that may have one.
+    /// Generates a put that attaches the lease to a key outside the lease-free ranges.
     pub(super) fn put_with_lease(&mut self, lease: i64) -> PutRequest {
         let mut put = self.put(lease);
         for _ in 0..ATTEMPTS {

@@ -24,7 +24,6 @@ use super::kubernetes::ApiServer;
 use super::lists::Lists;
 use super::tombstone::Tombstone;
 
-/// Maximum number of leases that a client keeps for its puts.
 const LEASES_HELD_MAX: usize = 3;
 
 /// How long a client waits for some lease to be revoked, in order to send a keep-alive for it.
@@ -466,7 +465,7 @@ impl Draw {
         }
     }
 
-    /// A transaction on several keys, all with `prefix` if there is one.
+    /// Generates a transaction on several keys, all under `prefix` if one is passed.
     fn multi(&mut self, prefix: Option<&str>) -> TxnRequest {
         let count = self.rng.random_range(2..=4);
         let mut keys = Vec::with_capacity(count);

@@ -13,13 +13,15 @@ use tokio::time::{Instant, sleep};
 use super::{StreamWatch, WatchClient, Watches};
 use crate::workload::traffic::Seen;
 
-/// How long the stream may be silent: the checker's 5 whole seconds, and a partial second at each end.
+/// How long to wait on a silent watch stream: the checker's limit of 5 whole seconds, plus a partial second at each
+/// end.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 
-/// The limit for a stream that keeps delivering a backlog.
+/// The longest wait for a watch stream that keeps delivering a backlog.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// The delay before each read. A sound watch has normally caught up before the first.
+/// The delay before each read that shows the member to be serving. A correct watch has normally caught up before the
+/// first.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
