@@ -60,7 +60,10 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     for check in &mut checks {
         if check.verdict == Verdict::NotRun && options.tests.contains(&check.guarantee) {
             check.verdict = Verdict::Inconclusive;
-            check.summary = format!("the scenario is about this, but {}", check.summary);
+            check.summary = format!(
+                "the scenario must test this guarantee, but {}",
+                check.summary
+            );
         }
     }
     let complete = run.recorded.is_whole();
@@ -70,10 +73,10 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
             .filter_map(|(name, trouble)| trouble.and(Some(name)))
             .collect();
         let title = format!(
-            "the run directory is a prefix ({} did not reach the end): the guarantee holds up to there",
+            "the run's records are truncated ({} ended early): the guarantee holds up to that point",
             cut.join(", ")
         );
-        let why = "holds so far, but the records are a prefix";
+        let why = "holds so far, but the records are truncated";
         mark_inconclusive(&mut checks, &[Finding::new(title, vec![])], why);
     }
     let exhaustion = run.exhaustion().into_iter().next();
@@ -198,7 +201,11 @@ fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
     if report.verdict == Verdict::Holds || rest.is_some_and(is_ordered) {
         coverage.add_judged(operations, "operation");
     } else {
-        coverage.add_not_judged(operations, "operation", "no order of all of them was found");
+        coverage.add_not_judged(
+            operations,
+            "operation",
+            "no linearization of the whole history was found",
+        );
     }
     if report.verdict == Verdict::Holds {
         (report.verdict, report.summary) = coverage.verdict(std::mem::take(&mut report.summary));

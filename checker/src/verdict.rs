@@ -319,14 +319,14 @@ macro_rules! exits {
 
 exits! {
     Violated = 1 "a guarantee is violated";
-    HarnessFault = 70 "the harness itself failed";
-    Usage = 64 "wrong flags, files or names";
-    Liveness = 3 "safe, but the cluster did not recover in time";
-    Inconclusive = 2 "inconclusive, cut short, or data missing";
+    HarnessFault = 70 "gauntlet itself failed";
+    Usage = 64 "invalid flags, files or names";
+    Liveness = 3 "no safety violation, but the cluster did not recover in time";
+    Inconclusive = 2 "inconclusive: interrupted, missing data or too little coverage";
     NothingRan = 4 "nothing ran";
-    Known = 5 "a guarantee is violated, by known bugs of this release alone";
-    CommandFailed = 6 "your command failed, though every guarantee holds";
-    Holds = 0 "every check that applies holds";
+    Known = 5 "violations, all explained by known bugs of this release";
+    CommandFailed = 6 "your command failed, but the store kept its guarantees";
+    Holds = 0 "all applicable checks passed";
 }
 
 impl Exit {

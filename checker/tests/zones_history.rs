@@ -123,7 +123,7 @@ fn a_stale_read_is_found_and_reported() {
     assert_eq!(finding.keys, ["k"]);
     assert_eq!(
         finding.title,
-        "k: a value came back after another, though it was put once"
+        "k: an overwritten value reappeared, although it was put only once"
     );
     assert!(finding.explanation[2].starts_with("operation 3 saw a: sent at 5000000 ns"));
 }
@@ -175,7 +175,7 @@ fn absence_proves_something_only_where_keys_stay() {
     h.op((5, 6), 3, get("k"), got(7, &[]));
     assert_eq!(
         titles(&h),
-        ["k: a read found nothing after a value was there"]
+        ["k: a read found a key absent after it had been written"]
     );
     for cause in [delete("k"), put_lease("k", "x", 8)] {
         let mut h = h.clone();

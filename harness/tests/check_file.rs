@@ -176,7 +176,7 @@ fn conversions() {
     for (args, expected) in [
         (
             ["fresh.edn", "told.edn", "--to", "jepsen-edn"],
-            "is there already",
+            "already exists",
         ),
         (
             ["fresh.edn", "x", "--to", "history-jsonl"],

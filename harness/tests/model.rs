@@ -35,9 +35,9 @@ mod with_models {
         assert_eq!(output.status.code(), Some(1), "{reported}");
         let lines = [
             "bounds: at most 2 members, 3 entries, 2 crashes",
-            "  a shortest way there, 8 steps:",
+            "  shortest counterexample, 8 steps:",
             "     8. m1 applies entry 1 to its store in memory.",
-            "    So: m1 has applied entry 1 twice.",
+            "    Result: m1 has applied entry 1 twice.",
         ];
         for line in lines {
             assert!(
@@ -52,8 +52,8 @@ mod with_models {
         let output = model(&["defrag-crash", "--fixed"]);
         let reported = text(&output.stdout);
         assert_eq!(output.status.code(), Some(0), "{reported}");
-        assert!(reported.contains("19263 states, which are all, at most 21 steps"));
-        assert!(!reported.contains("broken"), "{reported}");
+        assert!(reported.contains("19263 states (the whole state space), at most 21 steps"));
+        assert!(!reported.contains("violated:"), "{reported}");
     }
 
     #[test]

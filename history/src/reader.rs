@@ -255,7 +255,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
             };
             if let Some(again) = record.as_header() {
                 let Some(mark) = &again.mark else {
-                    let message = "a second header: the lines from here on are of another run";
+                    let message = "a second header: the following lines belong to another run";
                     return Err(self.malformed(1, message.to_owned()));
                 };
                 self.counted(mark.records)?;
@@ -264,7 +264,7 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
                 self.counted(footer.records)?;
                 self.complete = true;
                 if !self.is_blank_to_the_end()? {
-                    let message = "the records end above this line";
+                    let message = "unexpected content after the footer";
                     return Err(self.malformed(1, message.to_owned()));
                 }
                 break;

@@ -260,7 +260,7 @@ fn every_report_states_every_reason_to_fail() {
         assert_eq!(suite.exit, exit.code(), "{reason}");
         for report in &all {
             assert!(report.contains(reason), "{reason}: {report}");
-            assert!(!report.contains("No surprise"), "{reason}: {report}");
+            assert!(!report.contains("No new violations"), "{reason}: {report}");
         }
         let [terminal, _, summary, annotations, junit] = all;
         assert!(terminal.starts_with('✕') && summary.starts_with("## ✕"));
@@ -285,7 +285,7 @@ fn a_pass_states_what_it_covered_and_skipped() {
         ..Scope::default()
     });
     let [terminal, page, summary, annotations, junit] = reports(&mut suite);
-    assert!(terminal.starts_with("✓ No surprise"), "{terminal}");
+    assert!(terminal.starts_with("✓ No new violations"), "{terminal}");
     assert!(
         !annotations.contains("::error")
             && !junit.contains("<failure")

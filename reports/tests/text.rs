@@ -35,7 +35,7 @@ fn a_new_violation_is_not_put_down_to_a_known_bug_beside_it() {
         issue: "etcd #15220".into(),
         ..Default::default()
     });
-    let (known, new) = ("A known bug, fixed in", "Not all of this is known.");
+    let (known, new) = ("A known bug, fixed in", "Some of these violations are new.");
     let text = made.text();
     assert!(text.contains(new) && text.contains("#15220"), "{text}");
     assert!(

@@ -91,7 +91,7 @@ fn armed_faults_say_where_and_what() {
     );
     refused(
         &arm("point = \"raftBeforeSave\"\nact = \"fail\"\n"),
-        "my.toml:3:1: step 1: a \"point\" alone can only kill, hold or report",
+        "my.toml:3:1: step 1: a fault with only a failpoint (\"point\") supports only the actions kill, hold and report",
     );
     refused(
         &arm("symbol = \"a.b\"\nact = \"skip\"\n"),
@@ -339,7 +339,7 @@ fn weights_that_leave_nothing_to_do() {
         .collect();
     refused(
         &format!("[traffic]\nprofile = \"writes\"\n[traffic.weights]\n{zeros}"),
-        "my.toml:3:1: traffic: all weights are zero, so there is nothing to do",
+        "my.toml:3:1: traffic: all operation weights are zero, so clients would send no requests",
     );
 }
 
@@ -444,12 +444,12 @@ fn cuts_that_mean_nothing() {
 fn the_next_release_is_one_of_those_that_are_named() {
     refused(
         "[[step]]\nrepeat = \"releases\"\n[[step.steps]]\ndo = \"sleep\"\nafter = \"1 s\"\n",
-        "my.toml:4:10: step 1: repeat: there are none; name them at the top of the file: \
+        "my.toml:4:10: step 1: repeat: the scenario lists no releases; add them at the top of the file: \
          releases = [\"etcd@3.6.17\"]",
     );
     refused(
         "[[step]]\ndo = \"swap\"\ntarget = \"m1\"\nstore = \"next\"\n",
-        "my.toml:5:10: step 1: \"next\" is for steps that are repeated for \"releases\"",
+        "my.toml:5:10: step 1: \"next\" is valid only in steps that are repeated for each of \"releases\"",
     );
 }
 

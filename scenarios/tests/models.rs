@@ -54,12 +54,12 @@ fn a_counterexample_is_reported_in_sentences() {
         reported,
         [
             "A put of k is committed as entry 1 of the log.",
-            "m1 begins entry 1.",
+            "m1 starts applying entry 1.",
             "m1 applies entry 1 to its store in memory.",
-            "m1 is asked to defragment, and first commits its batch.",
-            "m1 crashes; what is not in its file is lost.",
-            "m1 starts again from its file.",
-            "m1 begins entry 1.",
+            "m1 starts a defragmentation, which first commits its pending writes.",
+            "m1 crashes, and loses its uncommitted writes.",
+            "m1 restarts from its database file.",
+            "m1 starts applying entry 1.",
             "m1 applies entry 1 to its store in memory.",
         ]
     );

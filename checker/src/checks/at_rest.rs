@@ -49,9 +49,9 @@ impl<'a> StatusRounds<'a> {
         let mut last = rounds.values().rev();
         let (Some(second), Some(first)) = (last.next(), last.next()) else {
             let why = if rounds.is_empty() {
-                "no round of Status reached every member"
+                "no round of Status requests reached every member"
             } else {
-                "there was only one round of Status; two equal rounds are needed"
+                "only one round of Status requests was recorded; two with equal responses are needed"
             };
             return Self {
                 unsettled: members.into_iter().map(|m| (m, why.to_owned())).collect(),
@@ -87,7 +87,7 @@ impl<'a> StatusRounds<'a> {
                 (Some(now), Some(before)) => {
                     let ((was, at), (is, then)) = (point(before), point(now));
                     format!(
-                        "it was still moving: revision {was} at applied index {at}, then {is} at {then}"
+                        "its state was still changing: revision {was} at applied index {at}, then {is} at {then}"
                     )
                 }
                 (None, _) => format!("its Status failed with {}", error_text(&asked.outcome)),

@@ -48,7 +48,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             );
         }
         findings.inconclusive(Finding::new(
-            "auth was on, but the run ended before any voter was probed with logins and requests",
+            "auth was on, but the run ended before any voter was probed with logins and permission checks",
             vec![],
         ));
     }

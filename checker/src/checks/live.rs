@@ -40,7 +40,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     };
     if roster.voters.is_empty() {
         findings.inconclusive(Finding::new(
-            "no voter is known, so none could be asked to serve",
+            "the run recorded no voter, so liveness could not be probed",
             vec![],
         ));
     }
@@ -152,7 +152,7 @@ fn serves(
     }
     if gone.is_none() && !lost && tried_until + SLACK_NS < deadline {
         let title = format!(
-            "whether {voter} serves a {what} within {limit} s {after} could not be judged: trying ended after {}",
+            "whether {voter} serves a {what} within {limit} s {after} could not be judged: the harness stopped retrying after {}",
             ms(tried_until.saturating_sub(began)),
         );
         findings.inconclusive(found(title, vec![format!("It {asked}")]));
@@ -252,7 +252,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
                 too_slow(run, FindingKind::Late, late(title), findings);
             } else {
                 findings.inconclusive(late(format!(
-                    "{member} was seen to have caught up only {after} after healing, and not watched before"
+                    "{member} had caught up {after} after healing, but was not polled earlier"
                 )));
             }
         }
@@ -264,7 +264,7 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
         } => {
             let unwatched = watched_until(run, at) + SLACK_NS < deadline;
             let watched = if unwatched {
-                format!(", and it was not watched for {limit} s")
+                format!(", and it was not polled for the full {limit} s")
             } else {
                 format!(", {limit} s after healing")
             };

@@ -31,7 +31,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let asked = run.asked_for(Purpose::MemberLists);
     let asked: BTreeSet<_> = asked.map(|asked| asked.member.as_str()).collect();
     if asked.is_empty() {
-        return CheckResult::NotRun("no member listed the members in the end");
+        return CheckResult::NotRun("no member list was read at the end of the run");
     }
     let mut findings = Findings::default();
     findings.not_judged(
@@ -51,7 +51,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     match known(run) {
         // A proxy lists itself instead of the cluster.
         Some((now, _)) if now.iter().all(|member| member.id == 0) => {
-            let why = "no entry is a member that the harness started";
+            let why = "the list contains none of the members that the harness started";
             findings.not_judged(lists.len(), "member list", why);
         }
         Some((now, before)) => {
@@ -65,7 +65,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             let is_known =
                 |id: &u64| before.contains(id) || now.iter().any(|known| known.id == *id);
             let unknown = reference.members.keys().filter(|id| !is_known(id));
-            let why = "the harness does not know the ID";
+            let why = "the harness never learned this member's ID";
             findings.not_judged(unknown.count(), "listed member", why);
         }
         None => {

@@ -109,10 +109,10 @@ fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
         };
         let NoExit { at, member, .. } = no_exit;
         let excuse = match no_exit.obstacle {
-            Some(ExitObstacle::Unaware) => "it had not logged that it was removed",
+            Some(ExitObstacle::Unaware) => "it had not learned of its removal",
             Some(ExitObstacle::Paused) => "it was paused",
             Some(ExitObstacle::Network) => "it could not reach all of its peers",
-            Some(ExitObstacle::ArmedFault) => "a fault was armed in it",
+            Some(ExitObstacle::ArmedFault) => "a fault was armed in its process",
             Some(ExitObstacle::Machine) => "the machine was too slow",
             Some(ExitObstacle::SlowFsync) => {
                 let finding = did_not_exit(no_exit).because("The plan delayed its fsync calls.");
@@ -136,7 +136,7 @@ fn did_not_exit(no_exit: &NoExit) -> Finding {
     let seconds = at.saturating_sub(no_exit.removed_at) / 1_000_000_000;
     let title = format!("{member} did not exit within {seconds} s of its removal from the cluster");
     let explanation = format!(
-        "It was removed at {} and logged that. The harness killed it at {}.",
+        "It was removed at {}, and logged its removal. The harness killed it at {}.",
         ms(no_exit.removed_at),
         ms(*at)
     );
@@ -244,8 +244,8 @@ fn describe(cause: &Cause) -> Option<String> {
     let what = match cause.how {
         How::Killed | How::Stopped | How::Removed => return None,
         How::Failed => format!("made its system calls fail ({by})"),
-        How::Damaged => format!("flipped bits of what it read ({by})"),
-        How::Unheard => "had it join before every member knew of it".to_owned(),
+        How::Damaged => format!("flipped bits in data that it read ({by})"),
+        How::Unheard => "started it before every member had applied its MemberAdd".to_owned(),
         How::Panicked => format!("set a failpoint that panics ({by})"),
     };
     Some(what)

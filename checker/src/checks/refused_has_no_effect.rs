@@ -54,7 +54,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let traceable = values.len();
     let traced_writes = values.chunk_by(|(_, a), (_, b)| a.op.id == b.op.id).count();
     findings.judged(traced_writes, "rejected write");
-    let why = "no unique value that would show an effect";
+    let why = "the request writes no unique value by which an effect could be detected";
     findings.not_judged(refused.len() - traced_writes, "rejected write", why);
     values.retain(|(_, traced)| !traced.seen.is_empty());
     for of_one in values.chunk_by(|(_, one), (_, other)| one.op.id == other.op.id) {
@@ -197,7 +197,7 @@ fn took_effect(value: &Bytes, traced: &RejectedWrite<'_>, values: usize) -> Find
         ));
     }
     explanation.push(format!(
-        "No other request carried {}, so that is this request's effect.",
+        "No other request wrote {}, so the rejected request took effect.",
         quote(&value.to_string())
     ));
     if values > 1 {
@@ -209,7 +209,7 @@ fn took_effect(value: &Bytes, traced: &RejectedWrite<'_>, values: usize) -> Find
             rule.id
         ));
         if rule.id.starts_with("txn-") {
-            explanation.push("The transaction failed on one member for its read, while the others applied its writes.".to_owned());
+            explanation.push("The transaction's read was rejected on one member, while the others applied its writes.".to_owned());
         } else if op.request.reads_in_txn() {
             explanation.push("The request is a transaction with reads. Only the responding member evaluates the reads, so the other members may apply a transaction that it rejects because of a read.".to_owned());
         }

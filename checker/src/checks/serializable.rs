@@ -49,7 +49,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         }
     }
     if !has_local_reads {
-        return CheckResult::NotRun("no member was asked for a local read in this run");
+        return CheckResult::NotRun("no serializable read was sent in this run");
     }
 
     let mut reads = 0;
@@ -69,7 +69,11 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             if newest.is_some() {
                 reads += 1;
             } else {
-                findings.not_judged(1, "local read", "the first response of a process");
+                findings.not_judged(
+                    1,
+                    "local read",
+                    "it was the member's first response since it started",
+                );
             }
             back.extend(
                 newest

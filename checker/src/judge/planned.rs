@@ -67,7 +67,7 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     }
     if let Some(first) = silent.first() {
         let title = format!(
-            "faults.jsonl does not say what became of {} of the plan's {steps} steps, first of step {first}",
+            "faults.jsonl has no result for {} of the plan's {steps} steps, starting with step {first}",
             silent.len(),
         );
         missing.push(Finding::new(title, vec![]));
@@ -114,7 +114,7 @@ pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> b
         return false;
     };
     let names: Vec<_> = damaged.keys().collect();
-    let why = format!("as the plan flipped bits of what {} read", and(&names));
+    let why = format!("as the plan flipped bits in data that {} read", and(&names));
     let mut any = false;
     for check in checks {
         let ends = check.guarantee == Guarantee::ProcessStaysUp;

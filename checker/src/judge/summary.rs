@@ -47,7 +47,7 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     let verdict = judgement.verdict.name();
     let possible = match judgement.possible.as_slice() {
         [] => String::new(),
-        names => format!("; {} can do that", and(names)),
+        names => format!("; {} can cause this", and(names)),
     };
     if judgement.verdict != Verdict::Violated || judgement.known.is_empty() {
         return match judgement.guarantee {
@@ -88,7 +88,7 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     };
     if judgement.new > 0 {
         let new = named(&has_new_violation);
-        parts.push(format!("; and by what is new: {new}{possible}"));
+        parts.push(format!("; new violations of: {new}{possible}"));
     }
     let inconclusive = named(&|check| is_inconclusive(check, tainted));
     let rest = match (inconclusive.is_empty(), judgement.new > 0) {

@@ -502,7 +502,7 @@ mod tests {
         let new = check(Durable, Holds, vec![known(), other()]);
         let both = vec![check(Linearizable, Holds, vec![known()]), new];
         let (text, exit, checks) = describe(both, &bugs);
-        assert!(text.ends_with("; and by what is new: durable."), "{text}");
+        assert!(text.ends_with("; new violations of: durable."), "{text}");
         assert_eq!(exit, None);
         assert_eq!(checks[1].findings[0], other());
         assert_eq!(first_broken(&checks), Some(Durable));
@@ -608,7 +608,7 @@ mod tests {
         let rare = bug("etcd #3", Frequency::Sometimes, &[Durable]);
         let lost = vec![check(Durable, Holds, vec![other()])];
         let (text, exit, _) = describe(lost, &[rare]);
-        assert!(text.ends_with("); etcd #3 can do that"), "{text}");
+        assert!(text.ends_with("); etcd #3 can cause this"), "{text}");
         assert_eq!(exit, None);
     }
 

@@ -254,7 +254,7 @@ fn first_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger>
     let watch = cited_watch(run, finding)?;
     covers_only_leading_events(finding, events(watch)).then(|| Trigger {
         at: since,
-        text: "a watch had begun whose first events these are".into(),
+        text: "the start of the watch, of which these are the first events".into(),
     })
 }
 
@@ -264,7 +264,7 @@ fn last_events(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> 
     let is_canceled = responses.any(|response| response.canceled && response.compact_revision == 0);
     (is_canceled && covers_only_leading_events(finding, events(watch).rev())).then(|| Trigger {
         at: since,
-        text: "a watch was canceled whose last events these are".into(),
+        text: "the cancellation of the watch, of which these are the last events".into(),
     })
 }
 
@@ -317,7 +317,12 @@ fn tls(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
 }
 
 fn corrupt_cluster(run: &Run<'_>, _: &Finding, since: u64) -> Option<Trigger> {
-    first_rejection(run, since, errors::is_corrupt, "the alarm CORRUPT was up")
+    first_rejection(
+        run,
+        since,
+        errors::is_corrupt,
+        "the CORRUPT alarm was raised",
+    )
 }
 
 /// The keys that a transaction deleted and then put again.
@@ -425,7 +430,7 @@ fn rejected_read_in_txn(run: &Run<'_>, finding: &Finding, since: u64) -> Option<
     Some(Trigger {
         at: op.call,
         text: format!(
-            "{} rejected a writing transaction for its read ({})",
+            "{} rejected a read in a transaction that also writes ({})",
             op.member, op.id
         ),
     })
@@ -482,7 +487,7 @@ fn forced_after_write(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     all.then(|| Trigger {
         at: *end,
         text: format!(
-            "a start with --force-new-cluster, before which it was the last write ({})",
+            "a start with --force-new-cluster, directly after the lost write ({})",
             last.id
         ),
     })

@@ -231,7 +231,7 @@ fn describe(kind: &Kind) -> String {
 
 fn one_or_more<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a text, or a list of texts")]
+    #[serde(untagged, expecting = "expected a string, or a list of strings")]
     enum Given {
         One(String),
         More(Vec<String>),

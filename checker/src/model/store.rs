@@ -28,9 +28,9 @@ pub enum Refusal {
 impl Refusal {
     pub fn words(self) -> &'static str {
         match self {
-            Self::KeyNotFound => "the key is not there",
-            Self::LeaseNotFound => "the lease is not there",
-            Self::LeaseExists => "the lease is there already",
+            Self::KeyNotFound => "the key does not exist",
+            Self::LeaseNotFound => "the lease does not exist",
+            Self::LeaseExists => "the lease already exists",
             Self::Compacted => "the revision is compacted",
             Self::FutureRevision => "the revision is in the future",
             Self::NotModelled => "not a request of the key-value or lease API",

@@ -111,7 +111,7 @@ fn read<T: StreamRecord>(
                         what: T::NAME,
                         line: 1,
                         column: 1,
-                        message: "the files beside it are of another run; judge each run by itself"
+                        message: "the other files in this directory belong to a different run; check each run separately"
                             .to_owned(),
                     });
                 }
@@ -126,7 +126,7 @@ fn read<T: StreamRecord>(
             let why = if reader.is_cut_short() {
                 "the last line is cut short"
             } else {
-                "no footer: the run did not end in order"
+                "no footer: the run did not finish normally"
             };
             Err(ReadError::Early { why })
         });

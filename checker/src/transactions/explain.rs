@@ -103,7 +103,7 @@ impl Anomaly {
                 element,
             } => vec![
                 format!(
-                    "{} appended {} to {}, and then more.",
+                    "{} appended {} to {}, and then appended to it again.",
                     t(*writer),
                     e(*element),
                     k(*key)
@@ -186,8 +186,11 @@ impl Anomaly {
                     k(*key),
                     up_to(*read, names)
                 ),
-                format!("{} read the same, and appended to it as well.", t(*second)),
-                "Whichever came second did not see the first.".to_owned(),
+                format!(
+                    "{} read the same version, and also appended to it.",
+                    t(*second)
+                ),
+                "The later transaction did not see the earlier one's append.".to_owned(),
             ],
             Self::Cycle { steps, .. } => match stale(steps, names) {
                 Some(line) => vec![line],

@@ -76,7 +76,7 @@ impl std::str::FromStr for Guarantee {
         let named = Self::ALL.into_iter().find(|g| g.name() == text);
         named.ok_or_else(|| {
             let names = Self::ALL.map(Self::name).join(", ");
-            format!("no guarantee {text:?}; there are {names}")
+            format!("unknown guarantee {text:?}; expected one of {names}")
         })
     }
 }

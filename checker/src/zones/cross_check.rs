@@ -67,8 +67,8 @@ fn finding(projection: &Projection<'_>, violation: &Violation) -> Finding {
     let what = match violation.contradiction {
         Contradiction::NeverWritten => "a read saw a value that no request put",
         Contradiction::BeforeItsWrite => "a read saw a value before the put of it was sent",
-        Contradiction::InitialAgain => "a read found nothing after a value was there",
-        Contradiction::CameBack => "a value came back after another, though it was put once",
+        Contradiction::InitialAgain => "a read found a key absent after it had been written",
+        Contradiction::CameBack => "an overwritten value reappeared, although it was put only once",
     };
     let (mut operations, mut observations) = (Vec::new(), Vec::new());
     for (_, origin) in &parts {

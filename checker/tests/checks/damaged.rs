@@ -9,7 +9,7 @@ use crate::sim::Sim;
 
 const NIL: &str = "panic: runtime error: index out of range [7] with length 3";
 
-/// Judges a run in which a step flips bits of what m1 reads, from this time on.
+/// Judges a run in which a step flips bits in data that m1 reads, from this time on.
 fn judge(mut records: Recorded, at: u64) -> Judgement {
     let step = |phase| FaultRecord::Fault {
         step: 0,
@@ -51,7 +51,7 @@ fn what_was_seen_after_bits_were_flipped_is_no_accusation() {
     let watch = watch.filter(|check| check.guarantee == Guarantee::Watch);
     for check in watch {
         let title = &check.findings[0].title;
-        let why = "as the plan flipped bits of what m1 read";
+        let why = "as the plan flipped bits in data that m1 read";
         assert!(title.starts_with(why), "{title}");
     }
 

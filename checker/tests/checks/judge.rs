@@ -443,7 +443,7 @@ fn what_the_plan_counts_on_must_have_happened() {
         (
             vec![],
             End::Ok,
-            Some("1 of the plan's 1 steps, first of step 0"),
+            Some("1 of the plan's 1 steps, starting with step 0"),
         ),
         (vec![begun], End::Ok, Some("1 of the plan's 1 steps")),
         (

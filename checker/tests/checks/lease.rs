@@ -91,7 +91,7 @@ fn a_lease_ends_no_sooner_than_its_last_renewal_promised() {
         Lease,
         Violated,
     );
-    says(&report, &["lease 7 ended at least 59", "m2"]);
+    says(&report, &["lease 7 expired at least 59", "m2"]);
     // Somebody may have asked for its end.
     let unknown = [(GRANT, End::Ok), (REVOKE, End::Timeout), gone];
     expect(&asked(&unknown).finish(), Lease, Holds);

@@ -92,7 +92,7 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         return file::check(&args.path, archive.as_ref(), &args.file, args.json);
     }
     if let Some(flag) = args.file.given() {
-        let what = format!("{flag} is for files of other tools, not for run directories");
+        let what = format!("{flag} applies only to history files, not to run directories");
         return Err(usage(what));
     }
     let dir = match &archive {
@@ -154,7 +154,7 @@ fn is_of_another_tool(path: &Path) -> bool {
 
 fn difference(before: Option<&Judgement>, now: &Judgement) -> Vec<String> {
     let Some(before) = before else {
-        return vec!["there was no verdict before".into()];
+        return vec!["the run directory had no stored verdict".into()];
     };
     let mut lines = Vec::new();
     if before.verdict != now.verdict {

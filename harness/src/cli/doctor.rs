@@ -43,8 +43,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         ),
         (
             "link cuts",
-            failpoints::network::probe()
-                .map(|()| "the dialling member of a connection can be found by its socket".into()),
+            failpoints::network::probe().map(|()| {
+                "the member that opened a connection can be identified by its socket".into()
+            }),
             "reading /proc/net/tcp and /proc/<pid>/fd of own processes must be allowed",
         ),
         (
@@ -126,13 +127,15 @@ fn sources() -> anyhow::Result<Vec<(String, Result<String, String>)>> {
 fn gofail() -> anyhow::Result<String> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     TcpStream::connect(listener.local_addr()?)?;
-    Ok("failpoints of binaries built with it can be set over loopback".into())
+    Ok("failpoints of gofail builds can be set over loopback".into())
 }
 
 fn ports() -> anyhow::Result<String> {
     let leases: Result<Vec<_>, _> = (0..15).map(|_| failpoints::ports::lease()).collect();
     let first = leases?[0].port();
-    Ok(format!("15 leased for five members, the first is {first}"))
+    Ok(format!(
+        "15 ports reserved for five members, starting with {first}"
+    ))
 }
 
 fn processes(launcher: &Path) -> anyhow::Result<String> {
@@ -145,7 +148,7 @@ fn processes(launcher: &Path) -> anyhow::Result<String> {
     process.kill()?;
     let status = runtime()?.block_on(process.exit());
     Ok(format!(
-        "started, paused, resumed and killed one ({status})"
+        "a test process was started, paused, resumed and killed ({status})"
     ))
 }
 

@@ -49,7 +49,7 @@ pub(super) fn main(verb: &Verb) -> anyhow::Result<Conclusion> {
     let (to, path) = (args.to, args.output.display());
     if !matches!(to, Format::JepsenEdn | Format::HistoryJsonl) {
         return Err(usage(format!(
-            "{to} cannot be written; jepsen-edn and history-jsonl can"
+            "cannot convert to {to}; pass --to jepsen-edn or --to history-jsonl"
         )));
     }
     let inputs = std::slice::from_ref(&args.input);
@@ -75,7 +75,9 @@ pub(super) fn main(verb: &Verb) -> anyhow::Result<Conclusion> {
         errln!("{}", describe_lines(lines));
     }
     if let Some(cut) = history.cut() {
-        messages.line(format_args!("  cut short, as its source: {cut}"));
+        messages.line(format_args!(
+            "  the output is truncated, like the input: {cut}"
+        ));
     }
     Ok(Conclusion::DONE)
 }

@@ -103,7 +103,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let (mut left, all) = (open.len(), open.len());
     if all > 0 {
-        errln!("gauntlet: {all} scenarios on releases to run");
+        errln!("gauntlet: {all} combinations of scenario and release to run");
     }
     let make = |cell: &mut Cell<'_>| cell.run();
     let open = open.into_values();

@@ -102,7 +102,7 @@ mod with_models {
         let mut all = Protocol::ALL.into_iter();
         all.find(|protocol| protocol.name() == name).ok_or_else(|| {
             let names = Protocol::ALL.map(Protocol::name).join(", ");
-            usage(format!("there is no model {name:?}; there are: {names}"))
+            usage(format!("unknown model {name:?}; expected one of: {names}"))
         })
     }
 
@@ -114,7 +114,7 @@ mod with_models {
             .ok_or_else(|| {
                 let issues: Vec<_> = bugs.iter().map(|bug| bug.issue.to_string()).collect();
                 usage(format!(
-                    "the model {} does not have the bug of #{}; it can have: {}",
+                    "the model {} does not include bug #{}; available bugs: {}",
                     protocol.name(),
                     issue.unwrap_or_default(),
                     issues.join(", ")
@@ -134,15 +134,15 @@ mod with_models {
         let checked = protocol.check(bug);
         let seconds = begun.elapsed().as_secs_f64();
         for found in &checked.counterexamples {
-            outln!("  broken: {}", found.property);
-            outln!("  a shortest way there, {} steps:", found.steps.len());
+            outln!("  violated: {}", found.property);
+            outln!("  shortest counterexample, {} steps:", found.steps.len());
             for (number, step) in found.steps.iter().enumerate() {
                 outln!("    {:>2}. {}", number + 1, step.happens);
                 for member in &step.members {
                     outln!("        {member}");
                 }
             }
-            outln!("    So: {}", found.broken);
+            outln!("    Result: {}", found.broken);
         }
         for property in &checked.properties {
             let mut broken = checked.counterexamples.iter();
@@ -151,11 +151,15 @@ mod with_models {
             }
         }
         for situation in &checked.unreached {
-            outln!("  never reached, so this says little: {situation}");
+            outln!("  inconclusive, because the search never reached this state: {situation}");
         }
         let (states, depth) = (checked.states, checked.depth);
         let holds = checked.counterexamples.is_empty();
-        let visited = if holds { ", which are all" } else { " visited" };
+        let visited = if holds {
+            " (the whole state space)"
+        } else {
+            " visited"
+        };
         outln!("  {states} states{visited}, at most {depth} steps from the start, {seconds:.2} s");
         checked
     }

@@ -240,7 +240,7 @@ fn salvage_calls_only_a_proven_copy_complete() {
     let printed = reported(dir, &words("inspect a.db --salvage new.db"), 0);
     assert!(printed.contains("Nothing is missing"), "{printed}");
     assert_eq!(mode(&dir.join("new.db")), 0o600);
-    assert_rejected(dir, "inspect a.db --salvage new.db", "is there already");
+    assert_rejected(dir, "inspect a.db --salvage new.db", "already exists");
 
     let whole = fs::read(dir.join("a.db")).unwrap();
     let mut changed = whole.clone();

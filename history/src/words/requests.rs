@@ -209,7 +209,7 @@ fn cluster(asked: &ClusterRequest) -> String {
         ClusterRequest::Remove { id } => format!("remove member {id:x}"),
         ClusterRequest::Promote { id } => format!("promote member {id:x}"),
         ClusterRequest::Update { id, peer_urls } => {
-            format!("member {id:x} is at {}", peer_urls.join(", "))
+            format!("set peer URLs of member {id:x} to {}", peer_urls.join(", "))
         }
     }
 }
@@ -227,7 +227,7 @@ fn maintenance(asked: &MaintenanceRequest) -> String {
         M::AlarmRaise { member, corrupt } => format!("raise {} of {member:x}", alarm(*corrupt)),
         M::AlarmClear { member, corrupt } => format!("clear {} of {member:x}", alarm(*corrupt)),
         M::Snapshot => "snapshot".into(),
-        M::DowngradeValidate { version } => format!("may the cluster go back to {version}"),
+        M::DowngradeValidate { version } => format!("validate a downgrade to {version}"),
         M::DowngradeEnable { version } => format!("downgrade to {version}"),
         M::DowngradeCancel => "cancel the downgrade".into(),
     }

@@ -66,7 +66,7 @@ fn again(recorded: &Recorded<'_>, story: &Story) -> Markup {
         p.small {
             @if story.command.is_none() {
                 "The plan names " code { (clip(&recorded.report.plan.needs_consent().join(" "))) }
-                ", which gauntlet uses only where you allow it. "
+                ", which gauntlet runs only with your consent. "
             }
             "Runs it again in " (clock::about(story.took)) ". "
             @if story.verdict == Verdict::Violated {

@@ -23,7 +23,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
             (fold("Faults and other steps", &done(recorded)))
             (fold("Cluster, clients and seed", &settings(recorded, story)))
             (fold("Request outcomes and latency", &request_stats(recorded)))
-            (fold("Was it the harness?", &evidence(recorded)))
+            (fold("Signs of a problem in the harness", &evidence(recorded)))
             (fold("The whole plan", &html! {
                 p.small { "Save it as " code { "plan.toml" } ", or pass this page to " code { "gauntlet reproduce" } "." }
                 (carried::plan(recorded.report.plan))
@@ -238,7 +238,7 @@ fn evidence(recorded: &Recorded<'_>) -> Markup {
     let report = &recorded.report;
     html! {
         @if anomalies.is_empty() {
-            p { "There is no sign of that. All three recordings are complete, no request was sent twice, and no process exited unexpectedly." }
+            p { "None. All three recordings are complete, no request was sent twice, and no process exited unexpectedly." }
         } @else {
             p { "These anomalies point to a faulty recording or a bug in the store:" }
             ul { @for line in &anomalies { li { (line) } } }

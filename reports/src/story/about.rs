@@ -246,7 +246,7 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         let but = if explained {
             ""
         } else {
-            ", but that does not explain it"
+            ", but does not explain this violation"
         };
         text.push(format!("{} was planted for this run{but}.", bug.name));
     }
@@ -255,7 +255,9 @@ pub(super) fn fix(report: &Report<'_>) -> (String, Vec<Bug>) {
         // The first sentence may be about the violation that is new.
         some if judgement.new > 0 => {
             let some = list(some, "; ");
-            text.push(format!("Not all of this is known. Known here: {some}."));
+            text.push(format!(
+                "Some of these violations are new. Known bugs in this run: {some}."
+            ));
         }
         [only] => text.push(format!("A known bug, {}: {}.", only.fixed(), only.name)),
         several if judgement.known.iter().all(|known| known.ambiguous) => {

@@ -578,7 +578,7 @@ fn changes(ops: &[TxnOp], focus: Focus<'_>) -> String {
     });
     if let (Some(nested), None) = (nested, ops.iter().find(is_write)) {
         let inner = changes(&nested.success, focus);
-        return format!("{inner} in a transaction within a transaction");
+        return format!("{inner} in a nested transaction");
     }
     let writes: Vec<_> = ops.iter().filter(is_write).collect();
     let single = match (about(ops, focus), writes.as_slice()) {

@@ -80,7 +80,7 @@ pub(super) fn headline(suite: &Suite) -> (char, String, String) {
     let exit = Exit::of(suite.exit);
     let surprises = suite.surprises().len() + suite.finds.len();
     let (result, preposition) = match (exit, surprises) {
-        (Exit::Holds, _) => ("No surprise".into(), "in"),
+        (Exit::Holds, _) => ("No new violations".into(), "in"),
         (_, 1) => ("One surprise".into(), "in"),
         (_, 2..) => (format!("{surprises} surprises"), "in"),
         (Exit::NothingRan, _) if all == 0 => return ('✕', "Nothing ran".into(), ".".into()),

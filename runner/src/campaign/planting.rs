@@ -18,7 +18,7 @@ pub fn plant(plan: &mut Plan, id: &str) -> anyhow::Result<Planting> {
             Ok(Planting::Planted)
         }
         StoreKind::Command => Err(usage(format!(
-            "--bug {id}: nothing can be planted in a store that a command starts; allowed: none"
+            "--bug {id}: bugs cannot be planted in a cmd: store; use the embedded store or an etcd release"
         ))),
     }
 }

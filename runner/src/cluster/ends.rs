@@ -179,7 +179,7 @@ impl InjectedFaults {
         let status = process.exit().await;
         let at = self.recorder.clock().now();
         if tracers.forget(&process).await {
-            self.record(How::Stopped, "the end of its tracer");
+            self.record(How::Stopped, "the exit of its tracer");
         }
         let mut end = ProcessEvent {
             at,

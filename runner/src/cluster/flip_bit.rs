@@ -27,7 +27,7 @@ impl Cluster {
                     member.damaged,
                     "{name} is running, so no bit of its WAL can be flipped"
                 );
-                return Ok(format!("{name} runs, and keeps its log"));
+                return Ok(format!("{name} is running, so its WAL is left unchanged"));
             }
             newest_wal(&member.data_dir().join("member/wal"))?
         };
@@ -39,7 +39,7 @@ impl Cluster {
         if !bits.remove(&(log.clone(), at)) {
             bits.insert((log, at));
         }
-        Ok(format!("record {record} of {records} in the log of {name}"))
+        Ok(format!("record {record} of {records} in the WAL of {name}"))
     }
 }
 

@@ -146,7 +146,7 @@ impl Cluster {
             }
             if needs_dialler {
                 bail!(
-                    "the connections of {member} cannot be told from others, since the store runs outside the \
+                    "the connections of {member} cannot be distinguished from other members', since the store runs outside the \
                      process group of its command; start it directly"
                 );
             }

@@ -161,7 +161,7 @@ impl Cluster {
         let disks = match options.plan.disk {
             Some(plan) => {
                 let started = disks::Disks::start(&options.launcher, plan).await;
-                Some(started.context("the plan puts members' data on simulated disks")?)
+                Some(started.context("cannot start the simulated disks that the plan needs")?)
             }
             None => None,
         };

@@ -294,7 +294,7 @@ fn can_skip(
     match returns {
         Returns::Nothing => match symbols.results_read(function)? {
             ResultUse::Used { at } => bail!(
-                "{} has results that its callers read (after the call at {:#x}): say what it returns, with returns = \"zero\" or \"one\"",
+                "{} has results that its callers read (after the call at {:#x}): specify its result with returns = \"zero\" or \"one\"",
                 function.name,
                 at.first().copied().unwrap_or_default()
             ),

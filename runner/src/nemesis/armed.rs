@@ -115,7 +115,7 @@ impl Nemesis {
             (std::mem::take(&mut fault.armed), fault.acted_since)
         };
         self.disarm_and_drain(armed).await?;
-        Ok(format!("it acted on {acted} hits"))
+        Ok(format!("the fault fired {acted} times"))
     }
 
     /// Disarms the faults and waits until all their events are recorded.
@@ -184,8 +184,7 @@ impl Nemesis {
         let table = self.faults.table.lock().await;
         for (name, fault) in &*table {
             if fault.needed && fault.acted == 0 && !self.has_given_up() {
-                let why =
-                    format!("the fault {name:?} was never hit: the run says nothing about it");
+                let why = format!("the fault {name:?} was never hit, so the run did not test it");
                 self.admin
                     .recorder()
                     .fault(fault.step, "arm", &[], FaultPhase::Skipped, why)
@@ -255,9 +254,9 @@ impl FaultWatcher {
                         self.count_hold(advanced).await;
                     }
                     let others = match (advanced, unknown) {
-                        (true, _) => "while others ran",
-                        (false, true) => "until its process ended",
-                        (false, false) => "while nothing else of the process ran",
+                        (true, _) => "while other threads ran",
+                        (false, true) => "until its process exited",
+                        (false, false) => "while no other thread ran",
                     };
                     let (fault, held) = (&self.fault, held.as_millis());
                     Some(format!("{fault}: held for {held} ms {others}"))

@@ -111,7 +111,10 @@ impl Nemesis {
 
     pub(super) async fn clear_disk_fault(&self, name: &str) -> anyhow::Result<String> {
         let acted = self.clear(name, |_| true).await?;
-        Ok(format!("it acted on {} operations", acted.unwrap_or(0)))
+        Ok(format!(
+            "the fault affected {} operations",
+            acted.unwrap_or(0)
+        ))
     }
 
     /// Clears a fault on the matching members' disks. Returns `None` if it was on none of them.
@@ -171,7 +174,7 @@ impl Nemesis {
         for (name, armed) in &*table {
             if armed.needed && armed.acted == 0 {
                 let why =
-                    format!("the disk fault {name:?} never acted: the run says nothing about it");
+                    format!("the disk fault {name:?} never fired, so the run did not test it");
                 self.admin
                     .recorder()
                     .fault(armed.step, "disk_fault", &[], FaultPhase::Skipped, why)
@@ -193,7 +196,7 @@ fn describe(member: &str, lost: &PowerLoss) -> String {
         (lost.writes_lost, "writes lost"),
         (lost.writes_torn, "torn"),
         (lost.writes_kept, "survived"),
-        (lost.changes_lost, "changes of names lost"),
+        (lost.changes_lost, "directory changes lost"),
         (lost.changes_kept, "survived"),
     ];
     let words: Vec<_> = counts

@@ -29,7 +29,7 @@ impl Nemesis {
                     format!("{member} refused: {}", error_text(&refused))
                 }
                 _ if has_ended(process.clone()).await => {
-                    return Ok(format!("{member} ended while it was inspected"));
+                    return Ok(format!("{member} exited while it was inspected"));
                 }
                 lost => bail!("{member} was not inspected: {}", error_text(&lost)),
             };

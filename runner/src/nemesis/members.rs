@@ -59,7 +59,7 @@ impl Nemesis {
             String::new()
         };
         Ok(if runs {
-            format!("{member} had not ended: there was nothing to start")
+            format!("{member} was still running, so it was not restarted")
         } else {
             waited
         })
@@ -143,7 +143,7 @@ impl Nemesis {
         Ok(match starts {
             1 => format!("{name} joined as a {role}"),
             _ => format!(
-                "{name} joined as a {role}, started {starts} times: it had asked a member that did not know of it"
+                "{name} joined as a {role} after {starts} starts: a peer had not applied its MemberAdd yet"
             ),
         })
     }

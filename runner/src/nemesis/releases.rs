@@ -40,14 +40,14 @@ impl Nemesis {
         }
         self.downgrade_to(&to).await?;
         tokio::time::sleep(COMMIT_DELAY).await;
-        Ok(format!("members may run {}.{}", to.major, to.minor))
+        Ok(format!("downgrade to {}.{} enabled", to.major, to.minor))
     }
 
     /// Enables a downgrade to the previous minor release, and cancels it once the storage is migrated.
     pub(super) async fn cancel_downgrade(&self) -> anyhow::Result<String> {
         let release = minor(&self.admin.cluster().release().await?);
         if release < FIRST_WITH_DOWNGRADE {
-            return Ok(format!("etcd {release} does not go back"));
+            return Ok(format!("etcd {release} does not support downgrades"));
         }
         let to = Version::new(release.major, release.minor - 1, 0);
         self.downgrade_to(&to).await?;
@@ -125,7 +125,7 @@ impl Nemesis {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(format!("the cluster is of {version}"))
+        Ok(format!("the cluster version is {version}"))
     }
 }
 

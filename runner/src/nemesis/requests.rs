@@ -53,7 +53,7 @@ impl Nemesis {
             });
         }
         if class_of(&request, &outcome) == Class::Unknown && has_ended(process).await {
-            return Ok(format!("{member} ended before it answered"));
+            return Ok(format!("{member} exited before it responded"));
         }
         let did = if is_last_word(&request, &outcome) {
             "rejected the request"
@@ -89,11 +89,11 @@ impl Nemesis {
                     self.verify_leader_moved(to, &leader, before.header.raft_term)
                         .await?;
                 }
-                return Ok(format!("{leader} handed over to {to}"));
+                return Ok(format!("{leader} transferred leadership to {to}"));
             }
             if is_last_word(&request, &outcome) || Instant::now() > until {
                 let why = error_text(&outcome);
-                bail!("{leader} did not hand over to {to}: {why}");
+                bail!("{leader} did not transfer leadership to {to}: {why}");
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }

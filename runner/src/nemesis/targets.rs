@@ -38,7 +38,7 @@ impl Nemesis {
             bound
                 .get(name)
                 .cloned()
-                .ok_or_else(|| anyhow!("no earlier step found a {name:?}"))
+                .ok_or_else(|| anyhow!("no earlier step bound a member to the name {name:?}"))
         };
         Ok(match target {
             Target::Member(name) => vec![name.clone()],

@@ -71,7 +71,7 @@ pub struct RunSummary {
 
 /// The run was interrupted by a signal. Its directory holds a prefix of the records.
 #[derive(Debug, thiserror::Error)]
-#[error("ended by {signal}; what was recorded until then is in {}", dir.display())]
+#[error("interrupted by {signal}; the partial records are in {}", dir.display())]
 pub struct Interrupted {
     pub signal: &'static str,
     pub dir: PathBuf,
@@ -214,7 +214,7 @@ async fn drive<T>(
     let admin = Admin::new(cluster.clone(), recorder);
     let result = phases(&admin).await;
     if cluster.planted_hits() == Some(0) {
-        let why = "the planted bug's function was never called where it is skipped";
+        let why = "the planted bug was never triggered: the function call that it skips never ran";
         let step = plan.steps.len();
         let recorder = admin.recorder();
         recorder
@@ -383,7 +383,7 @@ async fn end_clients(
         Err(_) => {
             admin
                 .recorder()
-                .note("some clients did not end in time and were dropped")
+                .note("some clients did not finish in time and were aborted")
                 .await?;
             Ok(())
         }

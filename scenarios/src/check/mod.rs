@@ -130,7 +130,10 @@ fn traffic(plan: &Plan) -> Vec<String> {
         .entries()
         .iter()
         .all(|(_, weight)| *weight == 0);
-    flaw(idle, "all weights are zero, so there is nothing to do");
+    flaw(
+        idle,
+        "all operation weights are zero, so clients would send no requests",
+    );
     flaw(
         profile.prefixes.is_empty() || profile.keys == 0,
         "there are no keys; name at least one prefix and one key",
@@ -165,7 +168,9 @@ fn traffic(plan: &Plan) -> Vec<String> {
     }
     for watcher in &traffic.watchers {
         if watcher.of.is_empty() || watcher.starts.is_empty() {
-            messages.insert("a watcher needs at least one key range and one start".into());
+            messages.insert(
+                "a watcher needs at least one key range and one kind of start revision".into(),
+            );
         }
         if plan.auth.is_some() {
             messages.insert("watchers do not log in, so they cannot be used with [auth]".into());

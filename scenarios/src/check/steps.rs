@@ -232,7 +232,8 @@ impl<'p> StepValidator<'p> {
                 return Err("the store has no name; allowed: for example \"etcd@3.5.16\"".into());
             }
             Action::Swap { store, .. } | Action::Downgrade { store } if store == "next" => {
-                let why = "\"next\" is for steps that are repeated for \"releases\"";
+                let why =
+                    "\"next\" is valid only in steps that are repeated for each of \"releases\"";
                 return Err(why.into());
             }
             Action::Downgrade { store } if !self.swapped_to(store) => {

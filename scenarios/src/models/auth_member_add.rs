@@ -19,7 +19,8 @@ use stateright::{Model as _, Property};
 use super::Bug;
 use super::trace::{DescribeModel, pairs};
 
-pub(super) const TITLE: &str = "permissions, their cache, and joining by snapshot";
+pub(super) const TITLE: &str =
+    "how etcd keeps its permission cache consistent when a member receives a snapshot";
 
 const MEMBERS: u8 = 3;
 const ENTRIES: u8 = 4;
@@ -45,7 +46,7 @@ pub(super) const BUGS: [Bug; 2] = [
 ];
 
 const AGREE: &str = "members at the same index have the same revision and the same permissions";
-const ANSWER: &str = "members at the same index judge the user's next write alike";
+const ANSWER: &str = "members at the same index all allow or all reject the user's next write";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Entry {
@@ -261,7 +262,7 @@ impl stateright::Model for Model {
                 model.disagreeing(state).is_none()
             }),
             Property::sometimes(
-                "every member judges a write after the last one joined by snapshot",
+                "every member applies a put after the last member has joined by snapshot",
                 |_, state: &State| {
                     state.members.len() == usize::from(MEMBERS)
                         && state.log.last() == Some(&Entry::Put)
@@ -284,7 +285,7 @@ impl stateright::Model for Model {
             Action::CutLog => "m1 compacts its log up to its applied index".into(),
             Action::Join => format!("m{MEMBERS} joins, with an empty store"),
             Action::Snapshot(m) => format!("m{} gets a snapshot of m1's store", m + 1),
-            Action::Restart(m) => format!("m{} is stopped and started again", m + 1),
+            Action::Restart(m) => format!("m{} restarts", m + 1),
         }
     }
 

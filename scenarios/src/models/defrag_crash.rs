@@ -22,7 +22,7 @@ use super::Bug;
 use super::trace::{DescribeModel, pairs};
 
 pub(super) const TITLE: &str =
-    "applying, committing in batches, the consistent index, defragmenting, crashing, replaying";
+    "how etcd keeps its database consistent with the WAL across defragmentations and crashes";
 
 const MEMBERS: u8 = 2;
 const ENTRIES: u8 = 3;
@@ -42,12 +42,12 @@ pub(super) const BUGS: [Bug; 2] = [
     },
     Bug {
         issue: 13766,
-        what: "the consistent index moves before its entry is applied, and can be committed first",
+        what: "the consistent index advances before its entry is applied, and can be committed first",
         releases: "3.5.0 to 3.5.2",
     },
 ];
 
-const ONCE: &str = "every entry up to a member's index was applied there once, and none twice";
+const ONCE: &str = "each member has applied every entry up to its consistent index exactly once";
 const AGREE: &str = "members that applied the whole log have the same revision and content";
 
 /// A request on the model's only key.
@@ -284,18 +284,21 @@ impl stateright::Model for Model {
         match *action {
             Action::Propose(Write::Put) => "A put of k is committed".into(),
             Action::Propose(Write::Delete) => "A delete of k is committed".into(),
-            Action::Begin(m) => format!("{} begins its next entry", name(m)),
+            Action::Begin(m) => format!("{} starts applying its next entry", name(m)),
             Action::Apply(m) => format!("{} applies the entry to its store in memory", name(m)),
-            Action::Commit(m) => format!("{} commits its batch to its file", name(m)),
+            Action::Commit(m) => format!(
+                "{} commits its pending writes to its database file",
+                name(m)
+            ),
             Action::Defragment(m) => {
                 format!(
-                    "{} is asked to defragment, and first commits its batch",
+                    "{} starts a defragmentation, which first commits its pending writes",
                     name(m)
                 )
             }
-            Action::EndDefragment(m) => format!("{} ends its defragmentation", name(m)),
-            Action::Crash(m) => format!("{} crashes; what is not in its file is lost", name(m)),
-            Action::Restart(m) => format!("{} starts again from its file", name(m)),
+            Action::EndDefragment(m) => format!("{} finishes its defragmentation", name(m)),
+            Action::Crash(m) => format!("{} crashes, and loses its uncommitted writes", name(m)),
+            Action::Restart(m) => format!("{} restarts from its database file", name(m)),
         }
     }
 
@@ -326,7 +329,7 @@ impl DescribeModel for Model {
                 },
                 before.log.len() + 1
             ),
-            Action::Begin(m) => format!("m{} begins entry {}.", m + 1, entry(m)),
+            Action::Begin(m) => format!("m{} starts applying entry {}.", m + 1, entry(m)),
             Action::Apply(m) => format!(
                 "m{} applies entry {} to its store in memory.",
                 m + 1,
@@ -376,7 +379,7 @@ impl DescribeModel for Model {
                     process.map_or_else(String::new, |p| p.store.describe())
                 };
                 format!(
-                    "Both have applied the whole log of {}, and m{} has {}, but m{} {}.",
+                    "Both members have applied all {} entries, yet m{} has {} and m{} has {}.",
                     state.log.len(),
                     a + 1,
                     of(a),

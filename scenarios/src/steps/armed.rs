@@ -94,7 +94,7 @@ impl Arm {
             optional: f.boolean("optional", false),
         };
         if arm.at.is_none() && arm.point.is_some() && !arm.fits_points() {
-            f.problem("a \"point\" alone can only kill, hold or report");
+            f.problem("a fault with only a failpoint (\"point\") supports only the actions kill, hold and report");
         }
         arm
     }
@@ -142,7 +142,7 @@ fn act(f: &mut Fields<'_, '_>, kind: &str) -> Act {
     let errno = |f: &mut Fields<'_, '_>| f.optional("errno").unwrap_or_else(|| "EIO".into());
     match kind {
         "hold" => {
-            let why = "how long to hold at most";
+            let why = "the longest time for which to block the thread";
             let for_ms = f.number("for", "act.for_ms", Unit::Millis, MS..=HOUR, why);
             Act::Hold { for_ms }
         }
@@ -187,7 +187,9 @@ fn place(f: &mut Fields<'_, '_>) -> (Option<Place>, Option<String>) {
         (None, Some(call)) => Some(Place::Syscall { call, path, edge }),
         (None, None) if point.is_some() => {
             for (field, _) in given.iter().filter(|(_, given)| *given) {
-                f.problem(format!("a \"point\" alone has no {field:?}"));
+                f.problem(format!(
+                    "{field:?} does not apply to a fault with only a failpoint (\"point\")"
+                ));
             }
             None
         }

@@ -141,7 +141,7 @@ actions! { f;
     /// SIGKILL of every member at the same time, then a restart of all on their data.
     PowerCycle "power_cycle" [effect = "was killed with all others"] { down_ms: u64 = f.millis("down", 0..=HOUR, 100 * MS) }
     /// SIGKILL every member at once, and restart one with `--force-new-cluster`. The others stay down permanently.
-    ForceNewCluster "force_new_cluster" [one = true, needs = &[Feature::ForceNewCluster], effect = "was made a cluster of its own"] {
+    ForceNewCluster "force_new_cluster" [one = true, needs = &[Feature::ForceNewCluster], effect = "was restarted with --force-new-cluster"] {
         target: Target = f.target()
     }
     /// SIGTERM and restart the members one at a time, waiting until each serves again.
@@ -166,7 +166,7 @@ actions! { f;
     /// synced. They stay down until a `restart`.
     PowerLoss "power_loss" [until = Some("restart"), effect = "lost power"] (PowerLoss)
     /// Flip one bit of a WAL record on a stopped member. Repeating the step flips it back, if the WAL is unchanged.
-    FlipBit "flip_bit" [one = true, needs = &[Feature::EtcdLog], effect = "had a bit of its log flipped"] {
+    FlipBit "flip_bit" [one = true, needs = &[Feature::EtcdLog], effect = "had a bit of its WAL flipped"] {
         target: Target = f.target(),
         part: RecordPart = f.pick("part", "part of a record", &RecordPart::ALL)
     }

@@ -113,7 +113,7 @@ fn through_releases(f: &mut Fields<'_, '_>, rounds: &Field<'_>, out: &mut Vec<St
     f.finish();
     let Some(steps) = steps else { return };
     if f.draft.releases.is_empty() {
-        let why = "there are none; name them at the top of the file: releases = [\"etcd@3.6.17\"]";
+        let why = "the scenario lists no releases; add them at the top of the file: releases = [\"etcd@3.6.17\"]";
         return rounds.problem(why);
     }
     let label = format!("{}.", f.table.label);

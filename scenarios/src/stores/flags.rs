@@ -58,8 +58,8 @@ flags! {
     Harness "--election-timeout={election_ms}" "*" "use cluster.election"
     // Always passed, because the default varies: 100,000, or 10,000 since 3.6.
     Harness "--snapshot-count={snapshot_count}" "*" "use cluster.snapshot_count"
-    Harness "--max-wals=0" "*" "ground truth would be purged"
-    Harness "--max-snapshots=0" "*" "ground truth would be purged"
+    Harness "--max-wals=0" "*" "gauntlet needs all WAL and snapshot files for its analysis"
+    Harness "--max-snapshots=0" "*" "gauntlet needs all WAL and snapshot files for its analysis"
     Harness "--logger=zap" "*" "the harness sets it"
     Harness "--log-outputs=stderr" "*" "the harness sets it"
     Harness "--bcrypt-cost={bcrypt_cost}" "*" "the harness sets it"

@@ -75,7 +75,7 @@ fn report_difference(
     let ranges_agree = pairs().all(|(left, right)| same_range(left, right));
     let (Some((left, right)), true) = (by_revision.or(by_index), ranges_agree) else {
         let title = format!(
-            "the contents of {} and {} differ, but were not read in comparable states",
+            "the contents of {} and {} differ, but were not read at the same revision or applied index",
             and(&names),
             and(&rest)
         );
@@ -88,7 +88,7 @@ fn report_difference(
     let first = keys.first().map_or_else(String::new, ToString::to_string);
     let (why, place) = if by_revision.is_some() {
         (
-            "A revision stands for one state of the whole store, so two members at the same revision hold the same key-values.",
+            "A revision identifies one state of the whole store, so two members at the same revision hold the same key-values.",
             format!("both at revision {}", left.revision),
         )
     } else {
@@ -169,7 +169,7 @@ fn compare_read_modes(contents: &FinalReads<'_>, findings: &mut Findings) {
             verb(keys.len(), "differs", "differ"),
         );
         let mut diverged = Finding::new(title, Vec::new())
-            .by_rule("Both responses come from one member at one revision, which stands for one state of the store.")
+            .by_rule("Both responses come from one member at one revision, which identifies one state of the store.")
             .observed([own.asked.id, quorum.asked.id])
             .about(&[member])
             .of_revisions(&[own.revision])

@@ -46,7 +46,7 @@ pub(super) fn compare(
     }
     if run.about.foreign_compactions {
         // An automatic compaction can be applied between the Status rounds and two members' hashes.
-        let why = "the store compacts by itself";
+        let why = "auto-compaction is enabled";
         findings.not_judged(last.len(), "compact revision", why);
     } else {
         compacted(quiet, &last, findings);

@@ -31,7 +31,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         || run.asked_for(Purpose::ConvergenceContent).next().is_some();
     if !asked || members.is_empty() {
         findings.inconclusive(Finding::new(
-            "convergence was not checked: the run has no reads of their state at the end",
+            "convergence was not checked: the run has no final reads of the members' state",
             vec!["The run was cut short, or failed, before its final phase.".to_owned()],
         ));
         return findings.finish(String::new(), &[]);
@@ -92,15 +92,15 @@ fn corruption_alarm_remark(run: &Run<'_>) -> Finding {
         Some((op, alarm)) => {
             let after = ms(op.latest().saturating_sub(began));
             let title = format!(
-                "the store had noticed by itself, at the latest {after} after traffic began"
+                "the store's own corruption check detected this, at most {after} after traffic began"
             );
-            let why = format!("{} stated {alarm:?}.", op.member);
+            let why = format!("{} reported {alarm:?}.", op.member);
             Finding::new(title, vec![why]).citing([op.id])
         }
         None => Finding::new(
-            "the store had not noticed by itself: no member stated a CORRUPT alarm",
+            "the store did not detect this: no member reported a CORRUPT alarm",
             vec![
-                "etcd checks only if configured, by --corrupt-check-time and its feature gates."
+                "etcd checks for corruption only if --corrupt-check-time or a feature gate enables it."
                     .to_owned(),
             ],
         ),
@@ -141,7 +141,7 @@ fn revisions(quiet: &StatusRounds<'_>, findings: &mut Findings) {
         findings.inconclusive(Finding::new(
             format!("applied indexes never became equal: {}", and(&stands)),
             vec![
-                "A member that has applied less may legitimately differ, so members at different applied indexes were not compared by revision.".to_owned(),
+                "A member that has applied fewer entries may legitimately differ, so members at different applied indexes were not compared by revision.".to_owned(),
                 "The liveness check judges lagging members.".to_owned(),
             ],
         ));
@@ -254,7 +254,7 @@ fn diverged_revision(applied: u64, groups: &DivergedGroup<'_, i64, &SettledMembe
     );
     let found = Finding::new(title, Vec::new())
         .because(format!(
-            "Two rounds of Status in a row gave {diverged} at revision {revision} and {usual} at revision {other}, all at applied index {applied}."
+            "Two consecutive rounds of Status requests showed {diverged} at revision {revision} and {usual} at revision {other}, all at applied index {applied}."
         ))
         .by_rule("The same applied index means the same entries of the log, and each entry raises the revision on every member or on none, so these revisions must be equal.")
         .because(why);

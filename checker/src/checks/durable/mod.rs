@@ -45,7 +45,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         || !run.recorded.observations.is_whole() && contents.is_empty()
     {
         findings.inconclusive(Finding::new(
-            "the run directory is a prefix: writes and deletes may be missing from it, and any of them could explain what the members hold",
+            "the run's records are truncated: writes and deletes may be missing from them, and any of them could explain what the members hold",
             vec![],
         ));
         return findings.finish(String::new(), &figures);
@@ -263,7 +263,7 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
     let writes = losses.iter().map(|loss| loss.writes()).sum();
     let title = match kind {
         FindingKind::Lost => format!(
-            "{} of {} {} gone on {names}, first on {key}: what is there now is older, and nothing removed them",
+            "{} of {} {} gone on {names}, first on {key}: the final state is older, and no later request replaced them",
             count(writes, "acknowledged write"),
             count(losses.len(), "key"),
             verb(writes, "is", "are"),
@@ -344,7 +344,7 @@ fn explain(loss: &Loss<'_, '_>) -> String {
                 _ => "took its other branch according to its response".to_owned(),
             };
             let op = through(op);
-            format!("{key}: {read}, which {op} carried, and that {why}.")
+            format!("{key}: {read}, which only {op} tried to write, but that request {why}.")
         }
     }
 }

@@ -150,9 +150,7 @@ impl Deadlines {
         )];
         explanation.extend(late.restarted_at.map(|at| {
             let at = ms(at);
-            format!(
-                "An election or a restart may have started the TTL again, at {at} at the latest."
-            )
+            format!("An election or a restart may have reset the TTL, at {at} at the latest.")
         }));
         let op = sighting.op;
         let evidence = match op.request {
@@ -163,7 +161,7 @@ impl Deadlines {
             _ => "returned a key of the lease",
         };
         explanation.push(format!(
-            "It was due at {}, but the {}, sent to {} at {}, {evidence}.",
+            "The lease should have expired at {}, but the {}, sent to {} at {}, {evidence}.",
             ms(late.deadline),
             op.name(),
             op.member,

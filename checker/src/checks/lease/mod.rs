@@ -413,7 +413,7 @@ fn ended_early_finding(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding 
     let seconds = granted_seconds(renewal).unwrap_or_default();
     let left = (renewal.call + seconds * SECOND).saturating_sub(response_time(gone));
     let (id, left, member) = (id(renewal), ms(left), gone.member);
-    let title = format!("lease {id} ended at least {left} early, as {member} says");
+    let title = format!("lease {id} expired at least {left} early, according to {member}");
     let explanation = vec![
         format!(
             "The {} was sent to {} at {}, and the response granted a TTL of {}.",
@@ -434,7 +434,11 @@ fn ended_early_finding(renewal: &Op<'_>, gone: &Op<'_>, more: usize) -> Finding 
 }
 
 fn invalid_ttl_finding(asked: &Op<'_>, why: &str, more: usize) -> Finding {
-    let title = format!("{} says of lease {} that {why}", asked.member, id(asked));
+    let title = format!(
+        "{} reported an impossible state of lease {}: {why}",
+        asked.member,
+        id(asked)
+    );
     let (name, at) = (asked.name(), ms(response_time(asked)));
     let explanation = vec![format!("The {name} returned this at {at}.")];
     finding(title, explanation, &[asked], more)

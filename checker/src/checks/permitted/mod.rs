@@ -34,7 +34,7 @@ struct Violation<'a> {
 const LEASES_MAX: usize = 200;
 
 const AUTH_MAY_BE_OFF: &str = "the member may have had auth disabled";
-const OVER_LEASES_MAX: &str = "more than the check examines";
+const OVER_LEASES_MAX: &str = "over the check's limit on lease responses";
 
 /// The first violation of each kind, and how many of that kind occurred.
 #[derive(Default)]
@@ -179,7 +179,11 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                 at: op.latest(),
             });
         } else {
-            findings.not_judged(1, "lease key", "it may not have been attached at the time");
+            findings.not_judged(
+                1,
+                "lease key",
+                "the key may not have been attached to the lease at the time",
+            );
         }
     }
     findings.not_judged(uses.count(), "lease key", OVER_LEASES_MAX);
@@ -189,7 +193,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         findings.add_violation(kind, breach.describe(&roles, times - 1));
     }
     let holds = format!(
-        "{} showed and changed only what roles allow",
+        "{} read and changed only keys that the users' roles allow",
         count(judged, "response")
     );
     findings.finish(holds, &[("answers", judged as u64)])
@@ -291,16 +295,16 @@ impl Violation<'_> {
                     (AccessPath::Plain, Access::Write) => format!("changed {keys}"),
                     (AccessPath::Plain, _) => format!("read {keys}"),
                     (AccessPath::Nested, Access::Write) => {
-                        format!("changed {keys} by a transaction within a transaction")
+                        format!("changed {keys} through a nested transaction")
                     }
                     (AccessPath::Nested, _) => {
-                        format!("read {keys} by a transaction within a transaction")
+                        format!("read {keys} through a nested transaction")
                     }
                     (AccessPath::Previous, _) => {
                         format!("received the previous value from a put of {keys} in a transaction")
                     }
                     (AccessPath::NestedPrevious, _) => format!(
-                        "received the previous value from a put of {keys} in a transaction within a transaction"
+                        "received the previous value from a put of {keys} in a nested transaction"
                     ),
                     (AccessPath::Watch, _) => format!("saw a change of {keys} by a watch"),
                     (AccessPath::LeaseKeys, _) => format!("read {keys} as a key of a lease"),

@@ -61,7 +61,7 @@ impl Property {
             Self::Unique => "No event appears twice on a watch.",
             Self::Atomic => "The events of one revision come in one message.",
             Self::Bookmarkable => {
-                "Progress at a revision says that every event up to it was delivered."
+                "A progress notification for a revision guarantees that every event up to it was delivered."
             }
             Self::Resumable => {
                 "A watch that starts in the past delivers every event from its start revision on, \
@@ -145,7 +145,9 @@ impl Violations {
                     Some(_) => found.because(property.statement()),
                 };
                 if more > 0 {
-                    found = found.because(format!("{more} more of this kind on this watch."));
+                    found = found.because(format!(
+                        "{more} more violations of this kind on this watch."
+                    ));
                 }
                 let cited = cited.into_iter().map(OperationId::History);
                 let found = found.citing([id]).citing(cited);

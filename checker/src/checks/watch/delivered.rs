@@ -12,7 +12,8 @@ use crate::run::{About, OperationId, Watch};
 use crate::verdict::Finding;
 
 /// The rule that a finding cites if a message's header revision is too low or too high.
-const HEADER: &str = "The header states the store's revision when the message was made.";
+const HEADER: &str =
+    "A watch response's header holds the store's revision when the response was created.";
 
 #[derive(Default)]
 pub(super) struct Deliveries<'a> {
@@ -163,7 +164,7 @@ impl<'a> Deliveries<'a> {
             Some(_) => return,
         };
         let title =
-            format!("was cancelled as compacted at {compacted} when revision {next} was its next");
+            format!("was canceled as compacted at {compacted} while waiting for revision {next}");
         let found = Finding::new(title, vec![why])
             .seen(message.at)
             .citing(asked.map(|op| op.id))
@@ -248,7 +249,7 @@ impl<'a> Deliveries<'a> {
                     watch.op.member,
                     from - 1
                 ),
-                start => format!("Revision {start} is the first that it asked for."),
+                start => format!("The watch requested events from revision {start} on."),
             };
             let title = format!("got {words}, before its start revision {from}");
             let found = of_event(event, at, title).by_rule(start).because(arrived);
@@ -304,7 +305,7 @@ impl<'a> Deliveries<'a> {
             self.breaches.add(Property::IsCreate, found);
         }
         if event.kind == EventKind::Delete && *kv != tombstone(kv) {
-            let title = format!("got {words} that carries more than its key");
+            let title = format!("got {words} with fields that a delete event must not have");
             self.breaches
                 .add(Property::Reliable, of_event(event, at, title));
         }
@@ -314,7 +315,7 @@ impl<'a> Deliveries<'a> {
             && !put_is_gone
             && let Some((property, why)) = follows(before, event, watch)
         {
-            let title = format!("got {} and next {words}", describe_event(before));
+            let title = format!("got {}, followed by {words}", describe_event(before));
             let found = of_event(event, at, title)
                 .because(why)
                 .of_revisions(&[before.kv.mod_revision, revision]);
@@ -339,7 +340,7 @@ impl<'a> Deliveries<'a> {
                     Difference::Content => Property::Reliable,
                     Difference::Creation => Property::IsCreate,
                 };
-                let title = format!("got {words}, which is not what happened there");
+                let title = format!("got {words}, which differs from the write at that revision");
                 let found = of_event(event, at, title)
                     .because(format!("It delivered {}.", content(&fact)))
                     .because(format!(
@@ -381,7 +382,7 @@ impl<'a> Deliveries<'a> {
             } else if known {
                 let title = format!("got {words} without the previous key-value");
                 let found = of_event(event, at, title).because(format!(
-                    "No compaction at {revision} or above was asked for before {}, so it was still there.",
+                    "No compaction at {revision} or above was requested before {}, so the previous key-value still existed.",
                     ms(at)
                 ));
                 self.breaches.add(Property::PrevKv, found);
@@ -423,7 +424,10 @@ fn wrong_previous<'a>(
 ) -> Option<(String, Option<OperationId>)> {
     let kv = &event.kv;
     if event.kind == EventKind::Put && kv.version == 1 {
-        return Some(("The event created the key, so there was none.".into(), None));
+        return Some((
+            "The event created the key, so it has no previous key-value.".into(),
+            None,
+        ));
     }
     let version_fits = kv.version == 0
         || before.version == 0
@@ -434,7 +438,10 @@ fn wrong_previous<'a>(
         || event.kind == EventKind::Put && !version_fits
         || !has_history(before, about.partial)
     {
-        return Some(("The two do not follow each other.".into(), None));
+        return Some((
+            "The previous key-value is not the version just before the event.".into(),
+            None,
+        ));
     }
     if let Some((other, fact)) = known_events.between(&kv.key, before.mod_revision, kv.mod_revision)
     {
@@ -492,7 +499,7 @@ fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Property
     let missing = |what: String| Some((Property::Reliable, what));
     match (before.kind, event.kind) {
         (EventKind::Delete, EventKind::Delete) if !watch.request.filter_put => {
-            missing("Between two deletes of a key there is a put.".to_owned())
+            missing("A key cannot be deleted twice without a put in between.".to_owned())
         }
         (_, EventKind::Delete) => None,
         _ if new.version == 0 || new.create_revision == 0 => None,
@@ -512,7 +519,7 @@ fn follows(before: &Event, event: &Event, watch: &Watch<'_>) -> Option<(Property
         }
         _ if new.create_revision <= old.mod_revision => Some((
             Property::IsCreate,
-            "The create revision of the second belongs to neither.".to_owned(),
+            "The second event's create revision matches neither the first event's nor a new creation of the key.".to_owned(),
         )),
         _ if new.version > 1 => missing(format!(
             "The put that created the key at revision {} is missing between them.",

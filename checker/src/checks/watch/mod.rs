@@ -78,7 +78,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
                 "messages of {} are missing from the history, first of {first}",
                 count(lost.len(), "watch stream")
             ),
-            vec!["The client counted more or fewer than were recorded.".to_owned()],
+            vec![
+                "The client's count of watch messages differs from the number recorded.".to_owned(),
+            ],
         ));
     }
     if let (Some(first), Some(last)) = (known_events.disputed.first(), known_events.disputed.last())
@@ -134,10 +136,10 @@ fn count_coverage(
         findings.not_judged(
             1,
             "delivery deadline",
-            "the watch was open for less than 5 s of service",
+            "the member served requests for less than 5 s while the watch was open",
         );
     }
-    let why = "the store compacts by itself";
+    let why = "auto-compaction is enabled";
     findings.not_judged(delivered.compactions_not_judged, "cancellation", why);
     let why = "possibly compacted, or sent after a cancel request";
     findings.not_judged(delivered.previous_excused, "missing previous value", why);
@@ -162,13 +164,13 @@ fn report_unfinished(run: &Run<'_>, watch: &Watch<'_>, findings: &mut Findings) 
     if reads.any(|read| read.class == Class::Ok) && !was_held(run, member) {
         let title = format!("{} was still behind at the end of the run", watch.name());
         let why = format!(
-            "It received nothing from {} to {}. That breaks no time limit: {member} served too few seconds, or the next message was large.",
+            "It received nothing from {} to {}. That is within the time limit: {member} was not serving for long enough, or the next message was large.",
             ms(silent_since),
             ms(gave_up)
         );
         findings.inconclusive(Finding::new(title, vec![why]).about(&[member]));
     } else {
-        let why = "it was still catching up, or its member was unavailable or held";
+        let why = "it was still catching up, or its member was unavailable or blocked by a fault";
         findings.not_judged(1, "watch ending", why);
     }
 }

@@ -161,8 +161,9 @@ pub(super) fn prompt<'a>(
         let seconds = served.between(watch.op.call, end);
         if seconds >= SILENT_MAX {
             let waited = count(seconds as usize, "second");
-            let title =
-                format!("was not opened in {waited} in which {member} served other clients");
+            let title = format!(
+                "was not created within {waited}, during which {member} served other clients"
+            );
             let found = Finding::new(title, Vec::new()).seen(end);
             delivered.breaches.add(Property::Prompt, found);
         }

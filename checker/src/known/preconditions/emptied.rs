@@ -37,7 +37,7 @@ pub(super) fn emptied(run: &Run<'_>, finding: &Finding, since: u64) -> Option<Tr
     let last = last.filter(|op| op.call >= since)?;
     Some(Trigger {
         at: last.call,
-        text: format!("a delete of all keys that were left ({})", last.id),
+        text: format!("a delete of all remaining keys ({})", last.id),
     })
 }
 

@@ -76,7 +76,7 @@ impl Explainer<'_, '_> {
                 let lines = vec![
                     format!("{} was acknowledged.", self.full(first)),
                     format!("{} was acknowledged too.", self.full(second)),
-                    "The second had to return an error.".to_owned(),
+                    "The second compaction should have been rejected.".to_owned(),
                 ];
                 self.finding(title, lines, &[first, second])
             }
@@ -106,12 +106,12 @@ impl Explainer<'_, '_> {
                 "The error said that revision {revision} is in the future, but it already existed."
             ),
             (_, Role::Compaction(_) | Role::BareCompaction(_)) => {
-                "It read a revision that the compaction had made unreadable.".to_owned()
+                "The request read a revision that had already been compacted.".to_owned()
             }
             (_, Role::LocalRead(revision)) => format!(
                 "The serializable read returned revision {revision}, which cannot have existed yet."
             ),
-            _ => "By revision, the one invoked later comes first.".to_owned(),
+            _ => "The operation that was invoked later has the earlier revision.".to_owned(),
         }
     }
 

@@ -216,7 +216,7 @@ fn violated<M: Describe>(
     }
     if !open.is_empty() {
         explanation.push(format!(
-            "This is true whether or not these took effect ({}), at any time after their calls:",
+            "This holds whether or not the operations with unknown results ({}) took effect:",
             open.len()
         ));
         for core in open.iter().take(LISTED_MAX) {
@@ -229,7 +229,10 @@ fn violated<M: Describe>(
         }
     }
     if !witness.is_minimal {
-        explanation.push("This may not be minimal: the shrinking budget was exhausted.".to_owned());
+        explanation.push(
+            "This counterexample may not be minimal: the shrinking budget was exhausted."
+                .to_owned(),
+        );
     }
     for survivor in witness.survivors.iter().take(STATES_MAX) {
         let state = M::state(&survivor.state, values);

@@ -50,7 +50,7 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     let other = sequence.setup.other_store();
     if let Some(other) = other.filter(|other| !runner.others.contains_key(*other)) {
         return Err(usage(format!(
-            "{}:1: it needs a second store; add --store {}",
+            "{}:1: these requests compare two stores; add --store {}",
             file.display(),
             reports::quoted(other)
         )));
@@ -63,7 +63,9 @@ pub(super) fn main(args: &Args, file: &Path) -> anyhow::Result<Conclusion> {
     match (verdict, reason) {
         (Verdict::Violated, _) => out_painted(&reports::terminal_text(&story, &report, "")),
         (Verdict::Holds, Some(reason)) => outln!("Only intended behaviour was seen: {reason}."),
-        (Verdict::Holds, None) => outln!("These requests show no bug.\n\n  Report     {report}"),
+        (Verdict::Holds, None) => {
+            outln!("These requests reproduced no bug.\n\n  Report     {report}")
+        }
         _ => outln!(
             "The members' data could not be compared: the cluster stopped, or took too long to respond.\n\n  Report     {report}"
         ),

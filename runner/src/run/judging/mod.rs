@@ -202,8 +202,12 @@ fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
 /// Reads `verdict.json`. Fails if it is missing or malformed.
 pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
     let path = dir.join("verdict.json");
-    let text = read_text(&path)
-        .with_context(|| format!("cannot read {}: was the run judged?", path.display()))?;
+    let text = read_text(&path).with_context(|| {
+        format!(
+            "cannot read {}: run gauntlet check --write on the run directory first",
+            path.display()
+        )
+    })?;
     Judgement::read(text.as_bytes()).with_context(|| format!("{} is malformed", path.display()))
 }
 
@@ -262,7 +266,8 @@ fn read_files(story: &mut Story, differ: bool, serve: bool, found: &Inspection) 
             story.files.insert(0, found.sentence());
         }
         inspection::Verdict::Same if differ => {
-            let what = "They hold the same: what differed was in the members' memory.";
+            let what =
+                "The members' files hold the same data: only their in-memory state differed.";
             story.files = vec![what.into()];
         }
         _ => {}

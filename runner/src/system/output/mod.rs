@@ -116,10 +116,7 @@ fn unwritable(path: &Path, error: &io::Error) -> anyhow::Error {
 
 fn check_replaceable(path: &Path, metadata: &Metadata, kind: OutputKind) -> anyhow::Result<()> {
     if !kind.is_replaceable() {
-        return Err(reject(
-            path,
-            "is there already: pass the name of a new file",
-        ));
+        return Err(reject(path, "already exists: pass the name of a new file"));
     }
     // An empty file is a placeholder, such as `mktemp` creates.
     if metadata.len() == 0 {
