@@ -17,7 +17,7 @@ use crate::sequence::{Line, LineAction, Placeholders, Sequence, Setup};
 /// A sequence of at most this many lines is assumed to have a single cause.
 pub(crate) const FEW: usize = 4;
 
-/// A shape is common if at least this percentage of the requests of its call match it.
+/// A kind of request is too common to avoid if at least this percentage of its method's generated requests match it.
 const COMMON_PERCENT: usize = 35;
 
 /// A sample of generated requests, for estimating how common a shape is.
@@ -58,7 +58,7 @@ impl RequestShape {
             && (!is_bare(self) || is_bare(other))
     }
 
-    /// The percentage of sampled requests of the same call that match this shape.
+    /// The percentage of generated requests to the same method that have all the fields of this request.
     fn share(&self) -> usize {
         let same = SAMPLE.iter().filter(|other| other.action == self.action);
         let all = same.clone().count().max(1);
@@ -81,7 +81,8 @@ pub(crate) fn is_among(line: &Line, avoided: AvoidedRequests) -> bool {
     }
 }
 
-/// Whether a request may be in that class and cannot be recorded, so that no signature could find it.
+/// Whether a request may belong to a class that hunts avoid, and cannot be recorded. A finding that it caused would
+/// then match no known bug's signature.
 pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
     match avoided {
         AvoidedRequests::RejectableRead => {

@@ -14,7 +14,7 @@ use crate::sequence::{Line, all_keys};
 /// After [`revoke_short_leases`], no lease expires within this time.
 pub(crate) const NO_EXPIRY_WITHIN: Duration = Duration::from_secs(SHORT_TTL as u64 / 2);
 
-/// Rounds of listing and revoking. A request fails once if its auth token has expired.
+/// The maximum number of times that leases are listed and revoked. A request fails once if its auth token has expired.
 const ROUNDS_MAX: usize = 4;
 
 /// Revokes the leases that could expire soon. Returns whether none is left for certain.
@@ -52,7 +52,8 @@ pub(crate) async fn revoke_short_leases(client: &mut Client) -> anyhow::Result<b
     Ok(false)
 }
 
-/// Judges a `LeaseTimeToLive` response. A restart can reset the remaining time to the granted TTL.
+/// Whether a `LeaseTimeToLive` response shows a lease that could expire soon. A restart can reset the remaining time to
+/// the granted TTL.
 fn expires_soon(response: &Value) -> bool {
     let seconds = |field: &str| {
         response[field]

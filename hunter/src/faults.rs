@@ -14,7 +14,6 @@ use crate::playing::LiveSession;
 use crate::sequence::{Fault, Line, all_keys};
 
 const WAIT: Duration = Duration::from_millis(500);
-/// How long a new member may take to start serving.
 const JOIN_LIMIT: Duration = Duration::from_secs(5);
 
 impl LiveSession<'_> {

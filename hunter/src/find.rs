@@ -29,7 +29,6 @@ pub struct ReproductionRate {
 /// The content of `find.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HuntFinding {
-    /// The name of the finding's directory.
     pub name: String,
     pub(crate) sign: Symptom,
     /// Other symptoms with the same cause.
@@ -42,20 +41,20 @@ pub struct HuntFinding {
     pub known: Option<String>,
     /// Whether the member crashes again on every restart.
     pub(crate) ends_again: bool,
-    /// The number of sessions in which it was seen.
+    /// The number of sessions in which the finding was seen.
     pub times: u64,
     pub tried: Vec<ReproductionRate>,
-    /// The store on which it was seen, as a `--store` value.
+    /// The store on which the finding was seen, as a `--store` value.
     #[serde(default)]
     pub store: String,
     #[serde(default)]
     pub version: String,
-    /// The releases of the members that produced it; empty unless the cluster was mixed.
+    /// The releases of the members that produced the finding; empty unless the cluster was mixed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<String>,
     #[serde(default)]
     pub seed: u32,
-    /// Whether it still has to be shrunk and rerun.
+    /// Whether the finding still has to be shrunk and rerun.
     #[serde(default)]
     pub pending: bool,
 }
@@ -102,17 +101,15 @@ impl HuntFinding {
         (self.known.is_some(), !self.is_confirmed(), self.rank())
     }
 
-    /// A short description of the impact.
     pub fn cost(&self) -> &'static str {
         match self.rank() {
-            0 => "members crash, again at each start",
+            0 => "members crash, and crash again on every restart",
             1 => "a member crashes",
             3 => "requests hang",
             _ => "wrong data or responses",
         }
     }
 
-    /// Whether it was reproduced.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.tried.first().is_some_and(|tried| tried.shown > 0)
     }

@@ -45,7 +45,8 @@ impl StoredFinding {
         !self.finding.pending && !self.is_shrunk() && !is_kept
     }
 
-    /// Whether two findings have the same cause. A new one never merges with a known bug: only a signature attributes it.
+    /// Whether two findings have the same cause. A new finding never merges with a known bug, since only a signature
+    /// can attribute it.
     pub(crate) fn has_cause_of(&self, other: &Self) -> bool {
         let by_requests = || match (&self.repro, &other.repro) {
             (Reproducer::Requests(one), Reproducer::Requests(other)) => have_one_cause(one, other),
@@ -157,7 +158,7 @@ impl FindingStore {
             let own = dir.join("run");
             let _ = fs::remove_dir_all(&own);
             make_sparse(&run.join("members"))?;
-            link_all(run, &own).context("cannot keep the run")?;
+            link_all(run, &own).context("cannot save the finding's run directory")?;
             judging::judge_and_write(&own, false)?;
         }
         // Written last: a directory without this file is not a finding.
@@ -166,7 +167,6 @@ impl FindingStore {
         Ok(())
     }
 
-    /// Updates only a finding's `find.json`.
     pub(crate) fn update(
         &mut self,
         name: &str,

@@ -27,7 +27,8 @@ const SHRINK_KNOWN_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for measuring the reproduction rate: a slow scenario would occupy a job for many minutes.
 const TRY_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
-/// Runs of the shrunk finding: `TRIES` for a new finding on its original store, `FEW_TRIES` in all other cases.
+/// How often a shrunk finding is rerun: `TRIES` for a new finding on its original store, `FEW_TRIES` in all other
+/// cases.
 const TRIES: u64 = 5;
 const FEW_TRIES: u64 = 2;
 

@@ -101,7 +101,7 @@ fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence) {
         let clients = sequence.setup.clients;
         let _ = write!(
             text,
-            " It sends in order what {clients} clients sent at once."
+            " It sends sequentially the requests that {clients} clients sent concurrently."
         );
     }
     match &sequence.setup.twin {

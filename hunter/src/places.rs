@@ -22,21 +22,21 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::session::HuntRunner;
 
-/// The number of sites held in one run.
+/// The number of function entries and returns at which one run pauses a thread.
 const AT_ONCE: usize = 4;
-/// The number of steps between the last hold under traffic and the first hold without traffic.
+/// The number of steps between the last pause under traffic and the first pause without traffic.
 const BETWEEN: usize = 5;
 /// The number of breakpoint addresses per request to the tracer.
 const ARMED_AT_ONCE: usize = 1_000;
 const READY_LIMIT: Duration = Duration::from_secs(20);
 
-/// Name fragments of functions that are not worth holding: protobuf code, clients, start-up, logging and flags.
+/// Name fragments of functions that are not worth pausing: protobuf code, clients, start-up, logging and flags.
 const IGNORED: &[&str] = &[
     "pb.", "/client/", "/proxy/", "etcdmain", "embed.", ".init", ".String", "zap", "flags.",
     "cobra",
 ];
 
-/// Packages whose functions run in several goroutines at once. They are swept first, because all holds within the Raft
+/// Packages whose functions run in several goroutines at once. They are tried first, because all pauses within the Raft
 /// loop, or within one bbolt transaction, have much the same effect.
 const SHARED: [&str; 6] = [
     "/mvcc.",
@@ -47,7 +47,7 @@ const SHARED: [&str; 6] = [
     "/etcdserver.",
 ];
 
-/// The traffic under which a function is held: the cheapest kind that reaches it.
+/// The traffic under which a function is paused: the cheapest kind that reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum TrafficKind {
@@ -56,7 +56,7 @@ enum TrafficKind {
     Peers,
 }
 
-/// The entry or the return of a function, where a thread can be held.
+/// The entry or the return of a function, at which a thread can be paused.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HoldSite {
     pub(crate) function: String,
@@ -159,9 +159,9 @@ async fn trace_reached(
     Ok(reached)
 }
 
-/// A scenario that holds each site twice. Under full traffic, other requests overtake the held thread. With clients paused,
-/// maintenance overtakes it; a write would instead wait for that thread with the database locked. Finally the member is
-/// killed, to check what it had persisted.
+/// Generates a scenario that pauses a thread twice at each of these locations. Under full traffic, other requests
+/// overtake the paused thread. With clients stopped, maintenance overtakes it; a write would instead wait for that
+/// thread with the database locked. Finally the member is killed, to check what it had persisted.
 fn hold_scenario(load: TrafficKind, name: &str, places: &[HoldSite]) -> String {
     let (members, traffic, own) = match load {
         TrafficKind::Keys => (
@@ -212,7 +212,7 @@ fn hold_scenario(load: TrafficKind, name: &str, places: &[HoldSite]) -> String {
     text
 }
 
-/// Splits the sites into batches, one for each run of the sweep.
+/// Splits the locations to pause at into batches, one for each run.
 pub(crate) fn parts(places: &[HoldSite]) -> impl Iterator<Item = &[HoldSite]> {
     let loads = places.chunk_by(|site, other| site.load == other.load);
     loads.flat_map(|places| places.chunks(AT_ONCE))
@@ -222,7 +222,7 @@ pub(crate) fn scenario(part: &[HoldSite], number: usize) -> String {
     hold_scenario(part[0].load, &format!("places-{number}"), part)
 }
 
-/// How many of a batch's sites were actually held in its run: traffic does not reach every site every time.
+/// At how many of a batch's locations a thread was actually paused: traffic does not reach every function in every run.
 pub(crate) fn held_in(run: &Path, part: &[HoldSite]) -> anyhow::Result<usize> {
     let faults = Recorded::read(run)?.faults.list;
     let hit = faults.iter().filter_map(|record| match record {

@@ -16,7 +16,7 @@ use runner::workload::wind_down::enter;
 use tokio::sync::watch;
 
 use crate::client::{
-    Client, HistoryState, POLL, QUIET, SessionStatus, Shared, Tally, is_auth, lock,
+    Client, HistoryState, POLL, QUIET, SessionState, SessionStatus, Tally, is_auth, lock,
 };
 use crate::expiry::NO_EXPIRY_WITHIN;
 use crate::sequence::{Line, Placeholders, Sequence};
@@ -30,15 +30,14 @@ const READY_LIMIT: Duration = Duration::from_secs(10);
 const READY_TRY: Duration = Duration::from_millis(250);
 /// How long to watch a crashed member for a second crash after restarting it.
 const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
-/// The number of attempts to read a member's state if requests time out.
 const STATE_TRIES: u32 = 3;
 
 /// What a session checks in addition to the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckMode {
-    /// Nothing else.
+    /// Check only the recorded history.
     Records,
-    /// Collect the responses, to compare them with a twin's.
+    /// Also collect the responses, to compare them with those of a second run of the sequence.
     Responses,
     /// Compare the members' final states, also after a restart, and check whether crashed members crash again.
     State,
@@ -56,7 +55,7 @@ pub(crate) struct SessionEnd {
 
 pub(crate) struct LiveSession<'a> {
     pub(crate) admin: &'a Admin,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SessionState>,
     pub(crate) clients: Vec<Client>,
     evidence: Evidence,
     mode: CheckMode,
@@ -82,7 +81,7 @@ impl<'a> LiveSession<'a> {
         names.0.insert("revision".into(), 1);
         names.0.insert("compacted".into(), 0);
         names.0.insert("added".into(), 0);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SessionState {
             recorder: admin.recorder().clone(),
             clients: sequence.setup.clients,
             status: Mutex::new(SessionStatus::new(sequence.setup.members)),
@@ -223,7 +222,7 @@ impl<'a> LiveSession<'a> {
         Ok(())
     }
 
-    /// Has each client send its share of these requests, in order, until a request times out.
+    /// Has each client send its part of these requests, in order, until a request times out.
     pub(crate) async fn send(&mut self, requests: &[(usize, &Line)]) -> anyhow::Result<()> {
         let clients = self.clients.len();
         let each = self.clients.iter_mut().enumerate();

@@ -21,7 +21,7 @@ pub struct Progress {
     /// The total time limit and the time spent, in seconds.
     time_s: f64,
     spent_s: f64,
-    /// The value of `--for`, in seconds. Absent in files of 6a309f8, in which it equals `time_s`.
+    /// The value of `--for`, in seconds. Absent in files of older versions, in which it equals `time_s`.
     requested_s: Option<f64>,
     finished: bool,
     first_seed: u64,
@@ -33,15 +33,15 @@ pub struct Progress {
     pub calls: Tally,
     /// Session time in seconds, by activity. Sessions run in parallel, so the sum can exceed the elapsed time.
     pub(crate) seconds: BTreeMap<String, f64>,
-    /// The indexes of the sweep's completed batches.
+    /// The indexes of the completed batches of functions to pause (`--by places`).
     pub(crate) swept: BTreeSet<usize>,
-    /// The number of hold sites that were armed, that were actually held, and that exist.
+    /// The numbers of function entries and returns that had a pause armed, that were actually paused, and that exist.
     pub places: usize,
     pub(crate) places_held: usize,
     pub(crate) places_all: usize,
     /// The names of the findings that this hunt has seen. Its directory may also have findings of earlier hunts.
     pub finds: BTreeSet<String>,
-    /// How many of those findings each search strategy saw first.
+    /// For each search strategy, the number of this hunt's findings that it saw first.
     pub(crate) finds_by: BTreeMap<String, u64>,
     #[serde(skip)]
     path: PathBuf,
@@ -138,7 +138,6 @@ impl Progress {
         self.sessions
     }
 
-    /// The seed of the next session.
     pub(crate) fn next(&mut self) -> u64 {
         self.sessions += 1;
         self.first_seed.wrapping_add(self.sessions - 1)
@@ -167,13 +166,13 @@ impl Progress {
         self.save()
     }
 
-    /// A summary such as `12 min: 45210 requests, 102 runs, 408 of 1600 places swept (371 held)`.
+    /// A one-line summary of the time spent, the requests and runs made, and the functions tried.
     pub fn summary(&self) -> String {
         let Self { requests, runs, .. } = self;
         let places = match self.places_all {
             0 => String::new(),
             all => format!(
-                ", {} of {all} places swept ({} held)",
+                ", {} of {all} functions tried ({} paused)",
                 self.places, self.places_held
             ),
         };

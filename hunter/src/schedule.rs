@@ -35,7 +35,6 @@ use crate::{places, worker};
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
 /// How long the hunt searches before it shrinks a known bug that is neither a crash nor a hang.
 const OTHERS_FIRST: Duration = Duration::from_secs(90);
-/// The maximum number of findings that are shrunk in parallel.
 const FINISHING_MAX: usize = 2;
 /// The number of initial plain sessions (one member, no flags, no faults). They are the fastest.
 const PLAIN: u64 = 16;
@@ -44,17 +43,15 @@ const EMPTY_BEFORE_PLAIN: u64 = 5;
 const EMPTY_MAX: u64 = 30;
 /// The maximum number of times that one symptom is stored and shrunk as a fresh finding.
 const SIGHTINGS_MAX: u64 = 3;
-/// After this many failed attempts to discover the reachable functions, the hunt continues without a sweep.
+/// After this many failed attempts to discover the functions that traffic reaches, the hunt gives up `--by places`.
 const SEARCHES_MAX: u32 = 3;
 pub const PLACES: &str = "places.json";
 
-/// The settings of a hunt.
 #[derive(Debug)]
 pub struct HuntOptions {
     /// One or more stores, as `--store` names them.
     pub stores: Vec<String>,
     pub time: Duration,
-    /// The directory for findings and the hunt's state.
     pub out: PathBuf,
     /// The seed of the first session, or `None` for a random one.
     pub seed: Option<u64>,
@@ -62,10 +59,8 @@ pub struct HuntOptions {
     pub by: Vec<By>,
     /// The IDs of the bugs that were removed from the known-bug list.
     pub forget: Vec<String>,
-    /// The ID of a known bug to plant in the stores.
     pub bug: Option<String>,
     pub shard: Option<Shard>,
-    /// Whether findings that are known bugs are shrunk too.
     pub shrink_known: bool,
 }
 
@@ -74,7 +69,7 @@ pub struct HuntOptions {
 pub enum By {
     /// Random sequences of requests.
     Requests,
-    /// A sweep that holds each function of the store in turn.
+    /// Pauses a thread in each function of the store in turn.
     Places,
     /// Scenarios composed of random faults.
     Plans,
@@ -91,7 +86,7 @@ pub enum Work {
         avoid: Vec<Avoided>,
     },
     Reach,
-    /// One batch of the sweep, with its index.
+    /// One batch of functions to pause, with its index.
     Places(usize, Vec<HoldSite>),
     Plan(u32),
     /// A finding of an earlier hunt, to replay on the store with this index.
@@ -155,7 +150,7 @@ impl Work {
 enum Sweep {
     Unknown,
     Reaching,
-    /// The remaining batches, in reverse order.
+    /// The batches of functions that have not been tried yet, in reverse order.
     Left(Vec<(usize, Vec<HoldSite>)>),
 }
 
@@ -171,7 +166,7 @@ pub struct Hunt<'a> {
     shares: Shares,
     sweep: Sweep,
     searches_failed: u32,
-    /// The parts of the sweep whose run failed. Each is run once more, after the others.
+    /// The batches of functions whose run failed. Each is run once more, after the others.
     parts_failed: BTreeSet<usize>,
     replays: Vec<Work>,
     avoid: Vec<Avoided>,
@@ -282,7 +277,8 @@ impl<'a> Hunt<'a> {
             .filter(|entry| !self.progress.finds.contains(&entry.finding.name))
     }
 
-    /// Findings may come from other machines, so a replay must not execute anything except the stores that the user named.
+    /// Whether a stored finding is safe to replay. It may come from another machine, so it must not execute anything
+    /// except the stores that the user named.
     fn can_replay(&self, entry: &StoredFinding) -> bool {
         let plan = match &entry.repro {
             Reproducer::Requests(sequence) if sequence.setup.other_store().is_some() => {
@@ -458,7 +454,8 @@ impl<'a> Hunt<'a> {
         self.progress.save()
     }
 
-    /// Reschedules failed work of the sweep. Unlike a random session, no other session covers it.
+    /// Reschedules a failed batch of functions to pause. Unlike a random session, it is not covered by any other
+    /// session.
     fn retry(&mut self, work: Work) {
         match (work, &mut self.sweep) {
             (Work::Reach, sweep) => {
@@ -508,8 +505,8 @@ impl<'a> Hunt<'a> {
         }
     }
 
-    /// Counts repeated findings, and immediately stores the first fresh one for each attribution: one bug often violates
-    /// several guarantees, and the stored run has them all.
+    /// Stores a session's findings. Counts those seen before, and stores only the first fresh one for each known bug,
+    /// or as new: one bug often violates several guarantees, and the stored run has them all.
     fn store(&mut self, by: Option<By>, at: usize, shown: &SessionResult) -> anyhow::Result<()> {
         let mut causes = BTreeSet::new();
         for seen in &shown.seen {
@@ -557,8 +554,8 @@ impl<'a> Hunt<'a> {
         Ok(())
     }
 
-    /// The stored finding that a sighting belongs to. A sighting that resembles a known bug but does not match its
-    /// signature is treated as distinct up to `SIGHTINGS_MAX` times, to make sure.
+    /// The stored finding that a session's violation is a repeat of. A violation that resembles a known bug but does
+    /// not match its signature is treated as distinct up to `SIGHTINGS_MAX` times.
     fn find_of(&self, seen: &Sighting, sightings: u64) -> Option<&StoredFinding> {
         let all = || self.own().chain(self.earlier());
         let same = all().find(|StoredFinding { finding, .. }| {

@@ -129,7 +129,7 @@ impl Script {
         let _ = writeln!(self.text, "{command}");
     }
 
-    /// Sets a variable after a command, if requests use it.
+    /// Makes the script set a shell variable after a command, if later requests use it.
     fn set(&mut self, command: &str, name: &str, value: &str) {
         if self.uses.contains(&format!("${name}")) {
             self.add(format!("{command}{name}={value}"));

@@ -44,12 +44,11 @@ pub(crate) enum Twin {
     Restarted,
     WithoutRefused,
     EmptyFields,
-    /// Run it on another store, given as a `--store` value.
+    /// Run the sequence on another store, named as for `--store`.
     Store(String),
 }
 
 impl Setup {
-    /// A setup with these numbers of members and clients, and default options.
     pub fn of(members: u32, clients: u32) -> Self {
         Self {
             members,
@@ -74,9 +73,9 @@ impl Setup {
 /// A line that injects a fault. Only one member at a time is killed, paused or partitioned, so the others keep quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The member is killed and started again.
     Restart,
-    /// Like `Restart`, but while the preceding requests are in flight: `micros` microseconds after they are sent.
+    /// Kills and restarts the member while the preceding requests are in flight: `micros` microseconds after they are
+    /// sent.
     Crash,
     /// The member is killed until `heal`.
     Kill,
@@ -113,7 +112,6 @@ pub(crate) fn all_keys() -> Value {
     json!({"key": "AA==", "rangeEnd": "AA=="})
 }
 
-/// The `call` field of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineAction {
     Call(Call),
@@ -244,7 +242,7 @@ impl Line {
         all.find_map(|(call, name)| self.is_call(call).then_some(name))
     }
 
-    /// Wraps the request in a transaction, if it can be part of one.
+    /// Wraps the request in a transaction, if transactions can contain it.
     pub(crate) fn in_txn(self) -> Self {
         let Some(name) = self.operation() else {
             return self;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::session::HuntRunner;
 
-/// The record's file. Its directory is beside the findings, so that it is collected with them.
+/// The file that records a shard's run. Its directory is beside the findings, so that it is collected with them.
 const FILE: &str = "shard.json";
 
 #[derive(Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl ShardRecord {
         }
     }
 
-    /// Writes the record in place of earlier ones of its shard, and returns its directory.
+    /// Writes the shard's record, replacing earlier ones, and returns its directory.
     pub fn write(&self, finds: &Path) -> anyhow::Result<PathBuf> {
         let Shard { part, parts } = self.shard;
         for (dir, earlier) in read_all(finds)? {
@@ -65,7 +65,7 @@ impl ShardRecord {
     }
 }
 
-/// The records among these findings, with their directories.
+/// The shard records that were collected with these findings, each with its directory.
 pub fn read_all(finds: &Path) -> anyhow::Result<Vec<(PathBuf, ShardRecord)>> {
     let mut records = Vec::new();
     for entry in std::fs::read_dir(finds)? {
@@ -81,7 +81,7 @@ pub fn read_all(finds: &Path) -> anyhow::Result<Vec<(PathBuf, ShardRecord)>> {
     Ok(records)
 }
 
-/// Why these records are not those of one complete hunt, a sentence each.
+/// The reasons why these shard records do not form one complete hunt, one sentence each.
 pub fn problems(records: &[(PathBuf, ShardRecord)]) -> Vec<String> {
     let name = |dir: &Path| {
         dir.file_name()

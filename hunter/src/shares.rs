@@ -30,7 +30,7 @@ impl By {
 pub(crate) struct Shares(BTreeMap<By, f64>);
 
 impl Shares {
-    /// Gives the faster strategies a head start, which benefits short hunts.
+    /// Starts the time accounts of the search strategies. The faster ones get a head start, which benefits short hunts.
     pub(crate) fn of(strategies: &[By]) -> Self {
         let head_start = 6.0 * strategies.len() as f64;
         Self(BTreeMap::from_iter(
@@ -38,7 +38,8 @@ impl Shares {
         ))
     }
 
-    /// Picks the open strategy that is furthest behind, and charges it now, so that parallel sessions use all strategies.
+    /// Picks the available search strategy that is furthest below its share of time. It is charged in advance, so that
+    /// parallel sessions use all strategies.
     pub(crate) fn next(&mut self, is_open: impl Fn(By) -> bool, finds: &Counts) -> Option<By> {
         let open = self.0.iter().filter(|(by, _)| is_open(**by));
         let by = *open.min_by(|(_, one), (_, other)| one.total_cmp(other))?.0;
@@ -46,7 +47,7 @@ impl Shares {
         Some(by)
     }
 
-    /// Replaces the advance charge with the session's actual duration.
+    /// Replaces the time charged in advance to a strategy with the session's actual duration.
     pub(crate) fn took(&mut self, by: By, took: Duration, finds: &Counts) {
         self.charge(by, took.as_secs_f64() - by.seconds(), finds);
     }

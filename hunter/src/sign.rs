@@ -6,17 +6,16 @@ use checker::known::{Failure, Symptom};
 use checker::verdict::{Guarantee, Judgement};
 use scenarios::bugs;
 
-/// One finding of a session.
 #[derive(Clone, Debug)]
 pub struct Sighting {
     pub(crate) sign: Symptom,
     pub(crate) title: String,
     pub(crate) explanation: Vec<String>,
-    /// The known bug that it is attributed to.
+    /// The known bug that the finding is attributed to.
     pub known: Option<String>,
-    /// Why it is intended behaviour of etcd, if it is.
+    /// Why the finding is intended behaviour of etcd, if it is.
     pub by_design: Option<&'static str>,
-    /// The releases of the members that produced it; empty unless the cluster was mixed.
+    /// The releases of the members that produced the finding; empty unless the cluster was mixed.
     pub(crate) releases: Vec<String>,
 }
 
@@ -67,8 +66,8 @@ impl Sighting {
         all
     }
 
-    /// A known finding does not hide a new one with the same symptom, unless the latter is a crash without a stack
-    /// trace, which no signature with a `site` can match.
+    /// Whether this finding repeats another. A known finding does not hide a new one with the same symptom, unless the
+    /// new one is a crash without a stack trace, which no signature with a `site` can match.
     fn is_duplicate_of(&self, other: &Self) -> bool {
         let lacks_trace = |seen: &Self| seen.sign.is_crash() && seen.sign.site.is_empty();
         self.sign.is_same(&other.sign)
@@ -84,7 +83,7 @@ mod tests {
 
     use super::*;
 
-    /// A verdict from the guarantee, kind, time and known bug of each finding.
+    /// Builds a verdict from the guarantee, kind, time and known bug of each finding.
     fn verdict(findings: &[(&str, &str, u64, Option<&str>)]) -> Judgement {
         let checks: Vec<Value> = findings
             .iter()

@@ -171,7 +171,6 @@ pub(crate) fn differences(one: &State, other: &State, keys_are_stable: bool) -> 
     found
 }
 
-/// The first field that differs, and both values.
 pub(crate) fn difference(one: &Value, other: &Value) -> Option<(String, Value, Value)> {
     match (one, other) {
         (Value::Object(fields), Value::Object(others)) => {

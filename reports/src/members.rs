@@ -26,11 +26,11 @@ pub(crate) struct MemberRow<'a> {
     pub(crate) name: &'a str,
     /// A remark that the member is a learner, or why reading its state failed.
     pub(crate) note: String,
-    pub(crate) cells: Vec<Cell>,
+    pub(crate) cells: Vec<StateValue>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Cell {
+pub(crate) struct StateValue {
     /// The displayed value; `None` if the member was not queried or did not respond.
     pub(crate) text: Option<String>,
     /// Whether the value differs from the majority's.
@@ -110,7 +110,7 @@ fn row<'a>(recorded: &Recorded<'a>, name: &'a str) -> MemberRow<'a> {
     }
     let cells = cells
         .into_iter()
-        .map(|text| Cell { text, odd: false })
+        .map(|text| StateValue { text, odd: false })
         .collect();
     MemberRow {
         name,
@@ -253,7 +253,7 @@ mod tests {
             .map(|text| MemberRow {
                 name: "m",
                 note: String::new(),
-                cells: vec![Cell {
+                cells: vec![StateValue {
                     text: text.map(Into::into),
                     odd: false,
                 }],

@@ -42,24 +42,24 @@ type RawResponse = Result<Vec<Vec<u8>>, Status>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HistoryState {
     Complete,
-    /// A write that cannot be recorded is in flight. If it is rejected, the history is still complete.
+    /// A write that the history cannot represent is in flight. If the store rejects it, the history is still complete.
     Unsure,
     Incomplete,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct SessionState {
     pub(crate) recorder: Recorder,
     pub(crate) clients: u32,
-    /// Empty fields are sent with length 0.
+    /// Whether requests encode empty fields explicitly, with length 0, instead of omitting them.
     pub(crate) empty_fields: bool,
     pub(crate) status: Mutex<SessionStatus>,
     pub(crate) names: Mutex<Placeholders>,
     pub(crate) tally: Mutex<Tally>,
     pub(crate) timed_out: Mutex<Vec<Line>>,
     pub(crate) complete: watch::Sender<HistoryState>,
-    /// The indexes of the lines that were sent, in sending order.
+    /// The indexes of the sequence's lines that were sent, in sending order.
     pub(crate) sent: Mutex<Vec<usize>>,
-    /// The responses, if they are to be compared with a twin's.
+    /// The responses, if they are to be compared with those of a second run of the sequence.
     pub(crate) responses: Option<Mutex<Responses>>,
     /// Each user's current password, identified by the user who had it initially.
     pub(crate) passwords: Mutex<HashMap<String, Credentials>>,
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) _ports: Vec<PortLease>,
 }
 
-impl Shared {
+impl SessionState {
     pub(crate) fn status(&self) -> SessionStatus {
         *lock(&self.status)
     }
@@ -91,7 +91,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Client {
     pub(crate) number: u32,
     pub(crate) admin: Admin,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SessionState>,
     pub(crate) sessions: HashMap<(String, String), Session>,
     /// The client's watch streams, each with the number of its member.
     pub(crate) watches: Vec<(u32, mpsc::Sender<Vec<u8>>)>,
@@ -113,7 +113,7 @@ fn is_unknown(status: &Status) -> bool {
     verdict.class == ErrorClass::Unknown
 }
 
-/// Converts a response for comparison with a twin's. Returns `None` if it could depend on timing.
+/// Converts a response for comparison with a second run of the sequence. Returns `None` if it could depend on timing.
 fn definite(line: &Line, response: RawResponse) -> Option<TwinResponse> {
     let status = match response {
         Ok(messages) => {
@@ -153,7 +153,6 @@ fn leaving_member(target: Option<String>, voters: &[String]) -> Option<String> {
     target.filter(|name| voters.iter().any(|voter| voter != name))
 }
 
-/// The result of sending a request.
 struct Reply {
     response: RawResponse,
     /// The client's timeout expired, as opposed to a deadline in the store.
@@ -194,8 +193,9 @@ impl Client {
         &mut self,
         lines: &mut impl Iterator<Item = &'l (usize, &'l Line)>,
     ) -> anyhow::Result<()> {
-        let keep_sending =
-            |shared: &Shared| !shared.status().is_aborted() && lock(&shared.timed_out).is_empty();
+        let keep_sending = |shared: &SessionState| {
+            !shared.status().is_aborted() && lock(&shared.timed_out).is_empty()
+        };
         while keep_sending(&self.shared)
             && let Some((number, line)) = lines.next()
         {
@@ -225,7 +225,6 @@ impl Client {
         Ok(response.and_then(|messages| Some(call.decode(messages.first()?))))
     }
 
-    /// Sends a request, and returns the response messages if it is accepted.
     pub(crate) async fn ask(&mut self, line: &Line) -> anyhow::Result<Option<Vec<Vec<u8>>>> {
         Ok(self.send(line).await?.and_then(Result::ok))
     }

@@ -1,4 +1,4 @@
-//! What the clients of a session know about its cluster, and how that affects each request.
+//! Tracks the state of a hunt session's cluster, which decides each request's timeout, user and whether it is sent.
 
 use std::time::Duration;
 
@@ -32,7 +32,6 @@ pub(crate) struct SessionStatus {
     aborted: bool,
 }
 
-/// Transitions.
 impl SessionStatus {
     pub(crate) fn new(members: u32) -> Self {
         Self {
@@ -60,7 +59,7 @@ impl SessionStatus {
         self.crashing = true;
     }
 
-    /// Aborts if the member was not `killed`, because it had already exited.
+    /// Ends a crash fault. Aborts the session if the member was not `killed`, because it had already exited by itself.
     pub(crate) fn end_crash(&mut self, killed: bool) {
         self.crashing = false;
         self.aborted |= !killed;
@@ -82,7 +81,8 @@ impl SessionStatus {
         self.auth_enabled = enabled;
     }
 
-    /// Takes note of the response to a Cluster call. `targets_running` is whether the request named a running member.
+    /// Updates the status from the response to a Cluster request. `targets_running` is whether the request named a
+    /// running member.
     pub(crate) fn membership_reported(
         &mut self,
         call: Call,
@@ -96,7 +96,6 @@ impl SessionStatus {
     }
 }
 
-/// Queries.
 impl SessionStatus {
     pub(crate) fn members(self) -> u32 {
         self.members

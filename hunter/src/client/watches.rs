@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
-use super::{Client, HistoryState, QUIET, Shared, lock};
+use super::{Client, HistoryState, QUIET, SessionState, lock};
 use crate::sequence::Line;
 
 /// The capacity of a watch stream's queue of outgoing messages.
@@ -66,7 +66,7 @@ async fn follow(
     messages: impl Stream<Item = Vec<u8>> + Send + 'static,
     id: Option<u64>,
     begun: oneshot::Sender<()>,
-    shared: Arc<Shared>,
+    shared: Arc<SessionState>,
 ) {
     let recorder = &shared.recorder;
     let mut stop = shared.stop.subscribe();

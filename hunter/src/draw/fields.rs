@@ -7,7 +7,6 @@ use serde_json::{Map, Value};
 
 use super::{Generator, LEASES, ROLES, TAKEN_URL, USERS, base64};
 
-/// The maximum nesting depth of recursive messages.
 const DEPTH_MAX: usize = 2;
 
 const RANGED: [&str; 4] = [
@@ -186,7 +185,7 @@ impl Generator {
         self.keys[at].clone()
     }
 
-    /// A key range that starts at the sequence's hot key, as `(key, range_end)`.
+    /// Generates a key range that starts at the sequence's most frequently used key, as `(key, range_end)`.
     pub(super) fn span(&mut self) -> (Value, Value) {
         let end = match self.stream.below(3) {
             0 => Value::Null,
@@ -291,7 +290,6 @@ fn is_member(name: &str, of: &str) -> bool {
     ["member_id", "target_id"].contains(&name) || name == "id" && of.starts_with("Member")
 }
 
-/// Whether the field's type can contain `message` again, that is, whether it is recursive.
 fn is_recursive(field: &FieldDescriptor, message: &MessageDescriptor) -> bool {
     let Kind::Message(inner) = field.kind() else {
         return false;

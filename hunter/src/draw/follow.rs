@@ -97,7 +97,6 @@ impl Generator {
         json!({"success": puts})
     }
 
-    /// A read of all keys, with random options.
     fn of_all(&mut self, call: Call) -> Line {
         let mut line = self.line(call);
         for field in ["key", "rangeEnd"] {
@@ -140,7 +139,8 @@ impl Generator {
         asked.into()
     }
 
-    /// A request for the hot key range by a non-root user, who may have permission for part of it.
+    /// Generates a request by a non-root user for the most frequently used key range, for which it may have only
+    /// partial permission.
     fn of_user(&mut self) -> Line {
         let calls = [
             Call::Range,
@@ -201,7 +201,7 @@ impl Generator {
         lines
     }
 
-    /// A learner joins and is promoted soon after; then a random member is killed.
+    /// Generates the steps by which a learner joins and is promoted, and a random member is then killed.
     fn newcomer(&mut self) -> Vec<(usize, Line)> {
         let member = self.members + 1;
         let promote = json!({"ID": format!("$member{member}")});

@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 use crate::sequence::{Fault, Line, LineAction, Placeholders, Sequence, Setup, Twin};
 use crate::{state, twin};
 
-/// Users and roles; the first of each is root.
+/// The names of the generated users and roles; the first of each is root.
 const USERS: [&str; 3] = ["root", "alice", "bob"];
 const ROLES: [&str; 3] = ["root", "reader", "writer"];
 
-/// The number of keys in two of three sequences. The others use 30.
+/// The number of distinct keys in two of three sequences. The other sequences use 30.
 const FEW_KEYS: usize = 8;
 
 /// The first member's peer URL, which no other member may use.
@@ -67,16 +67,18 @@ const FLAGS: &[(&str, u64)] = &[
     (COMMIT_LATE, 30),
 ];
 
-/// Lets a member join in a cluster's first five seconds. Not for a single member, which could then be removed.
+/// A flag that lets a member join in a cluster's first five seconds. It is not used for a single member, which could
+/// then be removed.
 const JOIN_AT_ONCE: &str = "--strict-reconfig-check=false";
 
-/// Slows compaction down, so that a crash can interrupt it.
+/// A flag that slows compaction down, so that a crash can interrupt it.
 const COMPACT_SLOWLY: &str = "--compaction-batch-limit=1";
 
-/// Disables periodic commits in practice, so that after a crash the database is as the last forced commit left it.
+/// A flag that practically disables periodic commits, so that after a crash the database is as the last forced commit
+/// left it.
 const COMMIT_LATE: &str = "--backend-batch-interval=10s";
 
-/// Commits every write, so that a restarted member uses its saved state instead of replaying the WAL.
+/// A flag that commits every write, so that a restarted member uses its saved state instead of replaying the WAL.
 const COMMIT_AT_ONCE: &str = "--backend-batch-limit=1";
 
 /// Relative frequencies of calls. Unlisted calls have weight 2.
@@ -134,7 +136,8 @@ struct Generator {
     values: u64,
     /// Whether the current request may have unusual values that no real client sends.
     unusual: bool,
-    /// Percentages: of unusual requests, of keys that are the hot key, and of transactions that only use the hot key.
+    /// The percentages of requests with unusual values, of keys that are the hot key, and of transactions that use only
+    /// the hot key.
     unusual_share: u64,
     first_share: u64,
     hot_txn_share: u64,
@@ -327,7 +330,6 @@ impl Generator {
         self.back.filter(|_| is_back).unwrap_or(any)
     }
 
-    /// Picks a call at random by weight. `sum` is the total weight.
     fn any_of(&mut self, calls: &[(Call, u64)], sum: u64) -> Option<Call> {
         let mut at = self.stream.below(sum);
         let drawn = calls.iter().find(|(_, weight)| {
@@ -338,7 +340,7 @@ impl Generator {
         drawn.map(|(call, _)| *call)
     }
 
-    /// Tracks the members that join or recover in this line.
+    /// Remembers the member that joins or recovers in this line of the sequence.
     fn passed(&mut self, line: &Line) {
         match line.fault() {
             Some(Fault::Join) => {

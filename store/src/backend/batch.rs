@@ -4,7 +4,7 @@ use fail::fail_point;
 
 use super::commit::commit;
 use super::pending::Pending;
-use super::{Bucket, Pair, Shared};
+use super::{BackendState, Bucket, Pair};
 
 #[derive(Default)]
 pub(super) struct Writer {
@@ -16,20 +16,20 @@ pub(super) struct Writer {
 /// The locked batch transaction. It blocks other writers and commits until it is dropped.
 /// Dropping it makes its writes visible to readers, and commits if the batch is full.
 pub struct Batch<'a> {
-    shared: &'a Shared,
+    shared: &'a BackendState,
     writer: MutexGuard<'a, Writer>,
     own: Pending,
     written: usize,
 }
 
-impl Shared {
+impl BackendState {
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, Writer> {
         self.writer.lock().expect("lock poisoned")
     }
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn lock(shared: &'a Shared) -> Self {
+    pub(super) fn lock(shared: &'a BackendState) -> Self {
         Self {
             shared,
             writer: shared.lock_writer(),

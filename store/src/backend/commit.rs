@@ -1,12 +1,12 @@
 use fail::fail_point;
 use redb::{Database, WriteTransaction};
 
-use super::Shared;
+use super::BackendState;
 use super::pending::Pending;
 
 /// Durably commits the pending writes without blocking readers. The caller holds the write lock.
 /// On failure the process exits, as etcd does, because durability cannot be guaranteed.
-pub(super) fn commit(shared: &Shared) {
+pub(super) fn commit(shared: &BackendState) {
     let database = shared.database();
     let written = {
         let view = shared.view();

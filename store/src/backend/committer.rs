@@ -4,7 +4,7 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
-use super::Shared;
+use super::BackendState;
 use super::batch::Batch;
 
 pub(super) struct Committer {
@@ -12,7 +12,7 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    pub(super) fn start(shared: Arc<Shared>) -> Self {
+    pub(super) fn start(shared: Arc<BackendState>) -> Self {
         let (stop, stopped) = mpsc::sync_channel(0);
         let thread = std::thread::spawn(move || {
             while stopped.recv_timeout(shared.options.batch_interval)

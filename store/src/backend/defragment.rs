@@ -6,13 +6,13 @@ use std::time::Instant;
 use fail::fail_point;
 
 use super::batch::Batch;
-use super::{BackendError, Shared, copy};
+use super::{BackendError, BackendState, copy};
 use crate::bugs::Bug;
 
 /// The name prefix of the temporary defragmentation file, as in etcd.
 const PREFIX: &str = "db.tmp.defrag";
 
-pub(super) fn run(shared: &Shared) -> Result<(), BackendError> {
+pub(super) fn run(shared: &BackendState) -> Result<(), BackendError> {
     let began = Instant::now();
     let mut batch = Batch::lock(shared);
     if shared.options.bugs.has(Bug::DefragIndex) {

@@ -64,12 +64,12 @@ pub type PreCommit = Box<dyn Fn(&mut Batch<'_>) + Send + Sync>;
 /// If the last clone is dropped without [`close`](Self::close), pending writes are lost, as in a crash.
 #[derive(Clone)]
 pub struct Backend {
-    shared: Arc<Shared>,
+    shared: Arc<BackendState>,
     committer: Arc<Committer>,
 }
 
 /// State shared by all clones and the commit thread. Locks are taken in field order.
-struct Shared {
+struct BackendState {
     path: PathBuf,
     reopened: bool,
     options: Options,
@@ -85,7 +85,7 @@ impl Backend {
         defragment::remove_leftovers(path)?;
         let reopened = path.exists();
         let database = copy::open_database(path)?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(BackendState {
             path: path.to_owned(),
             reopened,
             writer: Mutex::new(Writer::default()),

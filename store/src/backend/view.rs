@@ -3,7 +3,7 @@ use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 use redb::{Database, ReadableDatabase as _};
 
 use super::pending::Pending;
-use super::{Bucket, Pair, Shared};
+use super::{BackendState, Bucket, Pair};
 
 /// The readers' view: pending writes overlaid on the last commit.
 pub(super) struct View {
@@ -96,7 +96,7 @@ fn failed_to_read(error: &redb::Error) -> ! {
     crate::fatal!("failed to read the database", "error": error.to_string())
 }
 
-impl Shared {
+impl BackendState {
     pub(super) fn view(&self) -> RwLockReadGuard<'_, View> {
         self.view.read().expect("lock poisoned")
     }

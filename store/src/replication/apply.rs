@@ -14,7 +14,7 @@ use super::snapshots::Snapshots;
 use super::transport::Links;
 use super::wal::SnapshotMeta;
 use super::wire::Change;
-use super::{Applied, Committed, Machine, Shared};
+use super::{Applied, Committed, Machine, ReplicationState};
 
 /// The number of entries applied between two status updates.
 const STATUS_INTERVAL: usize = 256;
@@ -35,7 +35,7 @@ pub(super) struct Applier {
     pub(super) commands: SyncSender<Command>,
     pub(super) links: Links,
     pub(super) snapshots: Snapshots,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ReplicationState>,
     pub(super) snapshot_count: u64,
     pub(super) at: SnapshotMeta,
     pub(super) snapshot: u64,

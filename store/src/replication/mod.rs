@@ -158,7 +158,7 @@ fn wal_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("member").join("wal")
 }
 
-struct Shared {
+struct ReplicationState {
     status: watch::Sender<Status>,
     /// Bytes that are committed and wait to be applied.
     backlog: AtomicU64,

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::command::{Command, Proposal};
 use super::transport::Links;
 use super::wire::Change;
-use super::{Answer, ConfChange, Peer, Shared, Status};
+use super::{Answer, ConfChange, Peer, ReplicationState, Status};
 use crate::Error;
 
 /// The maximum number of committed but unapplied entries, as in etcd (maxGapBetweenApplyAndCommitIndex,
@@ -42,7 +42,7 @@ pub(super) struct NodeParts {
     pub(super) id: u64,
     pub(super) timeouts: Timeouts,
     pub(super) commands: SyncSender<Command>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ReplicationState>,
     pub(super) links: Links,
     pub(super) answer: Arc<dyn Answer>,
     pub(super) stop: watch::Sender<bool>,
@@ -59,7 +59,7 @@ struct Inner {
     id: u64,
     timeouts: Timeouts,
     commands: SyncSender<Command>,
-    shared: Arc<Shared>,
+    shared: Arc<ReplicationState>,
     links: Links,
     answer: Arc<dyn Answer>,
     stop: watch::Sender<bool>,

@@ -22,8 +22,8 @@ use super::transport::{Links, Service, listen};
 use super::wal::{self, Batch, SnapshotMeta, Wal};
 use super::wire::Change;
 use super::{
-    Answer, Committed, ConfChange, Identity, MESSAGE_BYTES, Machine, Options, Shared, Status,
-    lines, wal_dir,
+    Answer, Committed, ConfChange, Identity, MESSAGE_BYTES, Machine, Options, ReplicationState,
+    Status, lines, wal_dir,
 };
 use crate::bugs::Bug;
 
@@ -55,7 +55,7 @@ impl Node {
         let head_start = config.election_tick - if fresh { 1 } else { 2 };
         let raft = RawNode::new(&config, memory, &lines::logger(options.id))?;
         let hard_state = raft.raft.hard_state();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ReplicationState {
             status: watch::Sender::new(Status {
                 leader: 0,
                 term: hard_state.term,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use raft::eraftpb::{self};
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-use super::Shared;
+use super::ReplicationState;
 use super::apply::Task;
 use super::command::{Command, Proposal};
 use super::memory::MemoryStorage;
@@ -39,7 +39,7 @@ pub(super) struct Driver {
     pub(super) wal: Wal,
     pub(super) snapshots: Snapshots,
     pub(super) links: Links,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ReplicationState>,
     pub(super) commands: Receiver<Command>,
     pub(super) tasks: Sender<Task>,
     pub(super) reads: Reads,
