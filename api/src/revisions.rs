@@ -80,9 +80,7 @@ pub enum ResponseKind {
     LeaseKeepAlive,
     LeaseTimeToLive,
     LeaseLeases,
-    /// The confirmation that a watch was created.
     WatchCreated,
-    /// The confirmation of a client's watch cancellation.
     WatchCanceled,
     WatchEvents,
     /// A periodic or requested progress notification.
@@ -103,7 +101,6 @@ pub enum ResponseKind {
     /// The hash of the key space up to a revision.
     HashKv,
     Defragment,
-    /// One chunk of a snapshot stream.
     Snapshot,
     MoveLeader,
     Downgrade,
@@ -147,7 +144,6 @@ impl ResponseKind {
     }
 }
 
-/// A row of [`ROWS`]: the meaning of the revision in one kind of response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub kind: ResponseKind,

@@ -28,7 +28,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum request size. A request fits in the pipe buffer, so writing it never blocks.
 pub(crate) const MAX_REQUEST_BYTES: usize = 32 * 1024;
 
-/// The maximum length of a line from a helper.
 const MAX_MESSAGE: u64 = 16 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,7 +38,6 @@ pub(crate) struct Request<O> {
 
 pub(crate) type Response = Result<Value, String>;
 
-/// A line that a helper writes.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Message<E> {
     /// The response to the request with this ID. The helper sends ID 0 unprompted when it is ready.
@@ -123,7 +121,6 @@ impl Helper {
         self.0.pid
     }
 
-    /// Kills the helper and waits for it to exit.
     pub(crate) fn kill(&self) {
         let mut child = lock(&self.0.child);
         let _ = child.kill();
@@ -179,7 +176,6 @@ impl Helper {
     }
 }
 
-/// Builds the command that starts a helper.
 pub(crate) fn command(launcher: &Path, subcommand: &str, arguments: &[String]) -> Command {
     let mut command = Command::new(launcher);
     command

@@ -33,7 +33,6 @@ const LOWEST: u16 = 10240;
 /// The fallback lower bound if the ephemeral range covers every port from [`LOWEST`] up.
 const UNPRIVILEGED: u16 = 1024;
 
-/// An error from reserving a port.
 #[derive(Debug, thiserror::Error)]
 pub enum PortError {
     /// The port is bound or leased.
@@ -51,7 +50,6 @@ pub enum PortError {
     NoneLeft { start: u16, end: u16 },
     #[error("all {tried} ports outside {EPHEMERAL} are in use")]
     Exhausted { tried: usize },
-    /// A file could not be read or created.
     #[error("{path}: {source}")]
     File { path: PathBuf, source: io::Error },
 }

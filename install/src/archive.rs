@@ -22,7 +22,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(600);
-/// Delays between retries of a request.
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3)];
 const MAX_ARCHIVE_BYTES: u64 = 512 * 1024 * 1024;
 const MAX_CHECKSUMS_BYTES: u64 = 1024 * 1024;
@@ -30,7 +29,6 @@ const MAX_CHECKSUMS_BYTES: u64 = 1024 * 1024;
 /// Servers that this process failed to reach, with the error. Cached because each attempt takes seconds.
 static UNREACHABLE: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
-/// Returns the earlier error if this server is known to be unreachable.
 pub(crate) fn unreachable_reason(base_url: &str) -> Option<String> {
     let unreachable_reason = UNREACHABLE.lock().unwrap_or_else(PoisonError::into_inner);
     unreachable_reason.get(base_url).cloned()

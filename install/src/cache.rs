@@ -26,7 +26,7 @@ const SCHEMA: u32 = 1;
 const MANIFEST: &str = "install.json";
 const STAGING: &str = ".staging-";
 const LOCK: &str = ".lock-";
-/// Longer than the timeouts of all sources combined.
+/// How long to wait for another process's installation: longer than the timeouts of all sources combined.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -97,7 +97,6 @@ impl<'a> Cache<'a> {
         Ok(None)
     }
 
-    /// Lists the completely installed versions, oldest first.
     pub(crate) fn installed(&self) -> Result<Vec<Installed>, InstallError> {
         let mut found: Vec<Installed> = self
             .names()?

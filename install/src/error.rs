@@ -15,31 +15,23 @@ use crate::{BASE_URL_VARIABLE, Source};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InstallError {
-    /// The store name could not be parsed.
     #[error(
         "`{spec}` does not name a store: {reason}. Write `embedded`, `etcd@<version>` (such as \
          `etcd@3.5.1`), the path of an etcd binary (such as `./bin/etcd`), or `cmd:` and the command \
          of another store"
     )]
-    BadStore {
-        spec: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The path does not exist.
+    BadStore { spec: String, reason: String },
     #[error(
         "there is no etcd binary at {path}: check the path, or write `etcd@<version>` to have one \
          installed"
     )]
     Missing { path: PathBuf },
-    /// The path is not a regular file.
     #[error(
         "{path} is not a file: name the etcd binary itself (such as {}), or write \
          `etcd@<version>` to have one installed",
         .path.join("etcd").display()
     )]
     NotAFile { path: PathBuf },
-    /// The file may not be executed by this user.
     #[error(
         "{path} is not executable by this user: run `chmod +x {path}`, or check that its \
          filesystem is not mounted noexec"
@@ -59,12 +51,9 @@ pub enum InstallError {
          to another one"
     )]
     ChecksumMismatch {
-        /// The URL of the archive.
         url: String,
-        /// The URL of the checksum list.
         sums_url: String,
         expected: String,
-        /// The checksum of the downloaded file.
         actual: String,
     },
     /// A Go module does not match the checksum database. No other source is tried after this.
@@ -73,11 +62,7 @@ pub enum InstallError {
          module is damaged or has been tampered with. If `go clean -modcache` does not help, do not \
          trust the server that GOPROXY names"
     )]
-    ModuleMismatch {
-        version: Version,
-        /// Go's own message.
-        reason: String,
-    },
+    ModuleMismatch { version: Version, reason: String },
     /// Every source was tried, and none had this version.
     #[error(
         "etcd {version} could not be installed:{}\n{}Check the version and the network, or set \
@@ -101,22 +86,15 @@ pub enum InstallError {
     )]
     NoRelease {
         version: Version,
-        /// The sources that were tried, in order, and why each failed.
         attempts: Vec<Attempt>,
         /// The nearest known releases.
         nearest: Vec<Version>,
     },
-    /// There is no release of this branch.
     #[error("no release of etcd {branch} is known: known branches are {}", .known.join(", "))]
-    NoBranch {
-        /// The requested branch, such as `3.5`.
-        branch: String,
-        known: Vec<String>,
-    },
+    NoBranch { branch: String, known: Vec<String> },
     /// The version is not in the cache, and installation was not requested.
     #[error("etcd {version} is not installed: run `gauntlet etcd install {version}`")]
     NotInstalled { version: Version },
-    /// The cache directory could not be determined.
     #[error("there is nowhere to install etcd: set HOME or XDG_CACHE_HOME to an absolute path")]
     NoCacheDir,
     /// Another process held the lock of this version for too long.
@@ -127,10 +105,8 @@ pub enum InstallError {
     Busy {
         version: Version,
         lock: PathBuf,
-        /// How long this process waited, in seconds.
         waited_s: u64,
     },
-    /// The cache could not be read or written.
     #[error("could not {action} {path}: {source}. Check its permissions and the free disk space")]
     Io {
         /// The operation that failed, as a verb.
@@ -157,7 +133,6 @@ impl InstallError {
     }
 }
 
-/// A source that failed to provide the version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Attempt {
     pub source: Source,

@@ -3,7 +3,6 @@
 use checker::history::words::printable;
 use serde_json::Value;
 
-/// Characters shown of a line.
 const LINE_CHARS_MAX: usize = 600;
 
 /// How Go's runtime, Rust's runtime and the dynamic loader start the report of a crash.

@@ -18,7 +18,6 @@ use crate::probe;
 /// value.
 const UNKNOWN_FLAG: &str = "--gauntlet-probe";
 
-/// The flags of one store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlagSet {
     release: Version,
@@ -85,17 +84,14 @@ impl FlagSet {
         }
     }
 
-    /// gauntlet's own flags as the store spells them, with placeholders.
     pub fn harness_flags(&self) -> &[String] {
         &self.harness_flags
     }
 
-    /// The names of gauntlet's own flags that the store lacks.
     pub fn missing(&self) -> &[&'static str] {
         &self.missing
     }
 
-    /// Whether the user named the binary by its path.
     pub fn is_own_build(&self) -> bool {
         self.own_build
     }

@@ -16,7 +16,6 @@ pub enum Wanted {
     Newest {
         major: u64,
         minor: u64,
-        /// The build variant, such as `race`.
         build: BuildMetadata,
     },
 }
@@ -42,7 +41,6 @@ impl FromStr for Wanted {
 }
 
 impl Wanted {
-    /// Resolves this to an exact version.
     pub fn release(&self, options: &Options) -> Result<Version, InstallError> {
         let (major, minor, build) = match self {
             Self::Release(version) => return Ok(version.clone()),

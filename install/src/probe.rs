@@ -88,7 +88,6 @@ pub fn has_gofail(path: &Path) -> Result<bool, InstallError> {
     Ok(binary.windows(VARIABLE.len()).any(|part| part == VARIABLE))
 }
 
-/// The file's SHA-256, in lower-case hexadecimal.
 pub fn sha256_of(path: &Path) -> Result<String, InstallError> {
     let mut file = File::open(path).io_context("open", path)?;
     let mut digest = Sha256::new();

@@ -18,7 +18,6 @@ pub enum Store {
     Binary(PathBuf),
 }
 
-/// A store that is ready to be started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Resolved {
     /// The etcd binary, as an absolute path.
@@ -27,9 +26,7 @@ pub struct Resolved {
     pub version: Version,
     /// The binary's SHA-256, in lower-case hexadecimal.
     pub sha256: String,
-    /// A description of the binary's origin.
     pub source: String,
-    /// The accompanying `etcdctl`, if any.
     pub etcdctl: Option<PathBuf>,
 }
 

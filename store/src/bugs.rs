@@ -6,7 +6,6 @@ use std::str::FromStr;
 
 macro_rules! bugs {
     ($($variant:ident $id:literal $about:literal;)+) => {
-        /// A planted bug that can be enabled.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Bug { $(#[doc = $about] $variant),+ }
 
@@ -82,17 +81,14 @@ impl FromStr for Bug {
 pub struct Bugs(u64);
 
 impl Bugs {
-    /// Returns this set with `bug` added.
     pub fn with(self, bug: Bug) -> Self {
         Self(self.0 | 1 << bug as u32)
     }
 
-    /// Whether `bug` is enabled.
     pub fn has(self, bug: Bug) -> bool {
         self.0 & 1 << bug as u32 != 0
     }
 
-    /// Iterates over the enabled bugs.
     pub fn iter(self) -> impl Iterator<Item = Bug> {
         Bug::ALL.iter().copied().filter(move |bug| self.has(*bug))
     }

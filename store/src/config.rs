@@ -153,7 +153,6 @@ pub fn takes(flag: &str) -> bool {
     Flags::try_parse_from(["store", flag]).is_ok()
 }
 
-/// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ClusterState {
     New,
@@ -190,7 +189,6 @@ impl std::str::FromStr for Url {
 }
 
 impl Url {
-    /// Resolves the URL to socket addresses. Fails if the host cannot be resolved.
     pub fn addresses(&self) -> std::io::Result<Vec<std::net::SocketAddr>> {
         std::net::ToSocketAddrs::to_socket_addrs(&self.authority).map(Iterator::collect)
     }
@@ -303,12 +301,10 @@ impl Flags {
         })
     }
 
-    /// `--heartbeat-interval`.
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.heartbeat_interval)
     }
 
-    /// `--election-timeout`.
     pub fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.election_timeout)
     }

@@ -5,20 +5,16 @@ use tonic::{Code, Status};
 
 macro_rules! errors {
     ($($variant:ident $code:ident $message:literal;)+) => {
-        /// The reason why a request failed.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Error { $(#[doc = $message] $variant),+ }
 
         impl Error {
-            /// All errors.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
-            /// The gRPC code.
             pub fn code(self) -> Code {
                 match self { $(Self::$variant => Code::$code),+ }
             }
 
-            /// The error message.
             pub fn message(self) -> &'static str {
                 match self { $(Self::$variant => $message),+ }
             }

@@ -42,7 +42,6 @@ macro_rules! info {
     };
 }
 
-/// Logs at level warn.
 #[macro_export]
 macro_rules! warning {
     ($message:expr $(, $name:literal : $value:expr)* $(,)?) => {

@@ -14,7 +14,6 @@ use crate::{failpoint, log};
 
 /// The exit code for invalid flags (`EX_USAGE`).
 const USAGE: u8 = 64;
-/// The number of threads that serve requests.
 const THREADS: usize = 4;
 
 /// Runs a member until it is stopped. `args` are the flags, without the program name.

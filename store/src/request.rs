@@ -7,7 +7,6 @@ pub struct RequestHeader {
     /// The request ID, used to wake the waiting caller. Unique across members and restarts.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The user name, if auth is enabled.
     #[prost(string, tag = "2")]
     pub user: String,
     /// The auth revision that the user was checked at.
@@ -15,7 +14,6 @@ pub struct RequestHeader {
     pub auth_revision: u64,
 }
 
-/// A request to be applied by every member.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
     #[prost(message, required, tag = "1")]

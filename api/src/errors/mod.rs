@@ -80,9 +80,9 @@ pub mod code {
     pub const PERMISSION_DENIED: i32 = 7;
     pub const RESOURCE_EXHAUSTED: i32 = 8;
     pub const FAILED_PRECONDITION: i32 = 9;
-    /// Also used by a client when a response exceeds its decode limit.
+    /// The code of etcd's compacted and future revision errors. A client also uses it if a response exceeds its decode
+    /// limit.
     pub const OUT_OF_RANGE: i32 = 11;
-    /// The store does not implement the method.
     pub const UNIMPLEMENTED: i32 = 12;
     /// The member or the connection is down.
     pub const UNAVAILABLE: i32 = 14;
@@ -141,14 +141,12 @@ impl fmt::Display for RequestKind {
     }
 }
 
-/// The effect that a failed request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ErrorClass {
     /// The request had no effect and never will.
     Definite,
     /// The member claims that the request had no effect. Observing an effect anyway is a violation.
     Refused,
-    /// The request may have taken effect, or may still.
     Unknown,
 }
 

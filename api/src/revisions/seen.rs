@@ -17,7 +17,6 @@ pub struct Seen {
     /// The variant of the request, such as "physical"; may be empty.
     pub what: &'static str,
     pub release: &'static str,
-    /// The number of responses compared.
     pub answers: u32,
     /// The number of responses below the expected revision or range, which means that the member was lagging.
     pub below: u32,

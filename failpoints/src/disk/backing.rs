@@ -61,7 +61,6 @@ impl Backing {
         PathBuf::from(parent).join(&self.spool)
     }
 
-    /// The path of an unlinked inode in the spool directory.
     pub(super) fn spooled(&self, ino: Ino) -> PathBuf {
         self.spool().join(ino.to_string())
     }
@@ -86,7 +85,6 @@ impl Backing {
         }
     }
 
-    /// Deletes an inode from the spool directory.
     pub(super) fn discard(&self, ino: Ino) {
         // The file may be missing: it is spooled only after it is unlinked.
         let _ = fs::remove_file(self.spooled(ino));

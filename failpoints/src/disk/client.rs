@@ -12,7 +12,6 @@ use super::rule::{Rule, RuleId};
 use super::{DiskError, Options, Survival};
 use crate::helper::{Helper, RequestError, StartError};
 
-/// The first command-line argument of a disk server.
 pub(super) const SUBCOMMAND: &str = "__disk";
 
 /// Timeout for a request. Most take milliseconds; the margin is for real syncs on a slow machine.
@@ -79,7 +78,6 @@ impl DiskServer {
         Ok(Self(Arc::new(Server(helper))))
     }
 
-    /// The pid of the process.
     pub fn pid(&self) -> u32 {
         self.0.0.pid()
     }
@@ -136,13 +134,12 @@ impl Disk {
         &self.backing
     }
 
-    /// The path of the mount for processes outside its namespace. Access to it requires root.
+    /// The path through which processes outside the disk server's mount namespace can reach the mount. Requires root.
     pub fn outside(&self) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.server.pid()));
         root.join(self.at.strip_prefix("/").unwrap_or(&self.at))
     }
 
-    /// Activates a fault rule.
     pub async fn arm(&self, rule: Rule) -> Result<RuleId, DiskError> {
         self.request(DiskRequest::Arm(rule)).await
     }
@@ -204,7 +201,6 @@ impl Disk {
         self.request(DiskRequest::Unmount).await
     }
 
-    /// I/O counters since the disk was mounted.
     pub async fn stats(&self) -> Result<Stats, DiskError> {
         self.request(DiskRequest::Stats).await
     }

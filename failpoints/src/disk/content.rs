@@ -15,7 +15,7 @@ use nix::fcntl::FallocateFlags;
 use super::holes::{allocate, copy, zero};
 use super::image::{Image, Piece, Ranges};
 
-/// An unsynced change to a file.
+/// A write, truncation or allocation that has not been synced yet.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) seq: u64,
@@ -56,7 +56,6 @@ pub(super) enum WriteOutcome {
     Torn(Vec<Range<u64>>),
 }
 
-/// The outcome of a power loss for one file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContentLoss {
     pub(super) lost: Ranges,
@@ -74,7 +73,6 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// A fully synced file of `size` bytes.
     pub(super) fn durable(size: u64) -> Self {
         Self {
             size,
@@ -99,12 +97,10 @@ impl Content {
         self.records.iter()
     }
 
-    /// Bytes kept in memory.
     pub(super) fn held(&self) -> u64 {
         self.held + self.saved.held()
     }
 
-    /// The ranges that are not durable.
     pub(super) fn dirty(&self) -> Ranges {
         let mut dirty = Ranges::default();
         let mut size = self.durable;
@@ -271,7 +267,7 @@ impl Content {
         self.records.push_back(Record { seq, action });
     }
 
-    /// Saves the durable bytes of a range that is about to change. Bytes that are not saved yet are still unchanged.
+    /// Saves the durable bytes of a range that is about to be overwritten, so that a power loss can restore them.
     fn save(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
         let known = range.start.min(self.durable)..range.end.min(self.durable);
         for gap in self.saved.gaps(known) {

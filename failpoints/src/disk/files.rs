@@ -12,7 +12,6 @@ use super::report::{MAX_LISTED, MAX_RANGES, Unsynced, UnsyncedFile};
 use super::tree::{Ino, Kind};
 use super::volume::{FileState, Inode, Volume};
 
-/// The allocation unit, in bytes.
 const BLOCK: u64 = 4096;
 
 /// The maximum number of bytes allocated on the whole disk, if limited.
@@ -123,7 +122,6 @@ impl Volume {
         Ok(())
     }
 
-    /// The disk space used by files, in bytes.
     pub(super) fn used(&self) -> io::Result<u64> {
         use std::os::unix::fs::MetadataExt;
         let space = self.space();
@@ -148,7 +146,6 @@ impl Volume {
         self.commit(&mut space, changes)
     }
 
-    /// fsync(2) of a directory.
     pub(super) fn sync_directory(&self, ino: Ino) -> io::Result<()> {
         let mut space = self.space();
         if let Some(path) = space.current.path(ino) {
@@ -199,7 +196,6 @@ impl Volume {
         self.commit(&mut space, changes)
     }
 
-    /// The data and directory operations that a power loss could discard now.
     pub(super) fn unsynced(&self) -> Unsynced {
         let space = self.space();
         let mut report = Unsynced::default();

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A set of byte ranges. Adjacent and overlapping ranges are merged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ranges(BTreeMap<u64, u64>);
 
@@ -81,13 +80,11 @@ impl Ranges {
         self.0.iter().map(|(&start, &end)| start..end)
     }
 
-    /// The number of bytes in the set.
     pub(super) fn total(&self) -> u64 {
         self.iter().map(|range| range.end - range.start).sum()
     }
 }
 
-/// A contiguous run of bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     Bytes(Vec<u8>),
@@ -128,7 +125,6 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// The number of data bytes in memory, excluding overhead.
     pub(super) fn held(&self) -> u64 {
         self.held
     }
@@ -169,7 +165,6 @@ impl Image {
         self.pieces.insert(at, piece);
     }
 
-    /// Removes the bytes in `range`.
     pub(super) fn forget(&mut self, range: Range<u64>) {
         let cut: Vec<u64> = self.overlapping(&range).map(|(at, _)| at).collect();
         for at in cut {
@@ -192,7 +187,6 @@ impl Image {
         }
     }
 
-    /// Removes all bytes outside `ranges`.
     pub(super) fn retain(&mut self, ranges: &Ranges) {
         let outside: Vec<Range<u64>> = self
             .ranges()

@@ -24,7 +24,6 @@ pub enum Metadata {
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) seq: u64,
-    /// A description for reports, such as `rename wal.tmp -> wal`.
     pub(super) what: String,
     pub(super) edits: Vec<Edit>,
     /// The inodes whose links changed. The parent directories are in `edits`.
@@ -45,7 +44,7 @@ impl Change {
             .map(|edit| (edit.dir, edit.name.as_os_str()))
     }
 
-    /// Whether this change can become durable only together with the `older` change.
+    /// Whether this directory operation can become durable only together with the `older` operation.
     fn needs(&self, older: &Self) -> bool {
         (self.moves_directory && older.moves_directory)
             || self

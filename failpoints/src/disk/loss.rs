@@ -58,7 +58,7 @@ fn sectors(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
 /// The parameters of one power loss, which decide the outcome for each write.
 struct LossPlan {
     survival: Survival,
-    /// Whether the writes in a surviving subset are also torn.
+    /// Whether the writes that survive the power loss may be torn, so that only some of their sectors survive.
     tears: bool,
     /// All changes before this sequence number survive.
     cutoff: u64,

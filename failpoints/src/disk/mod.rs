@@ -84,7 +84,6 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// Decides when directory operations become durable.
     pub metadata: Metadata,
     /// The maximum memory used for unsynced data, in bytes.
     pub dirty_limit: u64,
@@ -99,10 +98,8 @@ impl Default for Options {
     }
 }
 
-/// An error from a disk server.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The server could not be started.
     #[error("cannot start the disk server: {0}")]
     Start(String),
     #[error("disk `{disk}`: {reason}")]

@@ -10,7 +10,6 @@ use super::journal::Metadata;
 pub(super) type Id = usize;
 type Slots = BTreeMap<(Id, String), Id>;
 
-/// The contents of a directory tree: each path's bytes, or `None` for a directory.
 pub(super) type TreeContents = BTreeMap<String, Option<Vec<u8>>>;
 
 #[derive(Clone, Debug)]
@@ -60,7 +59,8 @@ impl Model {
         }
     }
 
-    /// A model in which all of `seen` is durable. `same` maps paths to inode numbers, which identify hard links.
+    /// Creates a model in which all files of `seen` are durable. `same` maps paths to inode numbers, which identify
+    /// hard links.
     pub(super) fn settled(
         metadata: Metadata,
         seen: &TreeContents,
@@ -96,7 +96,6 @@ impl Model {
             })
     }
 
-    /// Splits a path into its parent directory, which must exist, and its last component.
     fn slot(&self, path: &str) -> Option<(Id, String)> {
         let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(dir).filter(|dir| self.dirs.contains(dir))?;
@@ -188,7 +187,6 @@ impl Model {
         self.find(path).filter(|id| self.files.contains_key(id))
     }
 
-    /// Adds a new version of a file.
     pub(super) fn change(&mut self, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> Option<()> {
         let id = self.file(path)?;
         self.seq += 1;

@@ -80,7 +80,6 @@ impl Volume {
         Ok(inode)
     }
 
-    /// Creates a file and opens it.
     pub(super) fn create(&self, dir: Ino, name: &OsStr, mode: u32) -> io::Result<Arc<Inode>> {
         let mut space = self.space();
         let path = space.vacant(dir, name)?;
@@ -158,7 +157,6 @@ impl Volume {
         self.record(&mut space, change)
     }
 
-    /// rename(2), or renameat2(2) with `RENAME_NOREPLACE`.
     pub(super) fn rename(
         &self,
         (dir, name): (Ino, &OsStr),
@@ -208,7 +206,6 @@ impl Volume {
         self.record(&mut space, change)
     }
 
-    /// renameat2(2) with `RENAME_EXCHANGE`.
     pub(super) fn exchange(
         &self,
         (dir, name): (Ino, &OsStr),

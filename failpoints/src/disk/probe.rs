@@ -14,7 +14,6 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
 
-/// A temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {

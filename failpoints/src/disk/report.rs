@@ -22,20 +22,16 @@ pub struct Unsynced {
 }
 
 impl Unsynced {
-    /// Whether everything is durable.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.changes.is_empty()
     }
 }
 
-/// A file with unsynced changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnsyncedFile {
     /// The path relative to the mount, or the inode number if the file was unlinked.
     pub path: String,
-    /// The size that readers see, in bytes.
     pub size: u64,
-    /// The durable size, in bytes.
     pub durable_size: u64,
     /// The byte ranges `[start, end)` that are not durable; at most 64.
     pub ranges: Vec<(u64, u64)>,
@@ -46,20 +42,17 @@ pub struct UnsyncedFile {
 /// The outcome of a power loss: the data that was lost and the data that survived.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerLoss {
-    /// The unsynced state just before the power loss.
+    /// The data that was unsynced just before the power loss.
     pub unsynced: Unsynced,
     /// The outcome for each file; at most 256, in the order of [`Unsynced::files`].
     pub files: Vec<FileLoss>,
     /// The directory operations that survived, oldest first, as in [`Unsynced::changes`]; at most 256.
     pub survived: Vec<String>,
-    /// The number of lost writes, including truncations and allocations.
     pub writes_lost: u64,
     pub writes_kept: u64,
     /// The number of writes that partly survived.
     pub writes_torn: u64,
-    /// The number of lost directory operations.
     pub changes_lost: u64,
-    /// The number of directory operations that survived.
     pub changes_kept: u64,
 }
 
@@ -70,7 +63,6 @@ pub struct FileLoss {
     pub path: String,
     /// The path after the power loss; `None` if the file no longer exists.
     pub found: Option<String>,
-    /// The size after the power loss, in bytes.
     pub size: u64,
     /// The byte ranges `[start, end)` that were written and lost; at most 64.
     pub lost: Vec<(u64, u64)>,
@@ -78,13 +70,11 @@ pub struct FileLoss {
     pub survived: Vec<(u64, u64)>,
 }
 
-/// I/O counters of a disk since it was mounted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
     /// Reads that reached the disk. Reads served by the kernel's page cache are not counted.
     pub reads: u64,
     pub writes: u64,
-    /// Bytes written.
     pub written: u64,
     /// fsync and fdatasync calls, of files and directories, and writes of files opened with O_SYNC or O_DSYNC.
     pub syncs: u64,

@@ -43,10 +43,7 @@ pub enum Effect {
         bytes: u64,
     },
     /// Delays fsync and fdatasync. A power loss or removing the rule ends the delay early; SIGKILL does not.
-    SlowFsync {
-        /// The delay, in milliseconds.
-        for_ms: u64,
-    },
+    SlowFsync { for_ms: u64 },
     /// Reads, including those through a memory mapping, see one flipped bit in every `every` bytes, always the same
     /// bit. The stored data is unchanged, and the rule's `hit` and `times` do not apply.
     BitFlip {
@@ -59,7 +56,6 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// The kind of operation that this effect applies to.
     pub fn op(self) -> Op {
         match self {
             Self::Eio { op } => op,
@@ -69,7 +65,6 @@ impl Effect {
         }
     }
 
-    /// The effect's name in scenario and plan files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Eio { .. } => "eio",
@@ -104,7 +99,6 @@ impl Rule {
         }
     }
 
-    /// Validates the rule. The error names the invalid field.
     pub fn check(&self) -> Result<(), String> {
         self.pattern()?;
         match self.kind {
@@ -165,7 +159,6 @@ pub(super) struct Rules {
     count: AtomicUsize,
 }
 
-/// The maximum number of active rules.
 const MAX_RULES: usize = 256;
 
 impl Rules {
@@ -214,7 +207,6 @@ impl Rules {
         armed.1.iter().find(|it| it.id == id).map(|it| it.hits)
     }
 
-    /// The time since an active rule first and last affected an operation.
     pub(super) fn acted(&self, id: RuleId) -> Option<(Duration, Duration)> {
         let armed = self.lock();
         let (first, last) = armed.1.iter().find(|it| it.id == id)?.acted?;
@@ -230,7 +222,6 @@ impl Rules {
         }
     }
 
-    /// The lowest active quota.
     pub(super) fn quota(&self) -> Option<u64> {
         let armed = self.lock();
         let quotas = armed.1.iter().filter_map(|it| match it.rule.kind {

@@ -19,7 +19,6 @@ use crate::helper::lock;
 /// and so block other operations.
 const MAX_DELAYED: u64 = 256;
 
-/// A file or directory that the kernel has open.
 #[derive(Clone, Debug)]
 pub(super) enum Handle {
     File { inode: Arc<Inode>, synced: bool },
@@ -61,8 +60,8 @@ impl DiskState {
         })
     }
 
-    /// Applies the fault rules and the gate to an operation, runs it and replies with the result. A delayed operation
-    /// runs on its own thread.
+    /// Runs a file operation with the active fault rules, blocking it during a power loss, and replies with the result.
+    /// A delayed operation runs on its own thread.
     pub(super) fn perform<T>(
         self: &Arc<Self>,
         op: Op,
@@ -211,7 +210,6 @@ pub(super) struct Gate {
 #[derive(Debug)]
 pub(super) struct PowerLost;
 
-/// A guard for an operation in progress.
 #[derive(Debug)]
 pub(super) struct GateGuard<'a>(&'a Gate);
 
@@ -237,7 +235,8 @@ impl Gate {
         self.lock().losses
     }
 
-    /// Waits while the gate is frozen. Rejects an operation that began before the latest power loss.
+    /// Blocks a file operation while the disk is frozen for a power loss. Rejects an operation that began before the
+    /// latest power loss.
     pub(super) fn enter(&self, began: u64) -> Result<GateGuard<'_>, PowerLost> {
         let mut inner = self.lock();
         while inner.frozen && inner.losses == began {
@@ -260,7 +259,6 @@ impl Gate {
         }
     }
 
-    /// Lets the blocked operations proceed.
     pub(super) fn thaw(&self) {
         self.lock().frozen = false;
         self.changed.notify_all();
@@ -281,7 +279,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// Sleeps until `until`. Returns early if the gate is frozen, or if `cut_short` is true after a
+    /// Delays a file operation until `until`. Returns early if the disk is frozen, or if `cut_short` is true after a
     /// [`wake`](Self::wake).
     pub(super) fn delay(&self, until: Instant, cut_short: impl Fn() -> bool) {
         let mut inner = self.lock();

@@ -55,7 +55,6 @@ impl Tree {
         self.entries(dir).next().is_none()
     }
 
-    /// The number of directory entries that point to an inode.
     pub(super) fn links(&self, ino: Ino) -> usize {
         self.links.get(&ino).map_or(0, BTreeSet::len)
     }
@@ -121,7 +120,6 @@ impl Tree {
         found
     }
 
-    /// Removes unreachable entries.
     pub(super) fn prune(&mut self) {
         let mut reached: BTreeSet<Ino> = self.walk().into_iter().map(|(_, ino)| ino).collect();
         reached.insert(ROOT);

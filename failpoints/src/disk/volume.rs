@@ -23,7 +23,6 @@ use super::tree::{Edit, Ino, Kind, ROOT, Tree};
 /// The maximum number of uncommitted directory operations. Beyond it, the oldest are made durable.
 const MAX_CHANGES: usize = 4096;
 
-/// A file, directory or symlink.
 #[derive(Debug)]
 pub(super) struct Inode {
     pub(super) ino: Ino,
@@ -38,7 +37,6 @@ pub(super) struct Inode {
 pub(super) struct FileState {
     pub(super) file: Option<Arc<File>>,
     pub(super) content: Content,
-    /// The allocated byte ranges.
     pub(super) blocks: Ranges,
     pub(super) handles: u64,
     /// Set if a power loss removed the file.
@@ -68,7 +66,6 @@ impl FileState {
         Ok(())
     }
 
-    /// The backing file of an open inode.
     pub(super) fn opened(&self) -> io::Result<Arc<File>> {
         match &self.file {
             Some(file) if !self.gone => Ok(Arc::clone(file)),
@@ -114,7 +111,6 @@ pub(super) struct Volume {
     pub(super) options: Options,
     space: Mutex<Namespace>,
     seq: AtomicU64,
-    /// The memory used for unsynced data, in bytes.
     pub(super) held: AtomicU64,
     pub(super) writebacks: AtomicU64,
 }
@@ -191,7 +187,6 @@ impl Volume {
         self.space().current.get(dir, name).ok_or_else(missing)
     }
 
-    /// Counts a lookup by the kernel.
     pub(super) fn count_lookup(&self, ino: Ino) {
         if let Ok(inode) = self.inode(ino) {
             inode.lookups.fetch_add(1, Ordering::Relaxed);
@@ -241,7 +236,6 @@ impl Volume {
         Ok(())
     }
 
-    /// Opens a regular file and increments its handle count.
     pub(super) fn open_file(&self, ino: Ino) -> io::Result<Arc<Inode>> {
         let space = self.space();
         let inode = space.inode(ino)?;
@@ -259,14 +253,12 @@ impl Volume {
         Ok(inode)
     }
 
-    /// Closes one handle from [`open_file`](Self::open_file).
     pub(super) fn release(&self, inode: &Inode) {
         let mut data = inode.data();
         data.handles = data.handles.saturating_sub(1);
         data.close_idle();
     }
 
-    /// The name, inode number and type of each entry in a directory.
     pub(super) fn list(&self, dir: Ino) -> Vec<(std::ffi::OsString, Ino, Kind)> {
         let space = self.space();
         let entries = space.current.entries(dir);
@@ -300,7 +292,6 @@ impl Volume {
         Ok(())
     }
 
-    /// Makes directory operations durable.
     pub(super) fn commit(&self, space: &mut Namespace, changes: Vec<Change>) -> io::Result<()> {
         for change in &changes {
             if let Some(inode) = change.flush.and_then(|ino| space.inodes.get(&ino)) {

@@ -23,7 +23,6 @@ pub struct Gofail {
     address: SocketAddr,
 }
 
-/// A failpoint, as returned by [`Gofail::list`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     pub name: String,
@@ -37,7 +36,6 @@ struct HttpResponse {
 }
 
 impl Gofail {
-    /// A client for the endpoint at `address`.
     pub fn new(address: SocketAddr) -> Self {
         Self { address }
     }
@@ -46,7 +44,6 @@ impl Gofail {
         self.address
     }
 
-    /// Lists all failpoints of the process, by name.
     pub async fn list(&self) -> Result<Vec<Listed>, GofailError> {
         let response = self.request("GET", "", "").await?;
         if response.status != 200 {
@@ -73,7 +70,6 @@ impl Gofail {
         }
     }
 
-    /// Enables a failpoint with these terms.
     pub async fn set(&self, name: &str, terms: &Terms) -> Result<(), GofailError> {
         let response = self.request("PUT", name, &terms.to_string()).await?;
         match response.status {

@@ -16,16 +16,10 @@ use std::net::SocketAddr;
 pub use client::{Gofail, Listed};
 pub use terms::{Action, Modifier, Term, TermError, Terms, Value};
 
-/// An error from controlling a gofail failpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum GofailError {
-    /// The name is not a valid failpoint name.
     #[error("`{name}` is not a valid gofail failpoint name: {what}")]
-    BadName {
-        name: String,
-        /// The reason that the name is invalid.
-        what: &'static str,
-    },
+    BadName { name: String, what: &'static str },
     /// The connection failed, timed out or did not return HTTP.
     #[error(
         "no gofail endpoint responds at {address}: {reason}; the binary must be built with gofail, started with GOFAIL_HTTP={address}, and running"
@@ -34,7 +28,6 @@ pub enum GofailError {
         address: SocketAddr,
         reason: io::Error,
     },
-    /// The process has no failpoint with this name.
     #[error("the process at {address} has no gofail point `{name}`; nearest: {}", .nearest.join(", "))]
     NoSuchPoint {
         address: SocketAddr,
@@ -42,7 +35,6 @@ pub enum GofailError {
         /// The most similar failpoint names, best first; empty if the process has no failpoints.
         nearest: Vec<String>,
     },
-    /// The process responded with an error.
     #[error("the gofail endpoint at {address} returned {status}: {answer_text}")]
     Refused {
         address: SocketAddr,

@@ -9,7 +9,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The maximum length of the text to parse, in bytes.
 const TEXT_LIMIT: usize = 4096;
 
 /// Terms of the form `[N*][P%]ACTION[(VALUE)]`, separated by `->`. The first term whose modifiers allow it is executed.
@@ -18,10 +17,9 @@ const TEXT_LIMIT: usize = 4096;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Terms(Vec<Term>);
 
-/// One term of [`Terms`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Term {
-    /// Evaluated in order; the term is executed only if all allow it.
+    /// The count and probability limits, evaluated in order. The term is executed only if all allow it.
     pub modifiers: Vec<Modifier>,
     pub action: Action,
 }
@@ -29,9 +27,9 @@ pub struct Term {
 /// A limit on how often a term is executed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Modifier {
-    /// `N*`: the first N times.
+    /// `N*`: the term is executed only the first N times.
     Times(u32),
-    /// `P%`: with this probability, in percent, above 0 and at most 100.
+    /// `P%`: the term is executed with this probability, above 0 and at most 100 percent.
     Percent(f64),
 }
 
@@ -54,15 +52,11 @@ pub enum Action {
 pub enum Value {
     /// No value: empty parentheses, or no parentheses.
     Nothing,
-    /// `(7)`.
     Number(i64),
-    /// `(true)`.
     Bool(bool),
-    /// `("text")`.
     Text(String),
 }
 
-/// An error from parsing gofail terms.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is not a valid gofail term: {what}, at `{rest}`; write [N*][P%]ACTION[(VALUE)], such as 3*sleep(100)->1*panic"
@@ -75,7 +69,6 @@ pub struct TermError {
 }
 
 impl Terms {
-    /// The terms, in order; at least one.
     pub fn terms(&self) -> &[Term] {
         &self.0
     }

@@ -147,7 +147,7 @@ impl NetnsHelper {
         Ok(json!((inside, tid)))
     }
 
-    /// Adds or deletes a blackhole rule (ip-rule(8)) in the hub, which drops packets from `from` to `to`.
+    /// Adds or deletes a rule (ip-rule(8)) in the routing namespace that drops packets from `from` to `to`.
     fn rule(&mut self, verb: &'static str, from: &str, to: &str) -> Response {
         let of = |member: &str| {
             let known = self.members.get(member);
@@ -162,7 +162,6 @@ impl NetnsHelper {
     }
 }
 
-/// Runs commands of ip(8), in the namespace of this thread.
 fn ip(commands: &[String]) -> Result<(), String> {
     let mut child = Command::new("ip")
         .args(["-batch", "-"])

@@ -32,7 +32,6 @@ use crate::network::{Link, shapes};
 
 const SUBCOMMAND: &str = "__netns";
 
-/// The directories to search for ip(8).
 const PATH: &str = "/usr/sbin:/sbin:/usr/bin:/bin:/usr/local/sbin:/usr/local/bin";
 
 /// Timeout for a request to the helper, which normally takes milliseconds.
@@ -55,10 +54,8 @@ pub fn addresses_of(members: u8) -> impl Iterator<Item = Ipv4Addr> {
     (1..=members).map(address)
 }
 
-/// An error from setting up or changing network namespaces.
 #[derive(Debug, thiserror::Error)]
 pub enum NetnsError {
-    /// The helper could not be started.
     #[error("cannot start the helper {launcher} for network namespaces: {source}")]
     Start {
         launcher: PathBuf,

@@ -17,7 +17,7 @@ const MISSING_SOCKET_TIMEOUT: Duration = Duration::from_millis(50);
 
 enum SocketOwner {
     Member(String),
-    /// This process dialled, so waiting for a member to register is pointless.
+    /// The harness itself opened the connection, so there is no member to wait for.
     Ourselves,
     Unregistered,
     /// The socket has been closed, or is on another machine.

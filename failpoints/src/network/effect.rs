@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::Link;
 use crate::rng::{SplitMix64, fnv1a};
 
-/// The way in which a cut breaks a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
@@ -34,7 +33,6 @@ pub struct Slow {
     /// The bandwidth limit, shared by all connections of the link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<u64>,
-    /// The random seed for the jitter.
     #[serde(with = "crate::decimal")]
     pub seed: u64,
 }
@@ -50,7 +48,7 @@ impl Slow {
         Duration::from_micros(self.delay_us) + Duration::from_nanos(extra)
     }
 
-    /// Combines two slowdowns: the delays add up, and the lower bandwidth applies.
+    /// Combines two slow-link faults: the delays add up, and the lower bandwidth applies.
     pub(super) fn and(self, other: Self) -> Self {
         let bandwidths = [self.bytes_per_second, other.bytes_per_second];
         Self {

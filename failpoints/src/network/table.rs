@@ -86,7 +86,6 @@ impl State {
         }
     }
 
-    /// Resets every connection that `selects` selects.
     fn sever(&self, selects: impl Fn(&Connection) -> bool) -> Vec<ResetHandle> {
         self.connections
             .values()
@@ -119,7 +118,6 @@ impl State {
     }
 }
 
-/// Waits until all these connections are closed.
 pub(super) async fn wait_closed(severed: Vec<ResetHandle>) {
     for connection in severed {
         connection.closed().await;
@@ -206,7 +204,7 @@ impl ProxyTable {
         }
     }
 
-    /// Activates an effect. Returns an ID for lifting it, and the connections that it resets.
+    /// Activates a link fault. Returns an ID for removing it, and the connections that it resets.
     pub(super) fn impose(&self, effect: Effect, links: BTreeSet<Link>) -> (u64, Vec<ResetHandle>) {
         let mut state = self.lock();
         let id = state.next_id();

@@ -20,7 +20,7 @@ pub(super) struct LinkRules {
 }
 
 impl LinkRules {
-    /// Adds an effect. Resets are not rules: they close connections instead.
+    /// Adds a fault to the link. A reset adds no rule, since it only closes connections.
     pub(super) fn and(mut self, effect: Effect) -> Self {
         match effect {
             Effect::Cut(How::Blackhole) => self.held = true,
@@ -31,12 +31,10 @@ impl LinkRules {
         self
     }
 
-    /// Whether bytes pass, however slowly.
     pub(super) fn passes(&self) -> bool {
         !self.held && !self.lost
     }
 
-    /// Whether bytes are discarded.
     pub(super) fn loses(&self) -> bool {
         self.lost
     }
@@ -79,7 +77,6 @@ impl Counter {
 }
 
 impl LinkState {
-    /// Waits until the link lets bytes through.
     pub(super) async fn passing(&self) {
         // `self` owns the sender, so the wait cannot fail.
         let _ = self.rules.subscribe().wait_for(LinkRules::passes).await;

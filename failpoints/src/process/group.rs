@@ -10,7 +10,7 @@ use crate::sockets;
 const LISTEN: &str = "0A";
 
 impl Handle {
-    /// Whether a process of its group listens on this TCP port.
+    /// Whether a process in the member's process group listens on this TCP port.
     pub fn listens_on(&self, port: u16) -> bool {
         let pid = self.pid();
         let mut inodes = ["tcp", "tcp6"]
@@ -19,7 +19,7 @@ impl Handle {
         inodes.any(|inode| sockets::holds(pid, inode) || group_holding(&[pid], inode).is_some())
     }
 
-    /// Whether one of its threads is in uninterruptible sleep, which usually means that it waits for a disk.
+    /// Whether a thread of the process is in uninterruptible sleep, which usually means that it waits for a disk.
     pub fn waits_for_io(&self) -> bool {
         let threads = procfs::process::Process::new(self.pid()).and_then(|process| process.tasks());
         let mut threads = threads.into_iter().flatten().flatten();

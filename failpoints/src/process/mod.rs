@@ -49,7 +49,6 @@ impl fmt::Display for ExitStatus {
     }
 }
 
-/// An error from sending a signal.
 #[derive(Debug, thiserror::Error)]
 pub enum SignalError {
     /// The process has already exited and been reaped.
@@ -141,7 +140,6 @@ impl Handle {
         Ok(())
     }
 
-    /// The exit status, if the process has exited.
     pub fn exited(&self) -> Option<ExitStatus> {
         *self.0.exit.borrow()
     }
@@ -243,7 +241,8 @@ impl Drop for Process {
     }
 }
 
-/// Waits without reaping, then reaps under the lock that guards signals.
+/// Waits for the process to exit, then reaps it under the lock that guards signals, so that no signal hits a reused
+/// pid.
 fn reap(shared: &SharedProcess, mut child: Child) {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
     // After any other error, `Child::wait` below still gets the status.

@@ -20,7 +20,6 @@ use super::launch::{READY, SUBCOMMAND};
 /// Timeout for a launcher to exec the member. It takes milliseconds; the margin is for a heavily loaded machine.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The specification of a process to start.
 #[derive(Clone, Debug)]
 pub struct SpawnSpec {
     /// The absolute path of an executable that calls [`launcher_main`](super::launcher_main) first; normally
@@ -28,7 +27,6 @@ pub struct SpawnSpec {
     pub launcher: PathBuf,
     /// The member's binary. A bare name is looked up in `PATH` of `envs`.
     pub binary: PathBuf,
-    /// The arguments, without the program name.
     pub args: Vec<OsString>,
     /// The complete environment. Nothing is inherited, so that the caller's `ETCD_…` variables cannot change a member's
     /// configuration.
@@ -43,7 +41,6 @@ pub struct SpawnSpec {
 }
 
 impl SpawnSpec {
-    /// A specification without arguments, environment or working directory.
     pub fn new(
         launcher: impl Into<PathBuf>,
         binary: impl Into<PathBuf>,
@@ -61,13 +58,10 @@ impl SpawnSpec {
     }
 }
 
-/// An error from starting a process.
 #[derive(Debug, thiserror::Error)]
 pub enum SpawnError {
-    /// The log file could not be opened.
     #[error("cannot open the log {path}: {source}")]
     Log { path: PathBuf, source: io::Error },
-    /// The launcher could not be started.
     #[error("cannot start the launcher {path}: {source}")]
     Launcher { path: PathBuf, source: io::Error },
     /// The launcher started but could not exec the member.
@@ -96,7 +90,6 @@ pub struct Spawner {
 }
 
 impl Spawner {
-    /// Starts the thread.
     pub fn new() -> Result<Self, SpawnError> {
         let (queue, requests) = mpsc::channel::<Request>();
         thread::Builder::new()

@@ -23,7 +23,7 @@ const AF_INET: u8 = 2;
 const IPPROTO_TCP: u8 = 6;
 const ENOENT: i32 = 2;
 
-/// `nlmsghdr`, then `inet_diag_req_v2`.
+/// The size of a request: an `nlmsghdr` followed by an `inet_diag_req_v2`.
 const REQUEST: usize = 16 + 56;
 /// The offsets of the socket's ports, addresses and inode in an `inet_diag_msg` response.
 const PORTS: std::ops::Range<usize> = 20..24;

@@ -27,7 +27,6 @@ pub(crate) fn listening_inode(port: u16) -> Option<u64> {
     })
 }
 
-/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -39,7 +38,6 @@ fn find(wanted: impl Fn(&TcpNetEntry) -> bool) -> Option<u64> {
     found.next().map(|row| row.inode)
 }
 
-/// Whether this process holds the socket.
 pub(crate) fn holds(pid: i32, inode: u64) -> bool {
     let wanted = format!("socket:[{inode}]");
     fs::read_dir(format!("/proc/{pid}/fd")).is_ok_and(|descriptors| {

@@ -28,7 +28,6 @@ pub(super) fn decode(code: &[u8], entry: u64) -> Result<Vec<Instruction>, u64> {
     Ok(all)
 }
 
-/// The target address of a direct call or jump.
 pub(super) fn target(instruction: &Instruction) -> Option<u64> {
     let direct = matches!(
         instruction.flow_control(),

@@ -10,7 +10,6 @@ use object::read::elf::{Dyn as _, FileHeader as _, ProgramHeader as _, SectionHe
 type Header = FileHeader64<LittleEndian>;
 const LE: LittleEndian = LittleEndian;
 
-/// The size of one `Elf64_Rela`.
 const RELA_SIZE: usize = 24;
 
 /// The reason that a file cannot be loaded. The text follows "cannot be used: " in the error message.
@@ -33,7 +32,6 @@ pub(super) struct ElfImage {
     segments: Vec<Segment>,
     /// The names and address ranges of the loaded sections; empty if the section headers are stripped or damaged.
     sections: Vec<(String, u64, u64)>,
-    /// The entry point address.
     pub(super) entry: u64,
     /// Whether the executable is position-independent (`ET_DYN`).
     pub(super) relocatable: bool,
@@ -176,7 +174,6 @@ impl ElfImage {
         self.bytes.get(self.range(vaddr, len)?)
     }
 
-    /// The pointer-sized word at an address.
     pub(super) fn word(&self, vaddr: u64) -> Option<u64> {
         word(self.at(vaddr, 8)?, 0)
     }
@@ -189,7 +186,6 @@ impl ElfImage {
             })
     }
 
-    /// Each segment's address and bytes.
     pub(super) fn segments(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let segments = self.segments.iter();
         segments.map(|segment| {
@@ -200,13 +196,11 @@ impl ElfImage {
         })
     }
 
-    /// The address and bytes of the section with this name, if any.
     pub(super) fn section(&self, name: &str) -> Option<(u64, &[u8])> {
         let (_, vaddr, size) = self.sections.iter().find(|(n, ..)| n == name)?;
         Some((*vaddr, self.at(*vaddr, usize::try_from(*size).ok()?)?))
     }
 
-    /// All pointer-aligned words with their addresses.
     pub(super) fn words(&self) -> impl Iterator<Item = (u64, u64)> {
         self.segments().flat_map(|(vaddr, bytes)| {
             let skip = (vaddr.wrapping_neg() % 8) as usize;
@@ -219,13 +213,11 @@ impl ElfImage {
     }
 }
 
-/// The 8-byte number at an offset.
 pub(super) fn word(bytes: &[u8], at: usize) -> Option<u64> {
     let bytes = bytes.get(at..at.checked_add(8)?)?;
     Some(u64::from_le_bytes(bytes.try_into().ok()?))
 }
 
-/// The 4-byte number at an offset.
 pub(super) fn half(bytes: &[u8], at: usize) -> Option<u32> {
     let bytes = bytes.get(at..at.checked_add(4)?)?;
     Some(u32::from_le_bytes(bytes.try_into().ok()?))

@@ -3,10 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-/// An error about a binary, one of its functions, or a process that runs it.
 #[derive(Debug, thiserror::Error)]
 pub enum SymbolError {
-    /// The file cannot be read.
     #[error("cannot read {path}: {reason}")]
     Read { path: PathBuf, reason: io::Error },
     /// The file is not an ELF executable, or is for another architecture.
@@ -19,15 +17,10 @@ pub enum SymbolError {
         "{path} has no Go function table (.gopclntab of Go 1.2 or later): it was not built by the standard Go compiler, or it is packed; pass an unpacked binary built with Go"
     )]
     NotGo { path: PathBuf },
-    /// The Go function table exists but is corrupt.
     #[error(
         "the Go function table of {path} is damaged: {what}; fetch the binary again, and report it if that does not help"
     )]
-    Damaged {
-        path: PathBuf,
-        /// A description of the damage.
-        what: String,
-    },
+    Damaged { path: PathBuf, what: String },
     #[error("{}", not_found(.path, .patterns, .nearest))]
     NotFound {
         path: PathBuf,
@@ -36,7 +29,6 @@ pub enum SymbolError {
         /// The most similar function names, best first.
         nearest: Vec<String>,
     },
-    /// More than one function matches.
     #[error(
         "{} functions of {path} match `{pattern}`, but exactly one must: {}; use a longer name",
         .names.len(),
@@ -55,10 +47,8 @@ pub enum SymbolError {
         function: String,
         what: String,
     },
-    /// The process cannot be inspected.
     #[error("cannot inspect process {pid}: {reason}; it must be running and belong to this user")]
     Process { pid: i32, reason: io::Error },
-    /// The process runs a different binary.
     #[error(
         "process {pid} does not run {path}, but {runs}: read the symbols of the file it was started from, and do not replace that file while it runs"
     )]
@@ -71,7 +61,6 @@ pub enum SymbolError {
     },
 }
 
-/// The maximum number of names in one message.
 const LISTED: usize = 8;
 
 fn listed(names: &[String]) -> String {

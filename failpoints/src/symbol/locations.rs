@@ -25,7 +25,8 @@ const INTEGERS: [Register; 9] = [
 ];
 const FLOATS: usize = 15;
 const FIRST_SLOT: usize = INTEGERS.len() + FLOATS;
-/// The number of tracked stack slots. Callers read a larger result from its start, so these suffice.
+/// The number of stack slots that are tracked as possible result locations. Callers read a larger result from its
+/// start, so these suffice.
 const SLOTS: u64 = 64 - FIRST_SLOT as u64;
 
 pub(super) const REGISTERS: Locations = (1 << FIRST_SLOT) - 1;
@@ -61,7 +62,6 @@ impl Convention {
     }
 }
 
-/// An instruction's effect on the result locations.
 #[derive(Default)]
 pub(super) struct LocationAccess {
     pub(super) read: Locations,

@@ -34,7 +34,7 @@ impl<'a> Name<'a> {
         &self.base[self.symbol.min(self.base.len())..]
     }
 
-    /// The suffix of the package and symbol that has `slashes` slashes, for comparison with a pattern that has as many.
+    /// The end of the function's name that contains `slashes` slashes, for comparison with a pattern that has as many.
     fn tail(&self, slashes: usize) -> &'a str {
         let mut cuts = self.base[..self.symbol.min(self.base.len())].rmatch_indices('/');
         match cuts.nth(slashes) {
@@ -177,7 +177,6 @@ fn glob(pieces: &[&str], text: &str) -> bool {
     !rest.contains('/')
 }
 
-/// The maximum number of suggested names.
 const MAX_SUGGESTIONS: usize = 5;
 /// The minimum similarity, from 0 to 1, for a name to be suggested.
 const MIN_SIMILARITY: f64 = 0.4;

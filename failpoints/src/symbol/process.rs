@@ -25,7 +25,6 @@ impl FileId {
     }
 }
 
-/// `AT_ENTRY` of getauxval(3).
 const AT_ENTRY: u64 = 9;
 /// How long exec may take to fill in the auxiliary vector.
 const EXEC_LIMIT: Duration = Duration::from_secs(2);

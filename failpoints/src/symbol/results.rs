@@ -19,10 +19,7 @@ use super::{Function, SymbolError, Symbols};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResultUse {
     /// All callers are known and none reads a result, so the function can be skipped without returning a value.
-    Unused {
-        /// The number of calls in the binary.
-        call_sites: usize,
-    },
+    Unused { call_sites: usize },
     /// A caller reads a result, so skipping the function requires a return value.
     Used {
         /// The addresses of the instructions that first read a result, ascending.
@@ -33,7 +30,7 @@ pub enum ResultUse {
     Unknown,
 }
 
-/// The use of the results after one call.
+/// Whether the caller reads a function's results after one particular call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Usage {
     Unread,
@@ -55,14 +52,12 @@ impl Usage {
 const MAX_STEPS: usize = 1_000_000;
 /// The maximum number of caller levels through which a returned result is followed.
 const MAX_DEPTH: usize = 4;
-/// The maximum number of cached decoded functions.
 const CACHED_MAX: usize = 2048;
 
 /// A cache key: a function, the locations passed through it, and either `None` if they are its arguments or the caller
 /// depth if it returns them.
 type CacheKey = (u64, Locations, Option<usize>);
 
-/// The context of a control-flow traversal.
 #[derive(Clone, Copy)]
 struct Walk {
     results: Convention,
@@ -83,7 +78,6 @@ pub(super) struct Calls<'a> {
     in_registers: bool,
     decoded: RefCell<HashMap<u64, Rc<Vec<Instruction>>>>,
     found: RefCell<HashMap<CacheKey, Usage>>,
-    /// The remaining budget of [`MAX_STEPS`].
     left: Cell<usize>,
 }
 
@@ -208,7 +202,6 @@ impl<'a> Calls<'a> {
             .collect()
     }
 
-    /// Whether a function is only called directly.
     fn is_only_called_directly(&self, entry: &FunctionEntry) -> bool {
         !self.jumps.contains(&entry.entry) && !self.pointed_to.contains(&entry.entry)
     }
@@ -341,7 +334,7 @@ impl<'a> Calls<'a> {
         found
     }
 
-    /// Whether a function's callers use the locations that it returned unchanged.
+    /// Whether a function's callers read the results that it passed on unchanged from its own callee.
     fn usage_by_callers(
         &self,
         function: &FunctionEntry,

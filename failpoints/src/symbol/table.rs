@@ -20,13 +20,9 @@ use super::elf::{ElfImage, half, word};
 /// The layout of a binary's function table, named after the Go release that introduced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// Go 1.2 to 1.15.
     Go12,
-    /// Go 1.16 and 1.17.
     Go116,
-    /// Go 1.18 and 1.19.
     Go118,
-    /// Go 1.20 and later.
     Go120,
 }
 
@@ -49,7 +45,7 @@ impl Layout {
         (0xffff_fff1, Self::Go120),
     ];
 
-    /// Reads a header's first 8 bytes.
+    /// Detects the table's layout from the first 8 bytes of its header.
     fn of(header: &[u8]) -> Option<Self> {
         let magic = half(header, 0)?;
         let (_, layout) = Self::ALL.into_iter().find(|(known, _)| *known == magic)?;
@@ -61,7 +57,6 @@ impl Layout {
     }
 }
 
-/// One function in the table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FunctionEntry {
     pub(super) entry: u64,
@@ -74,14 +69,13 @@ pub(super) struct FunctionEntry {
     pub(super) args: i32,
 }
 
-/// A parsed function table.
 #[derive(Debug)]
 pub(super) struct FunctionTable {
     pub(super) layout: Layout,
     vaddr: u64,
     /// The start and end offsets of the functab within the table.
     functab: (u64, u64),
-    /// Sorted by address.
+    /// The functions, sorted by address.
     pub(super) entries: Vec<FunctionEntry>,
 }
 
@@ -212,7 +206,6 @@ impl FunctionTable {
         })
     }
 
-    /// The function that contains an address.
     pub(super) fn containing(&self, address: u64) -> Option<&FunctionEntry> {
         let after = self.entries.partition_point(|entry| entry.entry <= address);
         let entry = self.entries.get(after.checked_sub(1)?)?;
@@ -250,7 +243,6 @@ impl FunctionTable {
         names.filter_map(|name| std::str::from_utf8(name).ok())
     }
 
-    /// The name of a function.
     pub(super) fn name<'a>(&self, image: &'a ElfImage, entry: &FunctionEntry) -> &'a str {
         let (at, len) = entry.name;
         let bytes = image.at(self.vaddr + u64::from(at), len as usize);

@@ -16,7 +16,6 @@ use super::{Arm, ArmId, Event, TraceError};
 use crate::helper::{self, Helper, RequestError, StartError, lock};
 use crate::process::Handle;
 
-/// The number of events buffered for a slow receiver.
 const EVENT_BUFFER: usize = 4096;
 
 struct TracerState {
@@ -79,12 +78,10 @@ impl Tracer {
         })
     }
 
-    /// The pid of the traced process.
     pub fn pid(&self) -> i32 {
         self.pid
     }
 
-    /// Whether the tracer process is running.
     pub async fn is_running(&self) -> bool {
         // No fault has ID 0, so this request is only a ping.
         let response = self.release(ArmId(0)).await;
@@ -194,7 +191,6 @@ pub struct Tracers {
 }
 
 impl Tracers {
-    /// See [`Tracer::start`] for `launcher`.
     pub fn new(launcher: impl Into<PathBuf>) -> Self {
         Self {
             launcher: launcher.into(),

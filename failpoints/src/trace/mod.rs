@@ -113,7 +113,7 @@ impl Arm {
     }
 }
 
-/// The location at which an [`Arm`] is hit.
+/// The code location or system call at which a fault triggers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Point {
     /// A thread is about to execute the instruction at one of these addresses.
@@ -135,14 +135,13 @@ pub enum Point {
     },
 }
 
-/// The entry or the return of a function or system call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Edge {
-    /// Before it runs. If Go has to grow the stack, a function's first instruction runs twice.
+    /// Before the function or system call runs. If Go has to grow the stack, a function's first instruction runs twice.
     #[default]
     Entry,
-    /// After it has run, but before the caller sees the result.
+    /// After the function or system call has run, but before the caller sees the result.
     Return,
 }
 
@@ -154,10 +153,7 @@ pub enum Act {
     Kill,
     /// Keeps the thread stopped while the others run, until the time limit, [`Tracer::release`], [`Tracer::disarm`] or
     /// the tracer's exit.
-    Hold {
-        /// The time limit, in milliseconds.
-        for_ms: u64,
-    },
+    Hold { for_ms: u64 },
     /// At a function's entry, returns to the caller immediately. At a system call's entry, skips the call.
     ///
     /// Go before 1.17 and assembly functions return results on the stack, which this cannot set. In those cases, skip
@@ -198,20 +194,17 @@ impl Act {
     }
 }
 
-/// The first result of a skipped function, as an integer. It must be specified, because a Go binary does not record
-/// whether a function has results.
+/// The first result of a skipped function, as an integer: zero for nil, false or no error, and one for true. It must be
+/// specified, because a Go binary does not record whether a function has results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Returns {
     #[default]
     Nothing,
-    /// No error, false, nil.
     Zero,
-    /// True.
     One,
 }
 
-/// An event in the traced process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// A thread reached an armed point.
@@ -229,14 +222,15 @@ pub enum Event {
         path: Option<String>,
     },
     /// A thread reached an address of a fault with [`once`](Arm::once) set, for the first time.
-    Reached { arm: ArmId, address: u64 },
+    Reached {
+        arm: ArmId,
+        address: u64,
+    },
     /// A held thread resumed or exited.
     Released {
-        /// The fault that held the thread.
         arm: ArmId,
         name: String,
         tid: i32,
-        /// The duration of the hold, in nanoseconds.
         held_ns: u64,
         /// The CPU time that the process's other threads used during the hold, in nanoseconds.
         others_cpu_ns: u64,
@@ -248,49 +242,39 @@ pub enum Event {
     Exec,
     /// The process exited while a fault was armed.
     Ended {
-        /// The exit code, if the process exited normally.
         code: Option<i32>,
-        /// The signal that killed the process, if any.
         signal: Option<i32>,
     },
     /// Events were dropped because they arrived faster than they were read.
-    Lost { count: u64 },
-    /// The tracer process has exited.
+    Lost {
+        count: u64,
+    },
     TracerEnded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReleasedBy {
     Limit,
-    /// [`Tracer::release`].
+    /// The thread was released by [`Tracer::release`].
     Release,
-    /// [`Tracer::disarm`], or the tracer's exit.
+    /// The thread was released by [`Tracer::disarm`], or by the tracer's exit.
     Disarm,
     Death,
 }
 
-/// An error from tracing a process.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// The operating system or architecture is not supported.
     #[error("tracing needs Linux on x86-64; this is {0}")]
     Unsupported(&'static str),
-    /// The tracer process could not be started.
     #[error("cannot start the tracer {path}: {source}")]
     Start { path: PathBuf, source: io::Error },
     /// The process started but did not respond as a tracer.
     #[error("{path} did not act as a tracer: does its main call tracer_main() first?")]
     NotATracer { path: PathBuf },
-    /// The process to trace has exited.
     #[error("process {pid} has exited")]
     Ended { pid: i32 },
-    /// The tracer process has exited.
     #[error("the tracer of process {pid} has exited")]
-    TracerEnded {
-        /// The pid of the traced process.
-        pid: i32,
-    },
-    /// The fault's specification is invalid.
+    TracerEnded { pid: i32 },
     #[error("failpoint `{name}`: {reason}")]
     BadArm { name: String, reason: String },
     #[error("tracing process {pid}: {reason}")]

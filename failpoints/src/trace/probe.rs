@@ -66,7 +66,6 @@ async fn until_hit(mut events: Receiver<Event>) -> Result<(), String> {
     }
 }
 
-/// The child process that a probe traces.
 struct Target {
     child: Child,
     address: u64,

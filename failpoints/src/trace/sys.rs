@@ -23,7 +23,6 @@ mod x86_64 {
 
     use nix::errno::Errno;
 
-    /// The ptrace request that resumes a stopped thread.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub(in super::super) enum Resume {
         Run,
@@ -79,7 +78,6 @@ mod x86_64 {
         .map(|_| mask)
     }
 
-    /// Sets a stopped thread's [`signal_mask`].
     pub(in super::super) fn set_signal_mask(tid: i32, mask: u64) -> Result<(), Errno> {
         // SAFETY: the kernel reads exactly `MASK_BYTES` bytes from `mask`.
         Errno::result(unsafe {

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Arm, ArmId, Event};
 
-/// The first command-line argument of a tracer.
 pub(super) const SUBCOMMAND: &str = "__trace";
 
 /// The prefix of an argument that makes a tracer remove a killed tracer's breakpoints and exit. The bytes to restore
@@ -21,13 +20,11 @@ pub(super) enum TracerRequest {
     Release(ArmId),
 }
 
-/// The response to a request.
 pub(super) type TracerResponse = Result<(), Rejection>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Notice {
     Event(Event),
-    /// The current set of breakpoints.
     Breakpoints(OriginalBytes),
 }
 

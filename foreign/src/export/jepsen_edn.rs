@@ -65,14 +65,13 @@ pub fn jepsen_edn(history: &History, mut out: impl Write) -> Result<Exported, Er
     Ok(exported)
 }
 
-/// An operation as Jepsen records it.
 struct JepsenOp {
     process: u64,
     call: u64,
     ret: Option<u64>,
     f: &'static str,
     invoke_value: String,
-    /// `ok`, `fail` or `info`.
+    /// Jepsen's completion type: `ok`, `fail` or `info`.
     kind: &'static str,
     complete_value: String,
     error: Option<&'static str>,

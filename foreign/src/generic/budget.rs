@@ -4,13 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::Options;
 
-/// The reason why a search ended without a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exhausted {
     Configurations,
     Bytes,
     Stopped,
-    /// Another part is violated, so this part's result is not needed.
+    /// Another independent part of the history is violated, so this part's result is not needed.
     Moot,
 }
 
@@ -61,7 +60,7 @@ pub(super) struct Budget<'a> {
     stop: Option<&'a AtomicBool>,
 }
 
-/// The number of configurations reserved from the shared budget at a time.
+/// The number of search states that a thread reserves from the shared budget at a time.
 const RESERVE_BATCH: u64 = 256;
 
 impl<'a> Budget<'a> {
@@ -101,7 +100,7 @@ impl<'a> Budget<'a> {
 pub(super) struct Allowance<'a, 'b> {
     pub(super) budget: &'a Budget<'b>,
     reserved: u64,
-    /// The remaining allowance under the current limit.
+    /// The number of search states that may still be created under the current limit.
     limit: u64,
 }
 
@@ -122,7 +121,8 @@ impl<'a, 'b> Allowance<'a, 'b> {
         value
     }
 
-    /// Charges one configuration. `bytes` is the search's current memory use, including imminent growth.
+    /// Counts one new search state against the budget. `bytes` is the search's current memory use, including imminent
+    /// growth.
     pub(super) fn charge(&mut self, bytes: usize) -> Result<(), Exhausted> {
         if bytes > self.budget.bytes_per_part {
             return Err(Exhausted::Bytes);

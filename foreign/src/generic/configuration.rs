@@ -48,7 +48,7 @@ impl<const W: usize> Slots<W> {
     }
 }
 
-/// The endpoint of a legal order of all operations that have returned so far.
+/// A search state: the result of a legal order of all operations that have returned so far.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Configuration<const W: usize> {
     pub(super) state: u32,
@@ -78,7 +78,7 @@ struct Entry<const W: usize> {
     dominated: bool,
 }
 
-/// The number of entries up to which a scan is faster than a hash table.
+/// Up to this many search states, a linear scan is faster than a hash table.
 const SCAN_MAX: usize = 8;
 
 /// The capacity above which the hash table is freed rather than reused for the next event.
@@ -108,7 +108,7 @@ impl<const W: usize> Antichain<W> {
         (configuration.state, configuration.done.within(&self.writes))
     }
 
-    /// Adds a configuration unless another dominates it. Returns whether it was added.
+    /// Adds a search state unless an existing one allows everything that it does. Returns whether it was added.
     pub(super) fn insert(&mut self, new: Configuration<W>, used: &UsedCounts) -> bool {
         let key = self.key(&new);
         let by_table = self.all.len() >= SCAN_MAX;
@@ -155,12 +155,11 @@ impl<const W: usize> Antichain<W> {
         &mut last.configuration
     }
 
-    /// The number of configurations added, including dominated ones.
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// The configuration at a position, unless a later one dominates it.
+    /// The search state at a position, unless a later one has made it redundant.
     pub(super) fn get(&self, position: usize) -> Option<Configuration<W>> {
         let entry = &self.all[position];
         (!entry.dominated).then_some(entry.configuration)

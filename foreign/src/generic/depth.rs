@@ -151,7 +151,6 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
     }
 }
 
-/// The configurations that have already been explored.
 struct VisitedSet<const W: usize> {
     all: Vec<(Slots<W>, u32, u32)>,
     /// The most recent entry for each combination of event, state and writes done.
@@ -168,7 +167,7 @@ impl<const W: usize> Default for VisitedSet<W> {
 }
 
 impl<const W: usize> VisitedSet<W> {
-    /// Records a configuration unless a visited one dominates it. Returns whether it was recorded.
+    /// Records a search state unless a visited one allows everything that it does. Returns whether it was recorded.
     fn insert<M: Model>(
         &mut self,
         event: usize,

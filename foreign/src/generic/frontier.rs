@@ -11,7 +11,7 @@ pub(super) enum WalkResult<S> {
     /// The walk stopped just before the target event.
     Reached,
     DeadEnd(DeadEnd<S>),
-    /// The frontier has become wider than the budget allows.
+    /// More search states are possible at once than the budget allows.
     TooWide,
     Exhausted(Exhausted),
 }

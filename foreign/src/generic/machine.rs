@@ -30,9 +30,9 @@ pub(super) struct Machine<'a, M: Model, const W: usize> {
     pub(super) pending: Vec<Number>,
     reads: Slots<W>,
     pub(super) writes: Slots<W>,
-    /// The number of operations called so far in each class.
+    /// For each class of equal unknown-result operations, the number called so far.
     called: Vec<u32>,
-    /// The classes called so far, in the order of their first call.
+    /// The classes of equal unknown-result operations called so far, in the order of their first call.
     classes: Vec<u32>,
 }
 
@@ -96,7 +96,6 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         }
     }
 
-    /// Moves to just before an event.
     pub(super) fn seek(&mut self, event: usize) {
         while self.at > event {
             self.back();
@@ -155,8 +154,8 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         !writes.any(|slot| model.dead(state, self.plan.op(self.pending[slot as usize])))
     }
 
-    /// Yields every successor reached by one pending write or unknown-result operation, writes first.
-    /// The successors are not settled, and still have the trace of `from`.
+    /// Yields every search state reached by applying one pending write or unknown-result operation, writes first.
+    /// Pending reads are not applied to them yet, and they still have the trace of `from`.
     pub(super) fn follow(
         &mut self,
         from: Configuration<W>,

@@ -112,7 +112,6 @@ pub trait Model: Clone + Sync {
     /// An operation with its result. Equal operations are interchangeable.
     type Op: Clone + Eq + Hash + Debug + Send + Sync;
 
-    /// The state before the first operation.
     fn initial(&self) -> Self::State;
 
     /// The state after an operation, or `None` if its result is impossible in `state`.
@@ -172,7 +171,6 @@ pub trait Model: Clone + Sync {
 /// operations that touch are concurrent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Operation<Op> {
-    /// The request and its result.
     pub op: Op,
     pub call: u64,
     /// The return time. If `None`, the operation may take effect at any time after its call, or never.
@@ -186,13 +184,12 @@ pub struct Options<'a> {
     pub configurations_max: u64,
     /// The search's memory limit in bytes, excluding the history. The search stops before exceeding it.
     pub bytes_max: usize,
-    /// The frontier size above which the search switches to depth-first; `usize::MAX` disables that.
+    /// The number of simultaneously possible search states above which the search switches to depth-first; `usize::MAX`
+    /// disables that.
     pub frontier_max: usize,
-    /// The number of parts checked concurrently.
     pub threads: usize,
-    /// Whether to use [`Model::partition`].
     pub partition: bool,
-    /// The maximum number of configurations spent on shrinking a witness's core.
+    /// The maximum number of search states spent on minimizing a counterexample.
     pub core_max: u64,
     /// Set by the caller to end the search early; the verdict is then inconclusive.
     pub stop: Option<&'a AtomicBool>,

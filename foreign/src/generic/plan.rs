@@ -14,11 +14,11 @@ pub(super) enum Event {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
-    /// Leaves the state unchanged.
+    /// An operation that leaves the state unchanged.
     Read { slot: u32 },
-    /// May change the state, and must take effect before it returns.
+    /// An operation that may change the state, and must take effect before it returns.
     Write { slot: u32 },
-    /// May take effect at any time after its call, or never.
+    /// An operation that may take effect at any time after its call, or never.
     Unknown { class: u32 },
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Plan<'a, M: Model> {
     pub(super) index: Vec<usize>,
     pub(super) kinds: Vec<Kind>,
     pub(super) events: Vec<Event>,
-    /// The maximum number of slots in use at once.
+    /// The maximum number of operations with known results that are pending at once.
     pub(super) slots: usize,
     /// Classes of equal unknown-result operations, each in call order.
     pub(super) classes: Vec<Vec<Number>>,
@@ -80,7 +80,7 @@ impl<'a, M: Model> Plan<'a, M> {
         plan
     }
 
-    /// Calls come before returns at the same time: intervals are closed.
+    /// Sorts the calls and returns by time. At equal times calls come first, because intervals are closed.
     fn lay_out_events(&mut self) {
         let mut timed = Vec::with_capacity(2 * self.operations.len());
         for (number, operation) in (0..).zip(&self.operations) {
@@ -137,7 +137,7 @@ impl<'a, M: Model> Plan<'a, M> {
         }
     }
 
-    /// The slot of an operation with a known result.
+    /// The index that an operation with a known result has among the pending operations.
     pub(super) fn slot(&self, number: Number) -> u32 {
         match self.kinds[number as usize] {
             Kind::Read { slot } | Kind::Write { slot } => slot,

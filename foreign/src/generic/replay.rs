@@ -90,7 +90,7 @@ pub fn replay<M: Model>(
     Ok(())
 }
 
-/// A read without a result constrains nothing.
+/// Whether this is a read without a result, which constrains nothing.
 fn is_unknown_read<M: Model>(model: &M, operation: &Operation<M::Op>) -> bool {
     operation.ret.is_none() && model.is_read_only(&operation.op)
 }

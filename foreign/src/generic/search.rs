@@ -11,14 +11,14 @@ use super::tables::Number;
 /// The maximum number of concurrently pending operations with known results.
 pub(super) const SLOTS_MAX: usize = 4096;
 
-/// Up to this many slots, slot sets are two words long. Each width instantiates the whole search again
-/// for every model, so there are only two widths.
+/// Up to this many concurrently pending operations, their bit set is two words long. Each width instantiates the whole
+/// search again for every model, so there are only two widths.
 const NARROW: usize = 128;
 
-/// The frontier size above which a bounded depth-first search is tried.
+/// The number of simultaneously possible search states above which a bounded depth-first search is tried.
 const PROBE_WIDTH: usize = 64;
 
-/// The budget of that search, in configurations per remaining event.
+/// The budget of the bounded depth-first search, in search states per remaining event.
 const PROBE_BUDGET: u64 = 64;
 
 /// Searches for a legal order of one part. Returns `None` if too many operations overlap.

@@ -8,23 +8,23 @@ use super::plan::{Event, Plan};
 use super::search::{cut_states, search};
 use super::{Model, Operation, Options};
 
-/// A core up to this size is not shrunk further by cutting off the history's prefix. An uncut core is a
-/// self-contained proof, whereas a cut one also needs its start states.
+/// A counterexample up to this size is not shrunk further by dropping the start of the history. With that start it is a
+/// self-contained proof; without it, the possible start states must be listed too.
 const UNCUT_CORE_MAX: usize = 12;
 
-/// Shrinking stops once a cut core is this small.
+/// Shrinking stops once a counterexample that starts mid-history has this few operations.
 const CUT_CORE_TARGET: usize = 5;
 
-/// The cut points to try, as the number of calls between the cut and the failing operation.
+/// The points at which a counterexample may start, as the number of calls before the failing operation.
 const CUTS: [usize; 4] = [0, 3, 12, 60];
 
-/// A cut with more start states than this is not useful as an explanation.
+/// A counterexample that starts mid-history is not useful if it has more possible start states than this.
 const STARTS_MAX: usize = 8;
 
-/// A history with more operations than this is only shrunk after a cut.
+/// A history with more operations than this is shrunk only after its start has been dropped.
 const UNCUT_HISTORY_MAX: usize = 2_500;
 
-/// The configuration budget of one attempt, as (multiple of the first attempt's cost, constant).
+/// The search budget of one shrinking attempt, as (multiple of the first attempt's cost, constant).
 const ATTEMPT: (u64, u64) = (4, 4_096);
 
 pub(super) struct Core<S, Op> {
@@ -33,7 +33,7 @@ pub(super) struct Core<S, Op> {
     pub(super) is_minimal: bool,
 }
 
-/// Finds a core of a part in which `operation` cannot take effect.
+/// Finds a small set of operations that shows why `operation` cannot take effect.
 pub(super) fn shrink<M: Model>(
     model: &M,
     history: &[Operation<M::Op>],
@@ -75,7 +75,7 @@ pub(super) fn shrink<M: Model>(
     shrinker.cut(part, operation, best)
 }
 
-/// The budget of an attempt, given the cost of the first.
+/// The search budget of a shrinking attempt, given the cost of the first.
 fn attempt(spent: u64) -> u64 {
     ATTEMPT.0 * spent + ATTEMPT.1
 }
@@ -106,7 +106,7 @@ impl<M: Model> Shrinker<'_, M> {
         self.history[i].ret.is_some_and(|ret| ret <= self.end)
     }
 
-    /// Shrinks the uncut history, using a quarter of the budget.
+    /// Shrinks the history without dropping its start, using a quarter of the budget.
     fn whole(&mut self) -> Core<M::State, M::Op> {
         let reserve = self.left / 4 * 3;
         self.left -= reserve;
@@ -115,7 +115,8 @@ impl<M: Model> Shrinker<'_, M> {
         self.core(is_minimal)
     }
 
-    /// Tries cuts shortly before the failing operation, and returns the smallest core, which may be `best`.
+    /// Tries counterexamples that start shortly before the failing operation, and returns the smallest, which may be
+    /// `best`.
     fn cut(
         &mut self,
         part: &[usize],
@@ -202,7 +203,8 @@ impl<M: Model> Shrinker<'_, M> {
         weakened
     }
 
-    /// Whether the weakened history is violated from every start state; `None` if the budget is exhausted.
+    /// Whether the history, without the results dropped so far, is violated from every start state; `None` if the
+    /// budget is exhausted.
     fn is_violated(&mut self, kept: &[bool]) -> Option<bool> {
         let stop = self.options.stop;
         if stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
@@ -274,7 +276,7 @@ impl<M: Model> Shrinker<'_, M> {
         }
     }
 
-    /// Whether, from each start state, some kept result is permanently impossible.
+    /// Whether, from each start state, some remaining operation's result can never become possible.
     fn is_dead(&self, kept: &[bool]) -> bool {
         self.starts.iter().all(|start| {
             let mut all = self.called.iter().zip(kept);
@@ -285,7 +287,7 @@ impl<M: Model> Shrinker<'_, M> {
         })
     }
 
-    /// Builds the core, dropping unknown-result operations that are unobserved or irrelevant.
+    /// Builds the final counterexample, dropping unknown-result operations that are unobserved or irrelevant.
     fn core(&self, is_minimal: bool) -> Core<M::State, M::Op> {
         let mut operations = self.weakened(&self.kept);
         if self.is_dead(&self.kept) {
@@ -306,12 +308,12 @@ impl<M: Model> Shrinker<'_, M> {
     }
 }
 
-/// A state that the operations before a core can have led to.
+/// A state in which a counterexample that begins mid-history can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start<State> {
     pub state: State,
-    /// The pending operations that had already taken effect, as indexes into the history. For this start,
-    /// they are excluded from the core.
+    /// The pending operations that had already taken effect in this start state, as indexes into the history. They are
+    /// excluded from the counterexample.
     pub done: Vec<usize>,
 }
 
@@ -319,6 +321,6 @@ pub struct Start<State> {
 pub struct CoreOperation<Op> {
     /// The operation's index in the history.
     pub index: usize,
-    /// The operation, weakened if it has no return.
+    /// The operation. It has no return if its result is not needed for the proof.
     pub operation: Operation<Op>,
 }

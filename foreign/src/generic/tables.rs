@@ -52,7 +52,6 @@ impl Hasher for FastHasher {
 /// The end of a chain, or no parent.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// States by number, each stored once.
 pub(super) struct States<S> {
     all: Vec<S>,
     /// The next state with the same hash.
@@ -150,7 +149,7 @@ pub(super) struct UsedCounts {
 }
 
 impl UsedCounts {
-    /// Number 0 is the empty list.
+    /// Creates the table, in which index 0 is the empty list.
     pub(super) fn new() -> Self {
         let mut numbers = HashMap::default();
         numbers.insert(Box::default(), 0);
@@ -186,7 +185,7 @@ impl UsedCounts {
         number
     }
 
-    /// Whether `a` used no more of any class than `b`.
+    /// Whether `a` used no more unknown-result operations of any class than `b`.
     pub(super) fn is_within(&self, a: u32, b: u32) -> bool {
         if a == b || a == 0 {
             return true;
@@ -235,7 +234,6 @@ impl Trace {
         vec_bytes(&self.all)
     }
 
-    /// The path from the root to `end`.
     pub(super) fn path(&self, end: u32) -> Vec<TraceNode> {
         let mut path = Vec::new();
         let mut at = end;

@@ -14,10 +14,10 @@ pub struct Witness<State, Op> {
     /// writes have theirs erased, and the other reads are dropped. This preserves every legal order, so the
     /// core proves the violation, and [`check`](super::check) rejects it by itself.
     pub core: Vec<CoreOperation<Op>>,
-    /// The core's start states; never empty. This is the initial state or, if that gives a smaller core, all
-    /// states reachable at some point in the history. The core is violated from each of them.
+    /// The states in which the counterexample can start; never empty. This is the initial state or, if that gives a
+    /// smaller counterexample, all states reachable at some point in the history. It is violated from each of them.
     pub starts: Vec<Start<State>>,
-    /// Whether every result in the core is needed. False if the shrinking budget was exhausted.
+    /// Whether every result in the counterexample is needed. False if the shrinking budget was exhausted.
     pub is_minimal: bool,
 }
 
@@ -75,7 +75,7 @@ impl<State: Clone, Op: Clone> Witness<State, Op> {
         }
     }
 
-    /// The core as standalone histories, one per start state. None of them is linearizable.
+    /// The counterexample as standalone histories, one per start state. None of them is linearizable.
     pub fn core_histories<M: Model<State = State, Op = Op>>(
         &self,
         model: &M,

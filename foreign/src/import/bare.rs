@@ -16,7 +16,7 @@ use checker::linearizable::Dense;
 #[derive(Serialize, Deserialize)]
 struct Line<'a> {
     call: u64,
-    /// Required here: the other reader decides what a line without it means.
+    /// The return time. The field must be present; files with lines that lack it are left to the full reader.
     #[serde(deserialize_with = "Option::deserialize")]
     ret: Option<u64>,
     op: Kind,
@@ -35,7 +35,6 @@ enum Kind {
     Get,
 }
 
-/// A string or an integer.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Scalar<'a> {

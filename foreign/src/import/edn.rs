@@ -7,9 +7,7 @@ use super::{FORM_MAX, ImportError, Position};
 /// An EDN value. Characters, symbols and numbers other than 64-bit integers are kept as text.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Form {
-    /// `nil`.
     Nil,
-    /// `true` or `false`.
     Bool(bool),
     Int(i64),
     String(String),
@@ -40,7 +38,6 @@ impl Form {
     }
 }
 
-/// The maximum nesting depth.
 const DEPTH_MAX: usize = 64;
 
 pub(super) struct Reader<R> {
@@ -330,7 +327,6 @@ impl<R: BufRead> Reader<R> {
         Ok(Form::String(text))
     }
 
-    /// The four digits of `\u0000`.
     fn utf16_unit(&mut self, place: Position) -> Result<u16, ImportError> {
         let mut code = 0;
         for _ in 0..4 {

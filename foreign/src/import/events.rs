@@ -15,7 +15,6 @@ pub(super) fn is_nemesis(process: &str) -> bool {
     process.contains("nemesis")
 }
 
-/// One event of a client.
 pub(super) struct Event {
     pub place: Position,
     pub process: u64,
@@ -31,7 +30,6 @@ impl Event {
     }
 }
 
-/// `invoke`, `ok`, `fail` or `info`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Invoke,

@@ -57,7 +57,6 @@ pub fn compression_cut(input: impl BufRead) -> io::Result<Option<ImportError>> {
     Ok(line.map(|line| Position { line, column: 1 }.cut("the compressed data is truncated")))
 }
 
-/// [`compression_cut`] of a file.
 pub fn file_compression_cut(path: &Path) -> Result<Option<ImportError>, Error> {
     history::open(path)
         .and_then(|file| compression_cut(BufReader::new(file)))
@@ -94,7 +93,6 @@ pub fn read_bytes(bytes: &[u8], format: Format) -> Result<History, ImportError> 
     read(|| Ok(bytes), format)
 }
 
-/// How much of a file [`recognise`] looks at.
 pub const PREFIX_BYTES: usize = 64 << 10;
 
 /// Detects the format of a file by its first [`PREFIX_BYTES`].

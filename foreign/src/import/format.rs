@@ -5,9 +5,7 @@ use std::str::FromStr;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
-    /// gauntlet's own `history.jsonl`.
     HistoryJsonl,
-    /// Jepsen's `history.edn`.
     JepsenEdn,
     /// Jepsen's log, or its `history.txt`.
     JepsenLog,
@@ -30,7 +28,6 @@ impl Format {
         Self::EtcdRobustness,
     ];
 
-    /// The name used in command-line flags.
     pub fn name(self) -> &'static str {
         match self {
             Self::HistoryJsonl => "history-jsonl",

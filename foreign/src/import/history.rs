@@ -16,7 +16,6 @@ pub enum History {
     /// Registers that count their writes, as etcd's keys do.
     VersionedRegisters(Objects<VersionedOp>),
     MultiRegisters(Objects<Vec<Access>>),
-    /// A key-value store with append.
     KeyValue(Objects<KeyValueOp>),
     Sets(Objects<SetOp>),
     Queues(Objects<QueueOp>),
@@ -37,7 +36,6 @@ pub struct Objects<Op> {
     pub objects: Vec<u32>,
     /// The objects' names, by first appearance; the only object of a history may have none.
     pub names: Vec<Option<Atom>>,
-    /// Values that are not integers.
     pub values: Values,
     /// The number of operations left out because they failed or carry no information.
     pub left_out: u64,
@@ -45,7 +43,6 @@ pub struct Objects<Op> {
     pub cut: Option<ImportError>,
 }
 
-/// An operation's location in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
     pub process: u64,
@@ -64,7 +61,6 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A scalar key or element.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Atom {
     Int(i64),
@@ -134,7 +130,6 @@ impl Values {
         }
     }
 
-    /// Maps a non-integer value to its number.
     pub(super) fn intern(&mut self, atom: Atom) -> i64 {
         if let Some(number) = self.numbers.get(&atom) {
             return *number;
@@ -145,7 +140,6 @@ impl Values {
         number
     }
 
-    /// Maps a number back to its value.
     pub fn atom(&self, number: i64) -> Atom {
         usize::try_from(number.wrapping_sub(i64::MIN).cast_unsigned())
             .ok()
@@ -171,7 +165,6 @@ impl History {
         }
     }
 
-    /// The number of operations.
     pub fn len(&self) -> usize {
         match self {
             Self::Registers(all) => all.operations.len(),
@@ -206,7 +199,6 @@ impl History {
         cut.get_or_insert(error);
     }
 
-    /// The truncation error, if the file is truncated.
     pub fn cut(&self) -> Option<&ImportError> {
         match self {
             Self::Registers(all) => all.cut.as_ref(),
@@ -235,7 +227,6 @@ pub struct Transaction {
     pub ops: Vec<MicroOp>,
 }
 
-/// A transaction's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionOutcome {
     Ok,
@@ -243,11 +234,12 @@ pub enum TransactionOutcome {
     Info,
 }
 
-/// A part of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MicroOp {
-    /// An element was added at the end of a list.
-    Append { key: Atom, value: Atom },
+    Append {
+        key: Atom,
+        value: Atom,
+    },
     Read {
         key: Atom,
         /// The list's elements, or `None` if unknown. A missing list reads as empty.

@@ -109,7 +109,6 @@ fn objects<Op: FromJepsen>(
     Ok(all)
 }
 
-/// A value that may be nil.
 fn optional_value(
     form: &Form,
     values: &mut Values,
@@ -195,7 +194,6 @@ impl FromJepsen for CasRegisterOp {
     }
 }
 
-/// Splits `[version value]`.
 fn versioned(value: &Form, place: Position) -> Result<(Option<i64>, &Form), ImportError> {
     match tuple(value) {
         Some((&Form::Int(version), value)) => Ok((Some(version), value)),

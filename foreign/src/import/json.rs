@@ -19,7 +19,6 @@ impl<R: BufRead> Objects<R> {
         Self::with_limit(input, FORM_MAX)
     }
 
-    /// Like [`Objects::new`], with a size limit per object other than [`FORM_MAX`].
     pub(super) fn with_limit(input: R, bytes_max: usize) -> Self {
         Self {
             input,

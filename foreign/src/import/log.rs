@@ -14,7 +14,6 @@ use super::{FORM_MAX, ImportError, Position};
 const LOGGERS: [&str; 2] = ["jepsen.util", "jepsen.print"];
 const TYPES: [&str; 4] = ["invoke", "ok", "fail", "info"];
 
-/// How much of a Jepsen log is client events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogLines {
     /// Lines that were read as events.
@@ -23,7 +22,6 @@ pub struct LogLines {
     pub total: u64,
 }
 
-/// Counts the lines of a Jepsen log.
 pub fn log_lines(input: impl BufRead) -> Result<LogLines, ImportError> {
     let mut lines = LogLines::default();
     read(input, &mut lines, |_| Ok(true))?;
@@ -77,7 +75,6 @@ pub(super) fn read(
     }
 }
 
-/// Whether a line has an event, readable or not.
 pub(super) fn has_event(line: &str) -> bool {
     let line = normalize(line);
     event_text(&line).is_some() || resembles_event(&line)
@@ -183,8 +180,8 @@ fn resembles_event(text: &str) -> bool {
         })
 }
 
-/// Whether three consecutive words of `text` are a process, a type and a function. Besides the type, two of three
-/// signs must agree, so that prose is not mistaken for an event.
+/// Whether three consecutive words of `text` look like an event: a process, a type and a function. The type and two of
+/// three further clues must match, so that prose is not mistaken for an event.
 fn are_event_words(text: &str, process: &str, kind: &str, function: &str) -> bool {
     let is_among = |names: &[&str], word| names.iter().any(|name| name.eq_ignore_ascii_case(word));
     // `INFO` is the level of a log line, and `:type :ok` is part of a map.

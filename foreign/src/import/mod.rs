@@ -70,7 +70,6 @@ use crate::Error;
 /// The maximum size of a line or form, in bytes.
 pub const FORM_MAX: usize = 1 << 20;
 
-/// A parse error and its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {what}")]
 pub struct ImportError {
@@ -107,12 +106,10 @@ impl Position {
     }
 }
 
-/// Builds an error about a file's content.
 pub(super) fn wrong(path: &Path, why: impl Display) -> Error {
     Error::Unfit(format!("{}: {why}", path.display()))
 }
 
-/// Builds an error for a file that cannot be opened or read.
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error::Unfit(format!("cannot read {}: {error}", path.display()))
 }

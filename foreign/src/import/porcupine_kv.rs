@@ -7,7 +7,6 @@ use super::edn::{Form, Reader};
 use super::{ImportError, Objects, Position};
 use crate::models::KeyValueOp;
 
-/// The value of `:f`.
 #[derive(Clone, Copy)]
 enum Function {
     Get,

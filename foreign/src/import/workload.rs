@@ -9,17 +9,17 @@ use super::{Format, ImportError};
 /// The workload of a Jepsen test, identified by its operations (`:f`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
-    /// `:read`, `:write`, `:cas`.
+    /// A register, with the operations `:read`, `:write` and `:cas`.
     Register,
     /// Like `Register`, with values of the form `[version value]`.
     VersionedRegister,
-    /// `:add`, `:read` of the whole set.
+    /// A set, with the operations `:add` and `:read` of the whole set.
     Set,
-    /// `:enqueue`, `:dequeue`, `:drain`.
+    /// A queue, with the operations `:enqueue`, `:dequeue` and `:drain`.
     Queue,
-    /// `:acquire`, `:release`.
+    /// A mutex, with the operations `:acquire` and `:release`.
     Mutex,
-    /// `:txn` of `[:append k v]` and `[:r k vs]`.
+    /// Transactions on lists: `:txn` of `[:append k v]` and `[:r k vs]`.
     ListAppend,
     /// `:txn` of `[:write k v]` and `[:read k v]`, as in Knossos. Elle's `[:w k v]` is rejected, because such
     /// stores often guarantee less than linearizability.

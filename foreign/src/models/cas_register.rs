@@ -1,5 +1,3 @@
-//! A register with compare-and-set.
-
 use std::collections::HashSet;
 
 use super::{Value, unknown_where};
@@ -11,7 +9,6 @@ pub struct CasRegister;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CasRegisterOp {
-    /// A read, and what it saw.
     Read(Value),
     Write(Value),
     /// Writes `to` if the register holds `from`.

@@ -1,5 +1,3 @@
-//! A key-value store with append.
-
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -17,19 +15,9 @@ pub struct KeyValue {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KeyValueOp {
-    /// A read, and what it saw.
-    Get {
-        key: String,
-        value: String,
-    },
-    Put {
-        key: String,
-        value: String,
-    },
-    Append {
-        key: String,
-        value: String,
-    },
+    Get { key: String, value: String },
+    Put { key: String, value: String },
+    Append { key: String, value: String },
 }
 
 use KeyValueOp::{Append, Get, Put};
@@ -183,7 +171,7 @@ impl Model for KeyValue {
         }
     }
 
-    /// A key that is only appended to keeps its prefix.
+    /// If a key is only appended to, a read that contradicts its current prefix can never become legal.
     fn dead(&self, state: &Self::State, op: &KeyValueOp) -> bool {
         match op {
             Get { key, value } if self.appended.contains(key) => {

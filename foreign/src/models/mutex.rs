@@ -1,5 +1,3 @@
-//! A mutex.
-
 use crate::generic::Model;
 
 /// A mutex that starts free and does not track its owner.

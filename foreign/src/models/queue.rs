@@ -1,5 +1,3 @@
-//! A queue.
-
 use std::collections::{HashSet, VecDeque};
 
 use super::unknown_where;
@@ -12,9 +10,7 @@ pub struct Queue;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueueOp {
     Enqueue(i64),
-    /// A dequeue that returned this value.
     Dequeue(i64),
-    /// A dequeue that found the queue empty.
     DequeueEmpty,
     /// A dequeue with an unknown result. Removes the first value, if there is one.
     DequeueUnknown,

@@ -1,5 +1,3 @@
-//! A register.
-
 use std::collections::HashSet;
 
 use super::{Value, unknown_where};
@@ -11,7 +9,6 @@ pub struct Register;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RegisterOp {
-    /// A read, and what it saw.
     Read(Value),
     Write(Value),
 }

@@ -1,5 +1,3 @@
-//! A set.
-
 use std::collections::{BTreeSet, HashSet};
 
 use super::{by_key, unknown_where};
@@ -16,7 +14,6 @@ pub struct Set {
 pub enum SetOp {
     Add(i64),
     Remove(i64),
-    /// A membership test and its result.
     Contains(i64, bool),
     Read(BTreeSet<i64>),
 }

@@ -1,5 +1,3 @@
-//! A register that counts its writes, as etcd's keys do.
-
 use super::{CasRegisterOp, Value};
 use crate::generic::Model;
 
@@ -15,7 +13,6 @@ pub enum VersionedOp {
     Write(Option<i64>, Value),
     /// Writes `to` if the register holds `from`.
     Cas {
-        /// The version that it created.
         version: Option<i64>,
         from: Value,
         to: Value,
@@ -92,7 +89,7 @@ impl Model for VersionedRegister {
         }
     }
 
-    /// Versions only grow.
+    /// Versions only grow, so an operation on an older version can never become legal.
     fn dead(&self, (version, _): &(i64, Value), op: &VersionedOp) -> bool {
         match *op {
             Read(Some(seen), _) => seen < *version,

@@ -143,7 +143,6 @@ impl Apt {
         command::run_ok(&mut update, UPDATE_TIMEOUT).map(drop)
     }
 
-    /// Lists the available versions of `package`.
     pub(super) fn versions(&self, package: &str) -> Result<Vec<String>, CommandError> {
         let mut madison = self.command("apt-cache");
         madison.args(["madison", package]);

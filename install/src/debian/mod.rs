@@ -100,7 +100,6 @@ pub(crate) fn probe() -> Result<String, String> {
     }
 }
 
-/// Sets up a private apt for one Debian release.
 fn prepare(dir: &Path, codename: &str, suite: &str) -> Result<Apt, SourceError> {
     let entries = apt::sources(codename, suite)?;
     if entries.is_empty() {
@@ -178,7 +177,6 @@ fn extract_program(
     Ok(())
 }
 
-/// Returns the codename of this machine's Debian release.
 fn codename() -> Result<String, String> {
     let text = fs::read_to_string("/etc/os-release")
         .map_err(|error| format!("this is not a Debian machine (/etc/os-release: {error})"))?;

@@ -13,7 +13,7 @@ use crate::command;
 /// directories.
 const COVDATA_SCRIPT: &str =
     r#"go tool covdata textfmt -i="$1" -o=blocks && exec go tool covdata func -i="$1" >functions"#;
-/// Go builds the tool when it is first called.
+/// The time limit for `go tool covdata`, which Go builds when it is first called.
 const COVDATA_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// A basic block: statements that always run in sequence.

@@ -30,7 +30,7 @@ const GO_LINE: &str = "go 1.17";
 const OLDEST_GO: (u32, u32) = (1, 21);
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// On two cores, a first build took 72 s, or two minutes with the race detector.
+/// The time limit for building etcd. On two cores, a first build took 72 s, or two minutes with the race detector.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 pub(crate) fn fetch(

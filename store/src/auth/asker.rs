@@ -36,7 +36,7 @@ impl<K: Fn(i64) -> Vec<Vec<u8>>> Asker<'_, K> {
         Ok(())
     }
 
-    /// Both branches are checked, whichever is taken.
+    /// Checks the permissions for both branches of a transaction, whichever is taken.
     pub fn may_txn(&self, txn: &pb::TxnRequest) -> Result<(), Error> {
         let (auth, who) = (self.auth, self.who);
         for compare in &txn.compare {

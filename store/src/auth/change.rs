@@ -54,7 +54,6 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Disables auth and invalidates all tokens.
     pub fn disable(&self, batch: &mut Batch<'_>) {
         let mut state = self.write();
         if !state.enabled {
@@ -175,8 +174,6 @@ impl AuthStore {
         Ok(())
     }
 
-    /// Adds a role without permissions.
-    /// Fails with [`Error::RoleEmpty`], [`Error::RoleAlreadyExist`].
     pub fn role_add(&self, batch: &mut Batch<'_>, name: &str) -> Result<(), Error> {
         if name.is_empty() {
             return Err(Error::RoleEmpty);

@@ -167,24 +167,20 @@ impl AuthStore {
         self.read().revision
     }
 
-    /// Looks up a user. Fails with [`Error::UserNotFound`].
     pub fn user(&self, name: &str) -> Result<User, Error> {
         let state = self.read();
         state.users.get(name).cloned().ok_or(Error::UserNotFound)
     }
 
-    /// Looks up a role. Fails with [`Error::RoleNotFound`].
     pub fn role(&self, name: &str) -> Result<Role, Error> {
         let state = self.read();
         state.roles.get(name).cloned().ok_or(Error::RoleNotFound)
     }
 
-    /// All user names, sorted.
     pub fn users(&self) -> Vec<String> {
         self.read().users.keys().cloned().collect()
     }
 
-    /// All role names, sorted.
     pub fn roles(&self) -> Vec<String> {
         self.read().roles.keys().cloned().collect()
     }
@@ -253,12 +249,10 @@ impl AuthStore {
         self.may(who, key, &[], Access::Write)
     }
 
-    /// Checks that the user may read the range.
     pub fn may_range(&self, who: &AuthInfo, key: &[u8], end: &[u8]) -> Result<(), Error> {
         self.may(who, key, end, Access::Read)
     }
 
-    /// Checks that the user may delete the range.
     pub fn may_delete(&self, who: &AuthInfo, key: &[u8], end: &[u8]) -> Result<(), Error> {
         self.may(who, key, end, Access::Write)
     }

@@ -33,7 +33,6 @@ pub(super) fn hash(password: &str, cost: u32) -> Result<String, String> {
     Ok(STANDARD.encode(hash))
 }
 
-/// Decodes the base64-encoded hash of a request.
 pub(super) fn decode(hashed: &str) -> Option<Vec<u8>> {
     STANDARD.decode(hashed).ok()
 }

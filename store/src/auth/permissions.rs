@@ -96,7 +96,6 @@ impl UserPermissions {
     }
 }
 
-/// Whether the range is valid for a permission.
 pub(super) fn valid(key: &[u8], end: &[u8]) -> bool {
     !key.is_empty() && (end.is_empty() || end == [0] || key < end)
 }

@@ -91,7 +91,6 @@ impl Batch<'_> {
         self.writer.pending += std::mem::take(&mut self.written);
     }
 
-    /// How many times the database has been replaced; see [`super::Backend::generation`].
     pub fn generation(&self) -> u64 {
         self.shared.view().generation
     }

@@ -30,7 +30,6 @@ impl Bucket {
         Self::Meta,
     ];
 
-    /// The bucket's name in the database file and in hashes.
     pub fn name(self) -> &'static str {
         match self {
             Self::Key => "key",

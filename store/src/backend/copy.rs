@@ -131,7 +131,6 @@ impl Source {
         Ok(hash)
     }
 
-    /// The total size of all pages that hold pairs, in bytes.
     pub(super) fn size(&self) -> Result<i64, BackendError> {
         let mut bytes = 0;
         for bucket in Bucket::ALL {

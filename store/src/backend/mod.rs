@@ -111,7 +111,6 @@ impl Backend {
         Batch::lock(&self.shared)
     }
 
-    /// Reads a value, including pending writes.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Option<Vec<u8>> {
         self.shared.view().get(bucket, key)
     }
@@ -121,7 +120,7 @@ impl Backend {
         self.shared.view().get_all(bucket, keys)
     }
 
-    /// As [`Batch::range`]; readers do not wait for a commit.
+    /// Reads a key range like [`Batch::range`], without waiting for a commit in progress.
     pub fn range(
         &self,
         bucket: Bucket,
@@ -167,7 +166,6 @@ impl Backend {
             .unwrap_or_else(|error| crate::fatal!("failed to hash", "error": error.0))
     }
 
-    /// The file's size, in bytes.
     pub fn size(&self) -> i64 {
         match fs::metadata(&self.shared.path) {
             Ok(metadata) => i64::try_from(metadata.len()).unwrap_or(i64::MAX),
@@ -178,7 +176,6 @@ impl Backend {
         }
     }
 
-    /// The part of the file that is in use, in bytes.
     pub fn size_in_use(&self) -> i64 {
         copy::Source::begin(&self.shared.database(), &self.shared.path)
             .and_then(|source| source.size())

@@ -13,7 +13,6 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use failpoints::gofail::{Action, Modifier, Terms, Value};
 
-/// Every failpoint of the store.
 pub const NAMES: &[&str] = &[
     // The database.
     "afterCommit",
@@ -59,28 +58,23 @@ pub const NAMES: &[&str] = &[
 /// An error from setting or querying a failpoint. The messages are gofail's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FailpointError {
-    /// No failpoint has that name.
     #[error("failpoint: failpoint does not exist")]
     NoSuchName,
     #[error("failpoint: failpoint is disabled")]
     Off,
-    /// The terms cannot be parsed.
     #[error("failpoint: could not parse terms")]
     BadTerms,
 }
 
-/// An error from applying the `GOFAIL_*` environment variables.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// `GOFAIL_FAILPOINTS` is not `NAME=TERMS[;NAME=TERMS]`.
     #[error("fail to parse failpoint: bad failpoint {0:?}")]
     BadList(String),
-    /// The address in `GOFAIL_HTTP` cannot be bound.
     #[error("listen tcp {0}: {1}")]
     Listen(String, std::io::Error),
 }
 
-/// An enabled failpoint.
 struct ArmedFailpoint {
     text: String,
     chain: Vec<(Vec<Modifier>, Action)>,

@@ -59,7 +59,7 @@ impl Lease {
         self.expiry.is_some_and(|expiry| expiry <= Instant::now())
     }
 
-    /// In seconds, rounded towards zero; negative once it is overdue.
+    /// The remaining TTL in seconds, rounded towards zero; negative once the lease is overdue.
     fn remaining(&self) -> i64 {
         let Some(expiry) = self.expiry else {
             return FOREVER;
@@ -81,7 +81,6 @@ struct State {
     is_leader: bool,
 }
 
-/// The leases of a member.
 pub struct Lessor {
     state: Mutex<State>,
     /// Notified when a lease is removed or this member loses leadership.
@@ -96,7 +95,6 @@ pub struct LeaseStanding {
     pub granted_ttl: i64,
     /// The remaining TTL in seconds, rounded towards zero as in etcd; negative when overdue.
     pub remaining_ttl: i64,
-    /// The attached keys, sorted.
     pub keys: Vec<Vec<u8>>,
 }
 
@@ -177,7 +175,6 @@ impl Lessor {
         self.changed.send_replace(());
     }
 
-    /// Whether the lease exists.
     pub fn exists(&self, id: i64) -> bool {
         self.lock().leases.contains_key(&id)
     }
@@ -196,7 +193,6 @@ impl Lessor {
         }
     }
 
-    /// Detaches the key from the lease.
     pub fn detach(&self, id: i64, key: &[u8]) {
         let mut state = self.lock();
         if let Some(lease) = state.leases.get_mut(&id)

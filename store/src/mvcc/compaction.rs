@@ -14,7 +14,6 @@ use crate::backend::Bucket;
 /// The capacity of the compaction queue. Scheduling blocks while it is full.
 const QUEUE_CAPACITY: usize = 64;
 
-/// A compaction that has been scheduled.
 pub(super) struct CompactionJob {
     pub(super) rev: i64,
     pub(super) previous: i64,

@@ -3,7 +3,6 @@ use std::collections::HashSet;
 use super::KvHash;
 use super::revision::{BUCKET, Revision, is_tombstone};
 
-/// The number of compaction hashes to keep.
 const MAX_HASHES: usize = 10;
 
 /// Hashes the store at a revision, as etcd's server/mvcc/hash.go does at v3.5.16: a CRC-32C of the

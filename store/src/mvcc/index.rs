@@ -23,7 +23,7 @@ impl Keys<'_> {
         }
     }
 
-    /// Returns `None` if the range is empty.
+    /// The bounds of the key range; `None` if it is empty.
     fn bounds(&self) -> Option<impl RangeBounds<[u8]>> {
         let end = match self.end {
             [] => Bound::Included(self.key),

@@ -76,7 +76,7 @@ impl KeyIndex {
         alive
     }
 
-    /// The key as of `at`; `None` when it does not exist then.
+    /// The key's metadata at revision `at`; `None` if it did not exist then.
     pub(super) fn get(&self, at: i64) -> Option<KeyVersion> {
         let (last, ended) = self.generations.split_last()?;
         let generation = std::iter::once(last)
@@ -168,7 +168,6 @@ impl KeyIndex {
         (generation, position)
     }
 
-    /// Whether the key has no revisions left.
     pub(super) fn is_empty(&self) -> bool {
         matches!(&self.generations[..], [only] if only.revisions.is_empty())
     }

@@ -37,7 +37,6 @@ use crate::lease::Lessor;
 const SCHEDULED: &[u8] = b"scheduledCompactRev";
 const FINISHED: &[u8] = b"finishedCompactRev";
 
-/// The number of pairs read at a time during a scan.
 const CHUNK: usize = 1000;
 
 /// How long readers wait for [`Store::restore`] after [`Backend::replace`].
@@ -45,7 +44,6 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// `--experimental-compaction-batch-limit`.
     pub compaction_batch_limit: usize,
     /// `--experimental-compaction-sleep-interval`: the pause between two batches.
     pub compaction_sleep: Duration,
@@ -82,7 +80,7 @@ pub trait Observer: Send + Sync {
     /// Receives all changes of one revision, without `prev_kv`. The store is already at `rev`, so a
     /// concurrent reader also sees these changes.
     fn changed(&self, rev: i64, events: &[Event]);
-    /// The store has been replaced by a snapshot and is at this revision.
+    /// Called when the store has been replaced by a snapshot and is at this revision.
     fn restored(&self, rev: i64);
 }
 
@@ -176,12 +174,12 @@ impl Store {
         assert!(first, "the store already has an observer");
     }
 
-    /// The current revision; 1 when empty.
+    /// The current revision, which is 1 for an empty store.
     pub fn rev(&self) -> i64 {
         self.inner.state().rev
     }
 
-    /// The revision up to which history is compacted; -1 when never.
+    /// The revision up to which history is compacted; -1 before the first compaction.
     pub fn compact_rev(&self) -> i64 {
         self.inner.state().compact_rev
     }

@@ -6,7 +6,6 @@ use super::{RangeOptions, RangeResult};
 use crate::Error;
 use api::pb::mvccpb::KeyValue;
 
-/// The store's in-memory state.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) index: Index,
@@ -27,7 +26,6 @@ impl Default for State {
     }
 }
 
-/// The reason why a read failed.
 pub(super) enum ReadError {
     Rejected(Error),
     /// The revision is in the index but not in the database.

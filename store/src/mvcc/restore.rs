@@ -6,7 +6,6 @@ use super::{FINISHED, Inner, SCHEDULED};
 use crate::backend::Bucket;
 use crate::bugs::Bug;
 
-/// The number of pairs read at a time.
 const CHUNK: usize = 10_000;
 
 /// Loads the backend into `state` and attaches keys to their leases, like etcd's restore

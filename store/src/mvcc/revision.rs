@@ -7,7 +7,6 @@ pub(super) struct Revision {
     pub(super) sub: i64,
 }
 
-/// The bucket that stores pairs by revision.
 pub(super) const BUCKET: Bucket = Bucket::Key;
 
 const LENGTH: usize = 8 + 1 + 8;
@@ -42,7 +41,7 @@ impl Revision {
         key
     }
 
-    /// Returns `None` if `key` is not a revision key.
+    /// Parses a key of the backend's key bucket. Returns `None` if it is not a revision key.
     pub(super) fn from_key(key: &[u8]) -> Option<Self> {
         let (main, rest) = key.split_first_chunk()?;
         let (_, rest) = rest.split_first()?;

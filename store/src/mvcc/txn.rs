@@ -30,7 +30,6 @@ impl<'a> WriteTxn<'a> {
         }
     }
 
-    /// The backend batch that the transaction writes to.
     pub fn batch(&mut self) -> &mut Batch<'a> {
         &mut self.batch
     }

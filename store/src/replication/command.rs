@@ -13,12 +13,12 @@ use super::wal::SnapshotMeta;
 use super::wire::Change;
 use crate::Error;
 
-/// A configuration change that the state machine has applied.
 pub(super) struct AppliedConfChange {
     pub(super) index: u64,
     pub(super) raft: eraftpb::ConfChange,
     pub(super) change: Change,
-    /// False if the change was rejected, or is being replayed after a restart.
+    /// Whether the configuration change took effect now: false if it was rejected, or is being replayed after a
+    /// restart.
     pub(super) fresh: bool,
     pub(super) reply: SyncSender<ConfState>,
 }

@@ -7,7 +7,6 @@ use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use super::wal::SnapshotMeta;
 
-/// Implements raft's [`Storage`].
 pub(super) struct MemoryStorage {
     hard_state: HardState,
     /// The last raft snapshot; index 0 for none.
@@ -18,7 +17,7 @@ pub(super) struct MemoryStorage {
 }
 
 impl MemoryStorage {
-    /// `entries` begin after the snapshot, without a gap.
+    /// Creates the in-memory log. `entries` must begin right after the snapshot, without a gap.
     pub(super) fn new(hard_state: HardState, meta: SnapshotMeta, entries: Vec<Entry>) -> Self {
         debug_assert!(
             entries

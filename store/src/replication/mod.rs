@@ -49,18 +49,17 @@ pub struct PeerTls {
 #[derive(Clone, Debug)]
 pub struct Options {
     pub id: u64,
-    /// Messages from other clusters are rejected.
+    /// The cluster's ID. Messages from other clusters are rejected.
     pub cluster_id: u64,
     /// The directory in which `member/wal` and `member/snap` are created.
     pub data_dir: PathBuf,
     /// All members known at startup, including this one. A new cluster uses them as its initial
     /// configuration; a joining member gets its configuration from the leader.
     pub peers: Vec<Peer>,
-    /// `--initial-cluster-state=existing`.
+    /// Whether the member joins an existing cluster (`--initial-cluster-state=existing`).
     pub join: bool,
     /// `--force-new-cluster`: every other member is removed.
     pub force_new_cluster: bool,
-    /// The addresses of `--listen-peer-urls`.
     pub listen: Vec<std::net::SocketAddr>,
     /// Certificates, if the peer URLs use https.
     pub tls: Option<PeerTls>,
@@ -137,11 +136,9 @@ pub struct Status {
     pub term: u64,
     /// The last index of the log that is known to be committed.
     pub committed: u64,
-    /// The last index that the machine has applied.
     pub applied: u64,
 }
 
-/// The member and cluster IDs stored in the WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub id: u64,

@@ -41,7 +41,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// `reuse` enables the planted bug #20418.
+    /// Creates the queue of linearizable reads. `reuse` enables the planted bug #20418.
     pub(super) fn new(member: u64, timeout: Duration, reuse: bool) -> Self {
         Self {
             member,

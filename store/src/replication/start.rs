@@ -138,7 +138,6 @@ impl Node {
     }
 }
 
-/// Opens the existing WAL, or creates one.
 fn open(options: &Options, snapshots: &Snapshots) -> anyhow::Result<(Wal, MemoryStorage)> {
     let dir = wal_dir(&options.data_dir);
     let identity = Identity {

@@ -8,7 +8,6 @@ use prost::Message as _;
 
 use crate::backend::{Backend, Batch, Bucket};
 
-/// The active alarms, as (alarm type, member ID).
 #[derive(Debug)]
 pub(crate) struct Alarms(Mutex<BTreeSet<(i32, u64)>>);
 
@@ -30,7 +29,6 @@ impl Alarms {
         new
     }
 
-    /// Disarms an alarm. Returns whether it was active.
     pub(crate) fn disarm(&self, batch: &mut Batch<'_>, alarm: AlarmMember) -> bool {
         let raised = self.lock().remove(&(alarm.alarm, alarm.member_id));
         if raised {

@@ -33,7 +33,6 @@ impl Applier {
     }
 }
 
-/// The index and term of a raft entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EntryId {
     pub(super) index: u64,

@@ -185,7 +185,6 @@ pub(super) fn delete_range(
     })
 }
 
-/// Whether the put reuses the key's existing value or lease.
 pub(super) fn reuses_previous(put: &pb::PutRequest) -> bool {
     put.ignore_value || put.ignore_lease
 }

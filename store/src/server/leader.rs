@@ -33,7 +33,6 @@ impl Leadership {
         });
     }
 
-    /// When this member was last elected.
     pub(crate) fn elected(&self) -> Option<Instant> {
         *self.elected.lock().expect("lock poisoned")
     }

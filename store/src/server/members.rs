@@ -75,7 +75,6 @@ pub(crate) fn member_id(peer_urls: &[String], salt: &str) -> u64 {
     first_eight(Sha256::new().chain_update(urls.concat()).chain_update(salt))
 }
 
-/// Derives the cluster ID from the initial members' IDs.
 pub(crate) fn cluster_id(members: impl Iterator<Item = u64>) -> u64 {
     let ids: BTreeSet<_> = members.collect();
     let hash = ids.iter().fold(Sha256::new(), |hash, id| {
@@ -91,7 +90,6 @@ fn first_eight(hash: Sha256) -> u64 {
     u64::from_be_bytes(*first).max(1)
 }
 
-/// The current members, and the IDs of removed members.
 #[derive(Debug)]
 pub(crate) struct Members(RwLock<State>);
 
@@ -240,7 +238,6 @@ impl Members {
         }
     }
 
-    /// Stores a member's published name and client URLs.
     pub(crate) fn publish(&self, batch: &mut Batch<'_>, published: &Publish) {
         self.alter(batch, published.member_id, |member| {
             member.name.clone_from(&published.name);

@@ -69,7 +69,7 @@ pub struct Server {
     leadership: Leadership,
     /// Set when the raft node has started, before any request is served.
     node: OnceLock<Node>,
-    /// A request that exceeded the quota waits here until the alarm is raised.
+    /// The queue in which a request that exceeded the quota waits until the NOSPACE alarm is raised.
     over_quota: tokio::sync::mpsc::Sender<(u64, Outcome)>,
     compactions: Compactions,
     /// The reason for the shutdown, once one has been requested.
@@ -83,7 +83,6 @@ pub enum Ending {
     Removed,
 }
 
-/// The credentials sent with a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
     pub token: Option<String>,
@@ -139,7 +138,6 @@ impl Server {
         self.members.is_learner(self.id)
     }
 
-    /// This member's view of the member list.
     pub fn members(&self) -> Vec<pb::Member> {
         self.members.all().into_iter().map(Into::into).collect()
     }
@@ -148,7 +146,6 @@ impl Server {
         self.alarms.of(pb::AlarmType::None)
     }
 
-    /// A header with the store's current revision.
     pub fn header(&self) -> pb::ResponseHeader {
         pb::ResponseHeader {
             revision: self.store.rev(),
@@ -238,7 +235,6 @@ impl Server {
         applied.unwrap_or(Err(Error::Timeout))
     }
 
-    /// Generates a unique request ID.
     pub fn next_id(&self) -> u64 {
         self.waiters.next_id()
     }

@@ -11,7 +11,6 @@ macro_rules! replies {
         #[derive(Clone, Debug)]
         pub enum Reply {
             $($variant(pb::$message)),+,
-            /// The response to a member publishing its attributes.
             Published,
         }
 

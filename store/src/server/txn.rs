@@ -34,7 +34,6 @@ pub(super) fn is_read_only(txn: &pb::TxnRequest) -> bool {
     ops(txn).all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether all of the transaction's operations are serializable reads.
 pub(super) fn is_serializable(txn: &pb::TxnRequest) -> bool {
     ops(txn).all(|op| match &op.request {
         Some(Request::RequestRange(range)) => range.serializable,

@@ -11,7 +11,6 @@ use crate::Error;
 
 const MAX_IN_FLIGHT: usize = 16 * 1024;
 
-/// Waiters by request ID. Also generates these IDs.
 #[derive(Debug)]
 pub(crate) struct Waiters<T> {
     waiting: Mutex<HashMap<u64, oneshot::Sender<T>>>,
@@ -42,7 +41,7 @@ impl<T> Waiters<T> {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Fails with [`Error::TooManyRequests`].
+    /// Registers a caller that waits for its request to be applied. Fails with [`Error::TooManyRequests`].
     pub(crate) fn register(&self) -> Result<Waiting<'_, T>, Error> {
         let id = self.next_id();
         let (sender, result) = oneshot::channel();

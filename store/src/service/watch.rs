@@ -105,12 +105,11 @@ struct Session<H> {
     out: mpsc::Sender<Result<WatchResponse, Status>>,
 }
 
-/// The per-watch state needed to build responses.
 struct WatchOptions {
     prev_kv: bool,
     fragment: bool,
     progress_notify: bool,
-    /// Nothing was sent since the last tick.
+    /// Whether the watch has received nothing since the last progress notification timer fired.
     quiet: bool,
 }
 

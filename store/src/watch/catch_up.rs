@@ -11,9 +11,9 @@ use crate::mvcc::Store;
 
 const SYNC_PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// The maximum number of revisions in a window (etcd's `watchBatchMaxRevs`).
+/// The maximum number of revisions read at once for unsynced watchers (etcd's `watchBatchMaxRevs`).
 const WINDOW_REVISIONS: i64 = 1000;
-/// A window also ends once it has this many bytes.
+/// A batch of history for unsynced watchers also ends once it has this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
 /// The number of revisions read from the store at a time.
 const STEP: i64 = 50;
@@ -49,7 +49,8 @@ fn sync(store: &Store, group: &WatcherGroup) {
     }
 }
 
-/// Reads one window for the watcher that is furthest behind. Returns whether any watcher made progress.
+/// Reads one batch of history, starting at the watcher that is furthest behind. Returns whether any watcher made
+/// progress.
 fn pass(store: &Store, group: &WatcherGroup) -> bool {
     let compact_rev = store.compact_rev();
     let from = {

@@ -16,7 +16,6 @@ use crate::mvcc::Observer;
 /// The number of revisions after which the planted bug watch-silent takes effect.
 const SILENT_AFTER: i64 = 50;
 
-/// The reason why a watch cannot be created (server/mvcc/watcher.go).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CreateError {
     EmptyRange,
@@ -37,9 +36,9 @@ impl CreateError {
 pub(super) struct Window {
     pub(super) from: i64,
     pub(super) end: i64,
-    /// The store's revision when the window was read. `end` is at most `rev + 1`.
+    /// The store's revision when this section of history was read. `end` is at most `rev + 1`.
     pub(super) rev: i64,
-    /// The compaction revision after the window was read. Changes below it may be missing.
+    /// The compaction revision after this section of history was read. Changes below it may be missing.
     pub(super) compact_rev: i64,
     pub(super) events: Vec<Event>,
 }
@@ -166,7 +165,6 @@ impl State {
         Ok(id)
     }
 
-    /// Removes a watch. Returns whether it existed.
     pub(super) fn remove(&mut self, stream: u64, id: i64) -> bool {
         self.watchers.remove(&(stream, id)).is_some()
     }
@@ -282,7 +280,7 @@ impl State {
         progressed
     }
 
-    /// Retries the victims' pending deliveries. Returns whether any succeeded.
+    /// Retries the deliveries to watchers whose stream was full. Returns whether any succeeded.
     pub(super) fn retry_victims(&mut self) -> bool {
         let notified = self.notified;
         let mut progressed = false;

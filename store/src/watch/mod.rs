@@ -37,17 +37,13 @@ pub struct WatchSpec {
     pub end: Vec<u8>,
     /// The first revision to deliver; 0 means the next revision.
     pub start_rev: i64,
-    /// Whether events include the previous key-value pair.
     pub prev_kv: bool,
-    /// Whether to send periodic progress notifications while there are no events.
     pub progress_notify: bool,
-    /// Whether a large delivery may be sent in parts.
     pub fragment: bool,
     pub no_put: bool,
     pub no_delete: bool,
 }
 
-/// A message to a watch stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Delivery {
     /// A watch was created while the store was at `rev`.
@@ -78,7 +74,6 @@ pub enum Delivery {
         watch_id: i64,
         compact_rev: i64,
     },
-    /// The watch was cancelled by the client.
     Canceled {
         watch_id: i64,
         rev: i64,
@@ -115,7 +110,6 @@ impl Hub {
         })
     }
 
-    /// Opens a stream for many watches.
     pub fn stream(self: &Arc<Self>) -> (Stream, mpsc::Receiver<Delivery>) {
         let (to, from) = mpsc::channel(STREAM_BUFFER);
         let stream = Stream {

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-/// The maximum number of return addresses examined.
 pub(super) const DEPTH: usize = 32;
 
 pub(super) trait Memory {

@@ -17,7 +17,6 @@ use crate::trace::{Act, ArmId, Event, ReleasedBy, Returns};
 const NOISE: Duration = Duration::from_micros(50);
 
 impl Tracee {
-    /// The CPU time used by the process so far.
     pub(super) fn cpu(&self) -> Duration {
         let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(self.pid));
         let time = clock.and_then(clock_gettime);
@@ -211,7 +210,7 @@ impl Tracee {
         self.apply_decision(tid, decision, ResumeAction::Code { address, skip });
     }
 
-    /// Kills the process, holds the thread, or resumes it.
+    /// Applies the triggered faults to a stopped thread: kills the process, keeps the thread stopped, or resumes it.
     pub(super) fn apply_decision(&mut self, tid: i32, decision: Decision, next: ResumeAction) {
         let cpu = if decision.holds.is_empty() {
             Duration::ZERO

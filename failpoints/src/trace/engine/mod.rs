@@ -114,7 +114,6 @@ fn wait(tracee: &Tracee, for_requests: bool, deadline: Option<Instant>) {
     let _ = poll(&mut fds, timeout);
 }
 
-/// Reads requests from standard input, one per line.
 #[derive(Default)]
 struct RequestReader {
     buffer: Vec<u8>,

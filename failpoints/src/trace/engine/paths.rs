@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use super::frames::Memory;
 
-/// The maximum path length (`PATH_MAX`).
 const PATH: usize = 4096;
 
 /// The arguments, by index, that identify a system call's file or address.
@@ -117,13 +116,11 @@ const CALLS: &[(&str, i64, &[FileArgument])] = &[
     ("exit_group", libc::SYS_exit_group, &[]),
 ];
 
-/// The number of a system call.
 pub(super) fn number(name: &str) -> Option<u64> {
     let found = CALLS.iter().find(|(known, ..)| *known == name)?;
     u64::try_from(found.1).ok()
 }
 
-/// All supported system call names, for error messages.
 pub(super) fn known() -> String {
     let names: Vec<&str> = CALLS.iter().map(|(name, ..)| *name).collect();
     names.join(", ")
@@ -185,7 +182,7 @@ fn c_string(memory: &impl Memory, address: u64) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// `127.0.0.1:2380`, `[::1]:2380`, or the path of a Unix socket.
+/// Formats a socket address as `127.0.0.1:2380`, `[::1]:2380`, or the path of a Unix socket.
 fn socket_address(bytes: &[u8]) -> Option<String> {
     let family = u16::from_le_bytes(bytes.get(..2)?.try_into().ok()?);
     let port = || Some(u16::from_be_bytes(bytes.get(2..4)?.try_into().ok()?));

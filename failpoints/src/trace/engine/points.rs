@@ -33,7 +33,7 @@ impl MemoryFile {
         self.0.is_some()
     }
 
-    /// Writes to read-only pages too, as ptrace(2) does.
+    /// Writes to the traced process's memory, including read-only pages, as ptrace(2) does.
     fn write(&self, address: u64, bytes: &[u8]) -> io::Result<()> {
         let file = self.0.as_ref().ok_or(io::ErrorKind::NotConnected)?;
         file.write_all_at(bytes, address)
@@ -68,7 +68,6 @@ struct Breakpoint {
     arms: BTreeSet<ArmId>,
 }
 
-/// All breakpoints in the traced process.
 #[derive(Debug, Default)]
 pub(super) struct Breakpoints {
     breakpoints: BTreeMap<u64, Breakpoint>,
@@ -138,7 +137,6 @@ impl Breakpoints {
         }
     }
 
-    /// Like [`remove`](Self::remove), for one address.
     pub(super) fn remove_at(&mut self, arm: ArmId, address: u64, memory: &MemoryFile) {
         let Some(breakpoint) = self.breakpoints.get_mut(&address) else {
             return;
@@ -152,7 +150,6 @@ impl Breakpoints {
         }
     }
 
-    /// The address and original byte of every breakpoint.
     pub(super) fn original_bytes(&self) -> OriginalBytes {
         let breakpoints = self.breakpoints.iter();
         breakpoints
@@ -181,7 +178,6 @@ impl Breakpoints {
         self.breakpoints.contains_key(&address)
     }
 
-    /// Whether a breakpoint is or was set at this address.
     pub(super) fn is_or_was_set(&self, address: u64) -> bool {
         self.is_set(address) || self.removed.contains(&address)
     }

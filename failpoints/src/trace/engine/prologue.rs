@@ -14,7 +14,6 @@ const INSTRUCTIONS: usize = 14;
 /// The number of bytes decoded in the block that calls `morestack`, which also saves and restores argument registers.
 const MORESTACK_BYTES: usize = 320;
 
-/// The stack check at one function's entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StackCheck {
     /// The address of the first instruction after the check.
@@ -27,7 +26,7 @@ pub(super) struct StackCheck {
 /// The location of the goroutine pointer at a function's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goroutine {
-    /// Go 1.17 and newer.
+    /// In register R14, since Go 1.17.
     R14,
     /// Before Go 1.17: thread-local storage, at this offset from the FS base.
     Local(u64),
@@ -97,7 +96,8 @@ fn goroutine_of(instruction: &Instruction) -> Option<Goroutine> {
         .then(|| Goroutine::Local(instruction.memory_displacement64()))
 }
 
-/// Whether this block makes a call and then jumps to the entry.
+/// Whether the code at a jump target makes a call and then jumps back to the function's entry, as the `morestack` path
+/// does.
 fn leads_back(read: &impl Fn(u64, &mut [u8]) -> usize, block: u64, entry: u64) -> bool {
     let mut bytes = [0; MORESTACK_BYTES];
     let length = read(block, &mut bytes).min(MORESTACK_BYTES);

@@ -12,7 +12,7 @@ pub(super) enum AtExit {
     ThirdArgument(u64),
 }
 
-/// One fault's hold on one thread.
+/// One fault that keeps one thread stopped.
 pub(super) struct Hold {
     pub(super) arm: ArmId,
     pub(super) name: String,
@@ -22,7 +22,7 @@ pub(super) struct Hold {
     pub(super) cpu: Duration,
 }
 
-/// A held thread: its holds, and the action to take when they end.
+/// A thread that faults keep stopped, and the action to take when they release it.
 pub(super) struct Held {
     pub(super) holds: Vec<Hold>,
     pub(super) next: ResumeAction,
@@ -30,16 +30,15 @@ pub(super) struct Held {
 
 /// The action with which a thread resumes from a failpoint.
 pub(super) enum ResumeAction {
-    /// Executes the function, or returns from it immediately.
+    /// The thread executes the function, or returns from it immediately.
     Code {
         address: u64,
         skip: Option<(Returns, bool)>,
     },
-    /// Enters or leaves the system call, with a modification.
+    /// The thread enters or leaves the system call, with a modification.
     Syscall(SyscallChange),
 }
 
-/// A modification of a system call.
 #[derive(Default)]
 pub(super) struct SyscallChange {
     pub(super) at_exit: Option<AtExit>,
@@ -53,13 +52,13 @@ pub(super) struct SyscallChange {
 
 pub(super) enum State {
     Running,
-    /// In a group-stop (such as SIGSTOP), which the tracer must not end.
+    /// The thread is in a group-stop (such as SIGSTOP), which the tracer must not end.
     Listening,
-    /// Stopped at a failpoint until its holds end.
+    /// The thread is stopped at a failpoint until every fault that holds it releases it.
     Held(Box<Held>),
-    /// Stopped with its wait status queued, while another thread is single-stepped.
+    /// The thread is stopped with its wait status queued, while another thread is single-stepped.
     Parked,
-    /// Stopped at a failpoint with SIGKILL pending.
+    /// The thread is stopped at a failpoint with SIGKILL pending.
     Killed,
 }
 

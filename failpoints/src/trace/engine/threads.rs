@@ -59,7 +59,6 @@ impl Tracee {
         Ok(())
     }
 
-    /// Asks a running thread to stop. Its next wait status is a stop of some kind.
     pub(super) fn interrupt(&mut self, tid: i32) {
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;

@@ -26,7 +26,6 @@ pub(super) struct ArmedFault {
     pub(super) arm: Arm,
     pub(super) matched: u64,
     pub(super) acted: u64,
-    /// The numbers of the system calls to match.
     pub(super) calls: BTreeSet<u64>,
     pub(super) pattern: Option<Pattern>,
     /// The file descriptor of a write that was cut short.
@@ -59,9 +58,9 @@ pub(super) struct Tracee {
     pub(super) threads: BTreeMap<i32, Thread>,
     pub(super) arms: BTreeMap<ArmId, ArmedFault>,
     pub(super) points: Breakpoints,
-    /// Threads are detached as they stop.
+    /// Set while the tracer is detaching: each thread is detached when it next stops.
     pub(super) detaching: bool,
-    /// Threads stay stopped, with their wait statuses saved in `parked`.
+    /// Set while one thread is single-stepped: the others stay stopped, with their wait statuses saved in `parked`.
     pub(super) world_stops: bool,
     pub(super) parked: VecDeque<(i32, i32)>,
     /// The goroutine and function address of each call that will restart after growing its stack.
@@ -94,12 +93,10 @@ impl Tracee {
         }
     }
 
-    /// Whether wait statuses may be pending.
     pub(super) fn is_busy(&self) -> bool {
         self.busy
     }
 
-    /// Records that wait statuses are pending.
     pub(super) fn mark_pending(&mut self) {
         self.busy = true;
     }
@@ -169,7 +166,7 @@ impl Tracee {
         }
     }
 
-    /// Succeeds if the fault is already disarmed.
+    /// Disarms a fault. Succeeds if it is already disarmed.
     fn disarm(&mut self, id: ArmId) -> Result<(), Rejection> {
         self.points.remove(id, &self.memory);
         self.report_breakpoints();

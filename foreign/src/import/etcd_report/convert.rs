@@ -208,7 +208,6 @@ fn value(value: ValueOrHash) -> Bytes {
     Bytes::from(format!("a value whose hash is {hash:08x}"))
 }
 
-/// 32-bit FNV-1a.
 fn fnv1a(bytes: &[u8]) -> u32 {
     let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
     bytes.iter().fold(0x811c_9dc5, step)

@@ -41,7 +41,6 @@ pub struct EtcdHistory {
     pub recorded: Box<Recorded>,
     /// The source location of each operation, sorted by ID.
     pub lines: Vec<Lines>,
-    /// The files that `lines` refers to.
     pub files: Vec<String>,
     /// Whether key-values lack their create revision, lease and possibly version, and compaction responses
     /// lack their revision.
@@ -69,7 +68,6 @@ pub struct Lines {
 }
 
 impl EtcdHistory {
-    /// Creates an empty history for one file.
     pub(super) fn new(file: String) -> Self {
         Self {
             recorded: Box::default(),
@@ -83,7 +81,6 @@ impl EtcdHistory {
         }
     }
 
-    /// The clients' requests and responses.
     pub fn records(&self) -> &[Record] {
         &self.recorded.history.list
     }
@@ -144,12 +141,10 @@ pub fn read_watches(input: impl BufRead) -> Result<EtcdHistory, ImportError> {
     Ok(history)
 }
 
-/// Whether a directory looks like a report.
 pub fn is_report(dir: &Path) -> bool {
     clients(dir).is_ok_and(|clients| !clients.is_empty())
 }
 
-/// The clients' numbers, ascending.
 fn clients(dir: &Path) -> std::io::Result<Vec<u32>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {

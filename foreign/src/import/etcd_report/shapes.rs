@@ -22,7 +22,7 @@ pub(super) struct Operation {
     pub r#return: i64,
 }
 
-/// `EtcdRequest`.
+/// The JSON form of the robustness test's `EtcdRequest`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Input {
@@ -166,7 +166,6 @@ pub(super) struct KeyValue {
     pub key: String,
     pub value: ValueOrHash,
     pub mod_revision: i64,
-    /// 0 if not recorded.
     pub version: i64,
 }
 
@@ -176,7 +175,6 @@ pub(super) struct KeyValue {
 pub(super) struct PreviousValue {
     pub value: ValueOrHash,
     pub mod_revision: i64,
-    /// 0 if not recorded.
     pub version: i64,
 }
 

@@ -85,7 +85,8 @@ pub(super) fn hint(all: &Objects<CasRegisterOp>, report: &mut CheckReport) {
     }
 }
 
-/// Whether the value that an operation saw is never written, and no write had completed when it began.
+/// Whether an operation read a value that no operation wrote, before any write had completed: probably the register's
+/// initial value.
 fn is_from_before(all: &Objects<CasRegisterOp>, index: usize, seen: i64) -> bool {
     let began = all.operations[index].call;
     let mut others = all.operations.iter().zip(&all.objects);

@@ -22,7 +22,6 @@ use crate::models::{
 };
 use checker::verdict::{CheckReport, Exit, Finding, Guarantee, Verdict};
 
-/// The valid values of `--model`.
 pub const MODELS: [&str; 10] = [
     "register",
     "cas-register",
@@ -82,7 +81,6 @@ pub struct Judged {
 }
 
 impl Judged {
-    /// The result for a file without watches.
     fn of(model: &'static str, report: CheckReport) -> Self {
         Self {
             model,
@@ -103,7 +101,6 @@ impl Judged {
         found.next().unwrap_or(self.report.verdict)
     }
 
-    /// The exit code for this result.
     pub fn exit(&self) -> Exit {
         match (self.verdict(), &self.fault) {
             (Verdict::Violated, _) => Exit::Violated,
@@ -162,7 +159,6 @@ pub fn judge(history: &History, options: &Options<'_>) -> Result<Judged, Error> 
     Ok(with_cut(history, judged))
 }
 
-/// The register model with an initial value.
 fn registers(state: Value) -> StartingAt<CasRegister> {
     let model = CasRegister;
     StartingAt { model, state }

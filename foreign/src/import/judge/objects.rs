@@ -13,10 +13,9 @@ use crate::models::CasRegisterOp;
 use checker::verdict::{CheckReport, Finding, Verdict};
 use checker::zones;
 
-/// The engine's name in reports.
 const ENGINE: &str = "frontier 1";
 
-/// The maximum numbers of a core's operations and of states that are shown.
+/// The maximum numbers of operations and of states shown for a counterexample.
 const LISTED_MAX: usize = 12;
 const STATES_MAX: usize = 4;
 

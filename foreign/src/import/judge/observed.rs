@@ -3,9 +3,9 @@
 use crate::models::{Access, CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
 pub(super) trait Observation {
-    /// What an object that cannot be checked lacks, for messages.
+    /// Names, for messages, the kind of operation that an object's history needs in order to be checked.
     const REQUIRED: &'static str = "a successful read";
-    /// How many completed observations an object needs.
+    /// How many completed operations that reveal an object's state its history needs in order to be checked.
     const MINIMUM: usize = 1;
 
     /// Whether the result of this operation depends on the object's state.

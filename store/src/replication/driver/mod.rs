@@ -44,7 +44,6 @@ pub(super) struct Driver {
     pub(super) tasks: Sender<Task>,
     pub(super) reads: Reads,
     pub(super) heartbeat: Duration,
-    /// The number of ticks by which the first election is brought forward.
     pub(super) head_start: usize,
     pub(super) catchup_entries: u64,
     pub(super) bugs: Bugs,
@@ -59,7 +58,6 @@ pub(super) struct State {
     unreachable: Vec<u64>,
     applied: u64,
     leader: u64,
-    /// Whether the election ticks have been advanced since startup.
     advanced: bool,
     /// The commit index has changed since the last write.
     unwritten_commit: bool,

@@ -25,8 +25,8 @@ use link::Link;
 pub(super) use serve::{Service, listen};
 
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
-/// Kept short so that a link recovers soon after a partition heals: a dead connection is detected after
-/// `KEEP_ALIVE + KEEP_ALIVE_TIMEOUT`.
+/// The interval of keep-alive pings between peers. It is short so that a link recovers soon after a partition heals: a
+/// dead connection is detected after `KEEP_ALIVE + KEEP_ALIVE_TIMEOUT`.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const BACK_OFF: Duration = Duration::from_millis(100);
@@ -35,7 +35,6 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 const REMOVED_AFTER: Duration = Duration::from_secs(1);
 const WINDOW: u32 = 4 * 1024 * 1024;
 
-/// The links to all peers. Clones share them.
 #[derive(Clone)]
 pub(super) struct Links(Arc<Inner>);
 
@@ -56,7 +55,7 @@ struct Peers {
 }
 
 impl Links {
-    /// To be called inside a tokio runtime.
+    /// Creates the peer transport. Must be called inside a tokio runtime.
     pub(super) fn new(
         own: u64,
         cluster_id: u64,

@@ -90,7 +90,6 @@ impl Frame {
         Ok(())
     }
 
-    /// Fills in the header and returns the encoded frame.
     pub(super) fn finish(mut self) -> Vec<u8> {
         let length = (self.0.len() - HEADER_BYTES) as u32;
         let crc = crc32fast::hash(&self.0[HEADER_BYTES..]);
