@@ -284,7 +284,7 @@ fn transactions_show_nothing_more() {
         );
         let report = expect(&sim.finish(), Permitted, verdict);
         if verdict == Violated {
-            says(&report, &["b/1 through a nested transaction"]);
+            says(&report, &["b/1 in a nested transaction"]);
         }
     }
 }

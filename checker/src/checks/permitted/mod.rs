@@ -295,10 +295,10 @@ impl Violation<'_> {
                     (AccessPath::Plain, Access::Write) => format!("changed {keys}"),
                     (AccessPath::Plain, _) => format!("read {keys}"),
                     (AccessPath::Nested, Access::Write) => {
-                        format!("changed {keys} through a nested transaction")
+                        format!("changed {keys} in a nested transaction")
                     }
                     (AccessPath::Nested, _) => {
-                        format!("read {keys} through a nested transaction")
+                        format!("read {keys} in a nested transaction")
                     }
                     (AccessPath::Previous, _) => {
                         format!("received the previous value from a put of {keys} in a transaction")
