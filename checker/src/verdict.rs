@@ -35,7 +35,6 @@ impl Verdict {
     }
 }
 
-/// A known bug that occurred in a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
     pub issue: String,
@@ -60,7 +59,6 @@ pub struct Known {
     pub release: String,
 }
 
-/// The result of one check, with all of its findings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CheckReport {
     pub guarantee: Guarantee,
@@ -203,7 +201,6 @@ impl Finding {
         self.kind.as_ref()?.finding_kind()
     }
 
-    /// A finding with only a title and an explanation.
     pub fn new(title: impl Into<String>, explanation: Vec<String>) -> Self {
         Self {
             title: title.into(),

@@ -454,13 +454,13 @@ pub enum AuthRequest {
         #[serde(default, skip_serializing_if = "is_default")]
         access: Access,
         key: Bytes,
-        /// Exclusive end, as in [`RangeRequest::range_end`].
+        /// The exclusive end of the permission's key range, as in [`RangeRequest::range_end`].
         range_end: Bytes,
     },
     RoleRevokePermission {
         role: String,
         key: Bytes,
-        /// Exclusive end.
+        /// The exclusive end of the permission's key range.
         range_end: Bytes,
     },
 }

@@ -266,7 +266,6 @@ pub struct Meanwhile {
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
     Put,
-    /// A delete, including one caused by lease expiry.
     Delete,
 }
 

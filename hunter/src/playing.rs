@@ -32,7 +32,6 @@ const READY_TRY: Duration = Duration::from_millis(250);
 const ENDS_AGAIN_LIMIT: Duration = Duration::from_secs(1);
 const STATE_TRIES: u32 = 3;
 
-/// What a session checks in addition to the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckMode {
     /// Check only the recorded history.
@@ -49,7 +48,6 @@ pub(crate) struct SessionEnd {
     pub(crate) sent: Vec<usize>,
     pub(crate) responses: Responses,
     pub(crate) ends_again: bool,
-    /// Whether the members' states could be compared completely.
     pub(crate) compared: bool,
 }
 

@@ -64,7 +64,6 @@ pub struct HuntOptions {
     pub shrink_known: bool,
 }
 
-/// A search strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum By {
     /// Random sequences of requests.
@@ -95,7 +94,6 @@ pub enum Work {
 }
 
 pub enum Done {
-    /// A session's result, with the index of its store.
     Session(usize, Box<SessionResult>),
     Reached(Vec<HoldSite>),
     /// A finding was shrunk. Holds the directory of a run that reproduced it.

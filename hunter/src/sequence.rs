@@ -13,7 +13,6 @@ use client::calls::{Call, GrpcService};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
-/// The cluster and clients that a sequence runs on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Setup {
@@ -347,7 +346,6 @@ impl Sequence {
     }
 }
 
-/// The current value of each placeholder.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Placeholders(pub(crate) BTreeMap<String, i128>);
 

@@ -17,7 +17,6 @@ pub(crate) type State = Vec<(Call, Value)>;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Difference {
     pub(crate) call: Call,
-    /// The path of the field, without list indexes.
     pub(crate) field: String,
     pub(crate) one: Value,
     pub(crate) other: Value,

@@ -44,12 +44,10 @@ pub(crate) struct Cache<'a> {
     root: &'a Path,
 }
 
-/// An exclusive lock on installing one version, released on drop.
 pub(crate) struct InstallLock {
     _held: File,
 }
 
-/// A temporary directory next to the installed versions, removed on drop.
 pub(crate) struct Staging {
     dir: TempDir,
 }

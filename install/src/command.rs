@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-/// Bytes kept from the end of each output stream, which is where commands report errors.
 const TAIL_BYTES: usize = 256 * 1024;
 /// Limits on how much of stderr an error message includes.
 const TAIL_LINES: usize = 6;

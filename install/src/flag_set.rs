@@ -160,7 +160,6 @@ fn run(binary: &Path, arguments: &[String]) -> Option<String> {
     Some(format!("{}\n{}", finished.stderr, finished.stdout))
 }
 
-/// The line of the output that rejects this flag.
 fn rejection(output: &str, flag: &str) -> Option<String> {
     let name = flags::name(flag).trim_start_matches('-');
     let names_flag = |word: &str| {

@@ -43,7 +43,6 @@ impl MemberRow<'_> {
     }
 }
 
-/// A member's last response of each kind.
 #[derive(Default)]
 pub(crate) struct FinalResponses<'a> {
     status: Option<&'a Asked>,

@@ -156,7 +156,6 @@ pub fn checks_text(judgement: &Judgement) -> String {
     text.text(false)
 }
 
-/// Renders every check. With `recorded`, also lists the requests that findings cite.
 fn each_check(text: &mut Text<'_>, judgement: &Judgement, recorded: Option<&Recorded<'_>>) {
     for check in &judgement.checks {
         let (verdict, name) = (check.verdict.name(), check.guarantee.name());

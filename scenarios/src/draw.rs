@@ -10,7 +10,6 @@ pub(crate) const SECOND: u64 = 1_000 * MS;
 /// One hour in microseconds: the longest time that most fields accept.
 pub(crate) const HOUR: u64 = 3_600 * SECOND;
 
-/// A number in a scenario: fixed, or sampled when a plan is generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Dist {
     Fixed(u64),

@@ -7,7 +7,6 @@ use std::ops::Range;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A file that is not a valid scenario or plan; one line per problem.
     #[error("{}", lines(file, problems))]
     File {
         file: String,
@@ -40,7 +39,6 @@ pub enum Error {
     Plan(Vec<String>),
 }
 
-/// A byte range in a file.
 pub(crate) type Place = Range<usize>;
 
 /// An error at one position of a file.

@@ -82,7 +82,6 @@ impl<'t> Field<'t> {
         }
     }
 
-    /// The tables of an array, labelled with `label` and their number, from 1.
     pub(crate) fn tables(&self, allowed: &str, label: &str) -> Vec<Table<'t>> {
         let elements = self.elements(&format!("an array of tables, [[{allowed}]]"));
         let numbered = elements.iter().zip(1..);

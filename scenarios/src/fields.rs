@@ -82,7 +82,6 @@ impl<'t, 'd> Fields<'t, 'd> {
         field
     }
 
-    /// The sub-table of this name, or an empty one if it is missing.
     pub(crate) fn section(&mut self, name: &'static str) -> Table<'t> {
         match self.take(name) {
             Some(field) => field.table(),

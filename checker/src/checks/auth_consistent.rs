@@ -359,9 +359,7 @@ fn lists(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ProbeKind {
-    /// A login, which must succeed.
     Login,
-    /// A request that the user may make.
     Allowed,
     /// A request that the user may not make, or a login with a wrong password.
     Denied,

@@ -4,7 +4,6 @@ use crate::verdict::{
     CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict,
 };
 
-/// The findings of a check so far. Reports list violations first, then reasons for an inconclusive result, then remarks.
 #[derive(Default)]
 pub(super) struct Findings {
     broken: Vec<Finding>,
@@ -71,7 +70,6 @@ impl Findings {
         (verdict, summary)
     }
 
-    /// Finishes the check. `holds` is its summary if the guarantee holds.
     pub(super) fn finish(self, holds: String, figures: &[(&str, u64)]) -> CheckResult {
         let figures = figures.iter();
         CheckResult::Judged {

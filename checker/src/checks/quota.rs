@@ -140,7 +140,6 @@ fn describe(full: &OutOfSpaceProof<'_>, op: &Op<'_>, more: usize) -> Finding {
 }
 
 enum OutOfSpaceProof<'a> {
-    /// A response that shows an alarm.
     Alarm(&'a Op<'a>),
     /// A Status response, the database size that it reports, and the quota.
     Size(&'a Op<'a>, i64, i64),
@@ -176,7 +175,6 @@ impl<'a> OutOfSpaceProof<'a> {
     }
 }
 
-/// The times at which a NOSPACE alarm was certainly active.
 #[derive(Default)]
 struct Alarms<'a> {
     /// Responses that show the alarm, in order of time.

@@ -24,7 +24,6 @@ pub(super) struct Call<'a> {
     pub returned: Option<&'a Outcome>,
 }
 
-/// The history indices of one operation's invocation and return records.
 #[derive(Clone, Copy)]
 struct RecordIndices {
     invoke: u32,
@@ -141,7 +140,6 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// The call with this ID, if it belongs to the key-value or lease API.
     pub(super) fn get(&self, id: OperationId) -> Option<Call<'a>> {
         match id {
             OperationId::History(number) => {
@@ -260,7 +258,6 @@ fn is_aside(request: &Request) -> bool {
     is_lease_request(request) || is_local(request) || has_pins(request)
 }
 
-/// The return time of an operation that never returned.
 pub(super) const NEVER: u64 = u64::MAX;
 
 pub(super) fn is_modelled(request: &Request) -> bool {

@@ -302,7 +302,6 @@ fn shown_by_range<'a>(
     }
 }
 
-/// Whether a watch event is a put of `value` to `key`.
 pub(super) fn event_is_put(event: &crate::history::Event, key: &Bytes, value: &Bytes) -> bool {
     event.kind == EventKind::Put && event.kv.key == *key && event.kv.value == *value
 }

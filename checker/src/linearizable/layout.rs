@@ -21,7 +21,6 @@ struct Node {
     step: Step,
 }
 
-/// The reason that no order exists.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Conflict {
     /// `later` returned before `earlier` was invoked, but must come after it.

@@ -28,7 +28,6 @@ pub(super) struct Operation<'a> {
     pub role: Role,
 }
 
-/// The result of a request, as far as the check needs it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum CallResult<'a> {
     Answer(&'a Response),
@@ -428,5 +427,4 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// An index into [`Operations::all`].
 pub(super) type Op = usize;

@@ -101,14 +101,12 @@ impl Revisions {
         self.deadline_with.get(next).copied().unwrap_or(NEVER)
     }
 
-    /// The acknowledged revocations at a revision.
     pub(super) fn revokes_at(&self, revision: i64) -> &[(i64, Op)] {
         let start = self.revokes.partition_point(|(r, _)| *r < revision);
         let end = self.revokes.partition_point(|(r, _)| *r <= revision);
         &self.revokes[start..end]
     }
 
-    /// Revisions that no acknowledged write claims.
     pub(super) fn gaps(&self) -> impl Iterator<Item = i64> {
         (2..=self.last).filter(|r| self.writer[slot(*r, self.last)].is_none())
     }

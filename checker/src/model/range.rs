@@ -81,7 +81,6 @@ impl Store {
         Some(self.finish(request, kvs))
     }
 
-    /// Evaluates a range on the current state, ignoring its requested revision.
     pub fn range_now(&self, request: &RangeRequest) -> RangeAnswer {
         self.finish(request, self.select(&request.key, &request.range_end))
     }

@@ -38,7 +38,6 @@ impl Refusal {
     }
 }
 
-/// A position in the store's undo log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Checkpoint(usize);
 
@@ -155,7 +154,6 @@ impl Store {
         self.leases.iter().map(|(id, keys)| (*id, keys))
     }
 
-    /// The leases that have keys, in ID order, each with its keys.
     pub(crate) fn leases_with_keys(&self) -> impl Iterator<Item = (i64, &BTreeSet<Bytes>)> {
         let ids: BTreeSet<i64> = self.live.values().map(|kv| kv.lease).collect();
         let keys = |id| Some((id, self.leases.get(&id)?));

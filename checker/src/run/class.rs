@@ -37,7 +37,6 @@ impl Class {
     }
 }
 
-/// Classifies the outcome of a request.
 pub fn class_of(request: &Request, outcome: &Outcome) -> Class {
     match outcome {
         Outcome::Ok { .. } => Class::Ok,

@@ -9,7 +9,6 @@ use crate::history::{
 /// The tolerance between the start times in a run's headers. Older builds read the clocks separately for each header.
 const HEADERS_WITHIN_NS: u64 = 1_000_000_000;
 
-/// The three streams of a run directory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recorded {
     pub history: Records<Record>,
@@ -19,7 +18,6 @@ pub struct Recorded {
     pub started_unix_ns: Option<u64>,
 }
 
-/// The records of one stream, without its header and footer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Records<T> {
     /// The records up to the footer or the first error.

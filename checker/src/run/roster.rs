@@ -48,7 +48,6 @@ pub struct Roster<'a> {
 }
 
 impl<'a> Roster<'a> {
-    /// Voters and learners, in name order.
     pub fn members(&self) -> BTreeSet<&'a str> {
         self.voters.union(&self.learners).copied().collect()
     }

@@ -128,7 +128,6 @@ pub enum Anomaly {
 }
 
 pub struct Names<'a> {
-    /// Names a transaction, given its index.
     pub transaction: &'a dyn Fn(usize) -> String,
     pub key: &'a dyn Fn(u32) -> String,
     pub element: &'a dyn Fn(u64) -> String,
@@ -171,7 +170,6 @@ impl Anomaly {
         }
     }
 
-    /// The transactions involved, without duplicates.
     pub fn transactions(&self) -> Vec<usize> {
         match self {
             Self::Internal { transaction, .. } => vec![*transaction],

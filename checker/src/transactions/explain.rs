@@ -3,7 +3,6 @@
 use super::{Anomaly, Dependency, Names, Step};
 
 impl Anomaly {
-    /// A self-contained one-sentence summary.
     pub fn title(&self, names: &Names<'_>) -> String {
         let t = names.transaction;
         let what = match self {

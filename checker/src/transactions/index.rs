@@ -105,7 +105,6 @@ impl Index {
         index
     }
 
-    /// The number of a key that occurs in the history.
     pub(super) fn number(&self, key: u32) -> u32 {
         match self.table.get(key as usize) {
             Some(number) => *number,
@@ -140,7 +139,6 @@ impl Index {
         same.then_some(before)
     }
 
-    /// The range of append IDs for the key with this number.
     pub(super) fn range(&self, key: u32) -> std::ops::Range<usize> {
         self.starts[key as usize] as usize..self.starts[key as usize + 1] as usize
     }

@@ -56,7 +56,6 @@ use reads::Reads;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
     Committed,
-    /// The transaction is known to have had no effect.
     Aborted,
     /// The transaction may take effect at any time, or never. Its reads must hold the values that it would see if it
     /// took effect.

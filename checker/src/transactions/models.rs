@@ -30,7 +30,6 @@ pub enum Model {
 }
 
 impl Model {
-    /// All models, weaker ones before stronger ones.
     pub const ALL: [Self; 10] = [
         Self::ReadUncommitted,
         Self::ReadCommitted,

@@ -11,7 +11,6 @@ macro_rules! finding_kinds {
         pub enum FindingKind { $(#[doc = $meaning] $variant,)+ }
 
         impl FindingKind {
-            /// Every kind, grouped by guarantee.
             pub const ALL: &[Self] = &[$(Self::$variant),+];
 
             /// The kind's name in `verdict.json` and in known-bug signatures.

@@ -18,7 +18,6 @@ macro_rules! guarantees {
         )+}
 
         impl Guarantee {
-            /// All guarantees, in the order of reports.
             pub const ALL: [Self; [$($name),+].len()] = [$(Self::$guarantee),+];
 
             /// The guarantee's name in files and flags.
@@ -26,7 +25,6 @@ macro_rules! guarantees {
                 match self { $(Self::$guarantee => $name),+ }
             }
 
-            /// The guarantee, in a sentence.
             pub fn promise(self) -> &'static str {
                 match self { $(Self::$guarantee => $statement.trim_ascii()),+ }
             }

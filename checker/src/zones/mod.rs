@@ -51,7 +51,6 @@ pub enum Kind<V> {
     Read(Option<V>),
 }
 
-/// The reason that a register's history is not linearizable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Contradiction {
     /// A read returned a value that was never written.
@@ -98,9 +97,7 @@ pub struct Figures {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checked {
-    /// The verdict on all registers that were checked.
     pub outcome: Outcome,
-    /// Counts of the checked and the skipped registers and operations.
     pub figures: Figures,
 }
 

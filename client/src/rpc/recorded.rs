@@ -264,7 +264,6 @@ pub fn log_in(message: &[u8]) -> Option<(checker::history::ResponseHeader, Strin
     Some((decode::header(response.header), response.token))
 }
 
-/// Decodes the response of a call from its messages.
 pub fn response(call: Call, messages: &[impl AsRef<[u8]>]) -> Option<Response> {
     if call == Call::RangeStream {
         let mut whole = pb::RangeResponse::default();

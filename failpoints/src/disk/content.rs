@@ -47,7 +47,6 @@ impl Action {
     }
 }
 
-/// The outcome of a power loss for one unsynced change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
     Lost,

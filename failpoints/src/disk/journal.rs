@@ -53,7 +53,6 @@ impl Change {
     }
 }
 
-/// The uncommitted directory operations, oldest first.
 #[derive(Debug)]
 pub(super) struct Journal {
     pub(super) metadata: Metadata,

@@ -8,7 +8,6 @@ pub(super) const MAX_LISTED: usize = 256;
 /// The maximum number of byte ranges listed per file.
 pub(super) const MAX_RANGES: usize = 64;
 
-/// The data and directory operations that a power loss could discard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unsynced {
     /// Files with unsynced data or an unsynced size, by path; at most 256.
@@ -39,7 +38,6 @@ pub struct UnsyncedFile {
     pub writes: u64,
 }
 
-/// The outcome of a power loss: the data that was lost and the data that survived.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerLoss {
     /// The data that was unsynced just before the power loss.
@@ -56,7 +54,6 @@ pub struct PowerLoss {
     pub changes_kept: u64,
 }
 
-/// The outcome of a power loss for one file with unsynced data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileLoss {
     /// The path before the power loss.

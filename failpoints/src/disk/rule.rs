@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::pattern::Pattern;
 use crate::rng::{SplitMix64, fnv1a};
 
-/// Identifies an active rule. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RuleId(pub u64);
@@ -75,7 +74,6 @@ impl Effect {
     }
 }
 
-/// A fault injected into individual file operations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
     /// A glob over file paths relative to the mount (`member/wal/*.wal`; `*` stays within a component, `**` does not).

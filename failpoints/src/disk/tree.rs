@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-/// An inode number. Numbers are never reused.
 pub(super) type Ino = u64;
 
 /// The root directory's inode number, as FUSE requires.
@@ -17,7 +16,6 @@ pub(super) enum Kind {
     Symlink,
 }
 
-/// The creation, replacement or removal of one directory entry.
 #[derive(Clone, Debug)]
 pub(super) struct Edit {
     pub(super) dir: Ino,

@@ -81,7 +81,6 @@ impl FileState {
     }
 }
 
-/// The volume's namespace: its directory trees, journal and inodes.
 #[derive(Debug)]
 pub(super) struct Namespace {
     pub(super) current: Tree,

@@ -24,7 +24,6 @@ pub struct Term {
     pub action: Action,
 }
 
-/// A limit on how often a term is executed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Modifier {
     /// `N*`: the term is executed only the first N times.

@@ -105,7 +105,6 @@ impl fmt::Debug for Handle {
 }
 
 impl Handle {
-    /// The pid, which is also the process group's id.
     pub fn pid(&self) -> i32 {
         self.0.pid.as_raw()
     }

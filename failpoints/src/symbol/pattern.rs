@@ -29,7 +29,6 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// The symbol, without the package and the compiler-generated suffix.
     fn symbol(&self) -> &'a str {
         &self.base[self.symbol.min(self.base.len())..]
     }

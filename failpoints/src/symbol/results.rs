@@ -66,7 +66,6 @@ struct Walk {
     depth: usize,
 }
 
-/// All direct calls of a binary.
 pub(super) struct Calls<'a> {
     symbols: &'a Symbols,
     /// The call sites of each address, found by byte pattern and not yet verified by decoding.

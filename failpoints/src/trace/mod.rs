@@ -71,7 +71,6 @@ pub fn tracer_main() {
     std::process::exit(2);
 }
 
-/// Identifies an armed fault. A [`Tracer`] never reuses an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ArmId(pub(crate) u64);
 

@@ -12,7 +12,6 @@ use super::witness::Witness;
 use super::{Model, Operation, Options, Verdict};
 
 enum PartResult<S> {
-    /// A legal order, as indexes into the history.
     Order(Vec<usize>),
     DeadEnd {
         operation: usize,

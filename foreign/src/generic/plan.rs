@@ -24,7 +24,6 @@ pub(super) enum Kind {
 
 pub(super) struct Plan<'a, M: Model> {
     pub(super) model: M,
-    /// The state before the first operation.
     pub(super) start: M::State,
     pub(super) operations: Vec<&'a Operation<M::Op>>,
     /// Each operation's index in the history.

@@ -32,7 +32,6 @@ pub struct Survivor<State> {
 /// A pending operation, and why it does not lead to a legal order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// The operation, by index into the history.
     pub operation: usize,
     /// The model's explanation, or `None` if the operation was legal but led to a dead end.
     pub refusal: Option<String>,

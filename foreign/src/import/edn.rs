@@ -4,7 +4,6 @@ use std::io::BufRead;
 
 use super::{FORM_MAX, ImportError, Position};
 
-/// An EDN value. Characters, symbols and numbers other than 64-bit integers are kept as text.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Form {
     Nil,

@@ -8,7 +8,6 @@ use super::{EtcdHistory, ImportError, Position};
 use crate::generic::Operation;
 use crate::models::{Access, CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
-/// An imported history, by type of object.
 #[derive(Clone, Debug, PartialEq)]
 pub enum History {
     /// Registers: reads, writes, compare-and-set.
@@ -20,7 +19,6 @@ pub enum History {
     Sets(Objects<SetOp>),
     Queues(Objects<QueueOp>),
     Mutexes(Objects<MutexOp>),
-    /// Transactions of appends and reads of lists.
     ListAppend(Transactions),
     Etcd(EtcdHistory),
 }
@@ -30,7 +28,6 @@ pub enum History {
 pub struct Objects<Op> {
     /// The operations, in call order. Times are the ranks of events in the file.
     pub operations: Vec<Operation<Op>>,
-    /// Each operation's location in the file.
     pub origins: Vec<Origin>,
     /// Each operation's object, as an index into `names`.
     pub objects: Vec<u32>,
@@ -214,7 +211,6 @@ impl History {
     }
 }
 
-/// One transaction: appends to lists, and reads of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub process: u64,
@@ -249,9 +245,7 @@ pub enum MicroOp {
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Transactions {
-    /// The transactions, in call order.
     pub transactions: Vec<Transaction>,
-    /// Each transaction's location in the file.
     pub origins: Vec<Origin>,
     /// Set if the file is truncated, which makes this a prefix of a history.
     pub cut: Option<ImportError>,

@@ -39,12 +39,10 @@ pub fn jepsen_log(input: impl BufRead) -> Result<Objects<CasRegisterOp>, ImportE
     objects(input, Format::JepsenLog, "register")
 }
 
-/// A request, with its key if it has one.
 type Keyed<'a, Request> = (Option<&'a Form>, Request);
 
 /// An operation type that can be parsed from Jepsen events.
 trait FromJepsen: Clone {
-    /// A request, without its result.
     type Request;
 
     /// Parses an invocation into a request and its key. Returns `None` if `f` is not an operation of this type.

@@ -73,9 +73,9 @@ pub const FORM_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {what}")]
 pub struct ImportError {
-    /// The line, from 1.
+    /// The line of the error, counted from 1.
     pub line: u64,
-    /// The column, from 1, in bytes.
+    /// The column of the error in bytes, counted from 1.
     pub column: u64,
     pub what: String,
     /// Whether the error is that the file is truncated.

@@ -15,7 +15,6 @@ pub enum CasRegisterOp {
     Cas {
         from: Value,
         to: Value,
-        /// Whether the comparison succeeded, if known.
         done: Option<bool>,
     },
 }

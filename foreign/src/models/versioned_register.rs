@@ -16,7 +16,6 @@ pub enum VersionedOp {
         version: Option<i64>,
         from: Value,
         to: Value,
-        /// Whether the comparison succeeded, if known.
         done: Option<bool>,
     },
 }

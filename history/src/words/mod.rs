@@ -116,7 +116,6 @@ pub fn and<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
     }
 }
 
-/// Selects the singular or plural form of a verb.
 pub fn verb<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
     if count == 1 { one } else { many }
 }
@@ -126,7 +125,6 @@ pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Quotes a text, truncating it if it is long.
 pub fn quote(text: &str) -> String {
     if text.chars().count() <= QUOTE_CHARS_MAX {
         return format!("{text:?}");

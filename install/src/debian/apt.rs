@@ -136,7 +136,6 @@ impl Apt {
         })
     }
 
-    /// Fetches the package lists. Even if this fails, the lists that were fetched are usable.
     pub(super) fn update(&self) -> Result<(), CommandError> {
         let mut update = self.command("apt-get");
         update.args(["-q", "update"]);

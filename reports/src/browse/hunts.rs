@@ -13,7 +13,6 @@ pub struct Hunt {
     /// A one-line summary of the hunt's progress.
     pub done: String,
     pub finished: bool,
-    /// The findings, most severe first.
     pub finds: Vec<Find>,
 }
 

@@ -26,7 +26,6 @@ pub struct Coverage {
     pub build: String,
     /// The store's display name, such as `etcd 3.7.4`.
     pub store: String,
-    /// The start time, in RFC 3339 format.
     pub began: String,
     pub took_ms: u64,
     /// The scenarios, in the order they were named.

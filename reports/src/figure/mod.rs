@@ -91,7 +91,6 @@ impl Figure {
         self.near.is_some()
     }
 
-    /// The figure as gzipped JSON in base64.
     pub(crate) fn packed(&self) -> String {
         let mut packer = GzEncoder::new(Vec::new(), Compression::new(5));
         let written = serde_json::to_writer(std::io::BufWriter::new(&mut packer), self);

@@ -28,7 +28,6 @@ pub use proof::{Proof, Request};
 use crate::recorded::Recorded;
 use crate::{Report, capital, commands};
 
-/// The summary of a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Story {
     pub verdict: Verdict,
@@ -75,7 +74,6 @@ pub struct Story {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bug {
-    /// The name as it appears in the text: `#14685`.
     pub name: String,
     /// The URL of its issue or pull request, if any.
     #[serde(default)]

@@ -19,7 +19,6 @@ const ERROR_MAX: f64 = 0.01;
 #[derive(Clone, Debug, Serialize)]
 pub struct ReleaseRuns {
     pub version: Version,
-    /// Why the release was skipped, if it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed_over: Option<String>,
     pub runs: Vec<Outcome>,
@@ -154,7 +153,7 @@ pub enum Priority {
 pub enum Classification {
     LikeOlder,
     LikeNewer,
-    /// It could not be installed or run.
+    /// The release could not be installed or run.
     Nothing,
 }
 
@@ -205,7 +204,6 @@ impl Search {
         }
     }
 
-    /// The last release that behaves like the older end.
     pub fn last(&self) -> &Version {
         &self.releases[self.last].0
     }

@@ -270,7 +270,6 @@ pub struct Outcome {
     pub time_to_verdict_ms: u64,
     /// The run directory, until it is removed.
     pub dir: Option<PathBuf>,
-    /// Why there is no verdict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// The run's failures, used to compare it with other runs.
@@ -565,7 +564,6 @@ pub fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     Ok(crate::run::runtime(2)?)
 }
 
-/// The `--time` flag for this duration.
 pub fn typed_time(time: Duration) -> String {
     format!("--time={}", humantime::format_duration(time)).replace(' ', "")
 }

@@ -18,7 +18,6 @@ struct Cached {
 
 static CACHE: Mutex<Vec<Cached>> = Mutex::new(Vec::new());
 
-/// Returns a binary's symbol table.
 pub(super) fn of(binary: &Path) -> Result<Arc<Symbols>, SymbolError> {
     let metadata = std::fs::metadata(binary);
     let modified = metadata.and_then(|metadata| metadata.modified()).ok();

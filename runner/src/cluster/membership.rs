@@ -116,7 +116,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Forgets a prepared member that the cluster did not accept.
     pub async fn forget(&self, name: &str) {
         self.inner.members.lock().await.remove(name);
     }

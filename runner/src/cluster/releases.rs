@@ -19,7 +19,6 @@ impl Cluster {
         program.with_context(|| format!("{store} is not among the plan's swaps"))
     }
 
-    /// The release of a store that members can be swapped to.
     pub fn release_of(&self, store: &str) -> anyhow::Result<Version> {
         self.program(store)?.release()
     }

@@ -20,7 +20,6 @@ const FORGED_TOKENS: [&str; 4] = [
      AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA",
 ];
 
-/// A user without a password.
 const PASSWORDLESS_USER: &str = "user-by-certificate";
 
 impl Nemesis {

@@ -195,7 +195,6 @@ impl Nemesis {
         self.report_idle_disk_faults().await
     }
 
-    /// Disarms all faults, in processes and on disks.
     pub(super) async fn clear_all_faults(&self) -> anyhow::Result<()> {
         let names: Vec<_> = self.faults.table.lock().await.keys().cloned().collect();
         for name in &names {

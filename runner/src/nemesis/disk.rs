@@ -23,7 +23,6 @@ const LISTED_MAX: usize = 12;
 /// Maximum number of byte ranges listed per file.
 const RANGES_MAX: usize = 4;
 
-/// The faults that steps have put on disks, by name.
 #[derive(Clone, Default)]
 pub(super) struct DiskFaults(Arc<Mutex<BTreeMap<String, ArmedDiskFault>>>);
 
@@ -90,7 +89,6 @@ impl Nemesis {
         ))
     }
 
-    /// Clears every fault on these members' disks.
     pub(super) async fn disk_heal(&self, targets: &[String]) -> anyhow::Result<String> {
         let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
         let mut text = Vec::new();
@@ -159,7 +157,6 @@ impl Nemesis {
         }
     }
 
-    /// Clears every fault on every disk.
     pub(super) async fn heal_all_disks(&self) -> anyhow::Result<()> {
         let names: Vec<_> = self.disk_faults.0.lock().await.keys().cloned().collect();
         for name in &names {

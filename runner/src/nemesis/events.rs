@@ -55,7 +55,6 @@ impl Drop for InFlightGuard {
 }
 
 impl Nemesis {
-    /// Waits for an event.
     pub async fn wait(&self, when: &When) -> anyhow::Result<()> {
         let limit = Duration::from_millis(when.within_ms);
         match tokio::time::timeout(limit, self.happens(&when.event)).await {

@@ -27,7 +27,6 @@ impl std::fmt::Display for TruncatedArchive {
 
 impl std::error::Error for TruncatedArchive {}
 
-/// Files of one directory in an archive.
 #[derive(Debug, Default)]
 pub struct Archive {
     dir: Option<String>,

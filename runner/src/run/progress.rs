@@ -17,7 +17,6 @@ use crate::workload::traffic::Counters;
 const LINE_INTERVALS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
 const LONG: Duration = Duration::from_secs(300);
 
-/// The progress of one run, on standard error.
 pub struct Progress {
     bar: Option<ProgressBar>,
     live: Arc<ProgressStatus>,

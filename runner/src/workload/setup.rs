@@ -96,7 +96,6 @@ async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
     }
 }
 
-/// The request that grants a role `access` to a prefix.
 pub fn grant(role: &str, prefix: &str, access: Access) -> AuthRequest {
     let key = Bytes::from(prefix);
     let range_end = key.prefix_end();

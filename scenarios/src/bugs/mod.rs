@@ -217,7 +217,6 @@ impl Bug {
         Some(format!("https://github.com/etcd-io/etcd/{kind}/{number}"))
     }
 
-    /// The display name, such as `etcd #14685`.
     pub fn name(&self) -> String {
         named(&self.id)
     }

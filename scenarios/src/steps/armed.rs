@@ -9,7 +9,6 @@ use crate::field::Field;
 use crate::fields::Fields;
 use crate::stores::pin::{StoreKind, StorePin};
 
-/// A fault that fires when a thread of a member's process reaches a given location.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Arm {
     /// The name by which other steps refer to the fault.

@@ -30,7 +30,6 @@ const OPERATIONS: [(&str, Op); 4] = [
     ("name", Op::Name),
 ];
 
-/// Members that lose power at the same time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PowerLoss {
     pub target: Target,
@@ -67,7 +66,6 @@ impl RecordPart {
     pub(super) const ALL: [(&str, Self); 2] = [("data", Self::Data), ("length", Self::Length)];
 }
 
-/// A fault that affects individual operations on members' disks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DiskFault {
     /// The name by which other steps refer to the fault.

@@ -10,7 +10,6 @@ use crate::fields::Fields;
 /// The highest bandwidth limit allowed, in bytes per second.
 const BANDWIDTH_MAX: u64 = 10_000_000_000;
 
-/// How members are connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Network {
@@ -120,7 +119,6 @@ const HOWS: [(&str, How); 3] = [
     ("lossy", How::Lossy),
 ];
 
-/// The topology of a network partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
@@ -149,7 +147,6 @@ impl Shape {
     ];
 }
 
-/// Whether a network fault affects client links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Clients {

@@ -24,7 +24,6 @@ macro_rules! weights {
         }
 
         impl Operation {
-            /// Every operation, in sampling order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// The operation's name in scenario files and plans.
@@ -85,7 +84,6 @@ weights! {
     PutHalf put_half = 1
     /// Delete of one key; half of them ask for the previous key-value.
     Delete delete = 5
-    /// Delete of a prefix.
     DeletePrefix delete_prefix = 1
     /// Compare-and-set of one key on its mod revision, value or version, with a read otherwise.
     TxnCas txn_cas = 10 [Txn]
@@ -106,7 +104,6 @@ weights! {
     /// permission on those keys.
     ListAppend list_append = 0 [Txn]
     LeaseGrant lease_grant = 2 [Lease]
-    /// Lease grant with a negative id.
     LeaseGrantNegative lease_grant_negative = 0 [Lease]
     LeaseRevoke lease_revoke = 1 [Lease]
     LeaseKeepAlive lease_keep_alive = 1 [Lease]

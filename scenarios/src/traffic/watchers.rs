@@ -12,7 +12,6 @@ const TOGETHER_MAX: u64 = 64;
 
 const READERS_MAX: u64 = 256;
 
-/// A watcher, pinned to a member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WatcherPlan {
     /// The watcher's client ID. Watchers are numbered after the other clients.

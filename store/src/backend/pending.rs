@@ -3,7 +3,6 @@ use std::ops::Bound;
 
 use super::{Bucket, Pair};
 
-/// Uncommitted writes: the latest value of each key, or `None` if the key was deleted.
 #[derive(Default)]
 pub(super) struct Pending([BTreeMap<Vec<u8>, Option<Vec<u8>>>; Bucket::ALL.len()]);
 

@@ -202,7 +202,6 @@ impl Lessor {
         }
     }
 
-    /// The ID of the lease that a key is attached to, or 0.
     pub fn lease_of(&self, key: &[u8]) -> i64 {
         self.lock().keys.get(key).copied().unwrap_or(0)
     }

@@ -14,7 +14,6 @@ use crate::backend::Batch;
 pub struct WriteTxn<'a> {
     store: &'a Inner,
     batch: Batch<'a>,
-    /// The store's revision when the transaction began.
     begin: i64,
     events: Vec<Event>,
 }
@@ -134,7 +133,6 @@ impl WriteTxn<'_> {
         });
     }
 
-    /// The revision of the transaction's next change.
     fn next(&self) -> Revision {
         Revision {
             main: self.begin + 1,

@@ -38,7 +38,6 @@ pub(super) enum Command {
     Stop,
 }
 
-/// An entry to propose, and a channel that reports whether raft accepted it.
 pub(super) struct Proposal {
     pub(super) entry: Entry,
     pub(super) deadline: Instant,

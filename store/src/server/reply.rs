@@ -6,7 +6,6 @@ use crate::Error;
 
 macro_rules! replies {
     ($($variant:ident $message:ident;)+) => {
-        /// The response to a request that went through the raft log.
         #[allow(clippy::large_enum_variant)]
         #[derive(Clone, Debug)]
         pub enum Reply {

@@ -28,7 +28,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of over-quota requests that wait for the NOSPACE alarm to be raised.
 const MAX_OVER_QUOTA: usize = 64;
 
-/// The member's identity and cluster, as known before the raft node starts.
 struct Bootstrap {
     id: u64,
     cluster_id: u64,

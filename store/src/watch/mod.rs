@@ -80,11 +80,9 @@ pub enum Delivery {
     },
 }
 
-/// The receiver of a stream's deliveries is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Closed;
 
-/// All watchers of a member.
 pub struct Hub {
     store: Arc<Store>,
     group: Arc<WatcherGroup>,

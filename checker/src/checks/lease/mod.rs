@@ -187,7 +187,6 @@ struct Lease<'a> {
     revoked: Vec<&'a Op<'a>>,
     /// Keep-alives and revocations that did not find the lease.
     gone: Vec<&'a Op<'a>>,
-    /// Successful TimeToLive requests.
     asked: Vec<&'a Op<'a>>,
     /// Responses that prove that the lease still existed.
     sightings: Vec<Sighting<'a>>,

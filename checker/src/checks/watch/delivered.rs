@@ -480,7 +480,6 @@ fn has_history(kv: &KeyValue, partial: bool) -> bool {
         && (1..=kv.mod_revision).contains(&kv.create_revision)
 }
 
-/// The key-value of a delete event.
 fn tombstone(kv: &KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key.clone(),

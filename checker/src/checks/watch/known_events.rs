@@ -498,7 +498,6 @@ fn rewrites(branch: &[TxnOp]) -> bool {
     })
 }
 
-/// A transaction's last change to a key.
 fn last_change(txn: &TxnRequest, response: &TxnResponse, key: &Bytes) -> Option<EventKind> {
     let steps = txn.taken(response).iter().zip(&response.responses);
     steps

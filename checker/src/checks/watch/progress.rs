@@ -105,7 +105,6 @@ fn is_progress(response: &WatchResponse) -> bool {
     response.events.is_empty() && !response.created && !response.canceled
 }
 
-/// The gaps between a watch's messages in which the client requested progress.
 fn request_spans<'w>(watch: &'w Watch<'_>) -> impl Iterator<Item = Meanwhile> + 'w {
     let at_the_end = match watch.op.response() {
         Some(Response::WatchEnd { meanwhile, .. }) => Some(*meanwhile),

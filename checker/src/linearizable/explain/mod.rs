@@ -136,7 +136,6 @@ fn span(key: &Bytes, end: &Bytes) -> String {
     }
 }
 
-/// The keys that a request names.
 fn keys(request: &Request) -> Vec<String> {
     let mut found = Vec::new();
     match request {

@@ -39,7 +39,6 @@ impl Session {
         }
     }
 
-    /// Sends a KV or Lease request.
     async fn send_data(&self, request: &Request) -> Result<Response, Status> {
         let (call, message) = match *request {
             Request::Range(ref r) if r.stream => {
@@ -102,7 +101,6 @@ impl Session {
         decode_response(call, &[self.unary(call, message).await?])
     }
 
-    /// Makes a unary call, and decodes its response.
     async fn call_unary<A: Message + Default>(
         &self,
         call: Call,

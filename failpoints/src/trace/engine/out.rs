@@ -15,7 +15,6 @@ const MAX_QUEUED_EVENTS: usize = 4096;
 pub(super) struct MessageWriter {
     pipe: std::io::Stdout,
     lines: VecDeque<Vec<u8>>,
-    /// The number of bytes of the first line that are already written.
     written: usize,
     events: usize,
     lost: u64,

@@ -17,7 +17,6 @@ pub(super) const TRAP_TRACE: i32 = 2;
 /// The `si_code` with which x86 Linux reports an `int3`.
 const SI_KERNEL: i32 = 0x80;
 
-/// A decoded waitpid(2) status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitEvent {
     Exited(i32),

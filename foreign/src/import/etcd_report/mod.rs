@@ -34,7 +34,6 @@ const WATCH_BYTES_MAX: usize = 64 << 20;
 
 const CLIENT_FILES: [&str; 2] = ["operations.json", "watch.json"];
 
-/// A history of etcd's key-value API.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EtcdHistory {
     /// The clients' requests and responses, and the harness's own observations.
@@ -188,7 +187,6 @@ fn reject_unread_files(dir: &Path, clients: &[u32]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads a report directory.
 pub fn read_dir(dir: &Path) -> Result<EtcdHistory, Error> {
     let clients = clients(dir).map_err(|error| unreadable(dir, &error))?;
     reject_unread_files(dir, &clients)?;

@@ -33,7 +33,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// One in this many runs is a long run, starting with the second.
 const LONG_EVERY: u64 = 10;
 
-/// The settings of a suite, apart from its scenarios and stores.
 pub struct SuiteOptions<'a> {
     /// Runs of each scenario on each store, if there is no time limit.
     pub runs: u64,
@@ -45,7 +44,6 @@ pub struct SuiteOptions<'a> {
     pub long_ms: Option<u64>,
 }
 
-/// A suite in progress.
 pub struct Work<'a> {
     pub options: SuiteOptions<'a>,
     pub subjects: &'a [Subject],
@@ -61,7 +59,6 @@ pub struct Work<'a> {
 
 struct Planned<'a> {
     cell: Cell<'a>,
-    /// The index of the cell's store.
     store: usize,
     /// The traffic duration of a long run, if the scenario's faults can repeat.
     long_ms: Option<u64>,

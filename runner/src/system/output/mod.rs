@@ -43,7 +43,7 @@ fn reject(path: &Path, reason: impl Into<String>) -> anyhow::Error {
     BadDestination { path, reason }.into()
 }
 
-/// Where output goes, after following links.
+/// The file or stream that output is written to, after following links.
 enum Destination {
     /// A regular file, or a path that does not exist yet.
     File(PathBuf),
@@ -200,7 +200,7 @@ impl Output {
         &self.staged.file
     }
 
-    /// Where the command's own messages go, so that they do not mix with this output.
+    /// The stream for the command's own messages, chosen so that they do not mix with this output.
     pub fn messages(&self) -> Messages {
         match self.destination {
             Destination::Stdout => Messages::Stderr,
@@ -208,7 +208,6 @@ impl Output {
         }
     }
 
-    /// Writes `content` and commits it.
     pub fn write(self, content: &[u8]) -> anyhow::Result<()> {
         let written = self.file().write_all(content);
         written.with_context(|| format!("cannot write {}", self.path.display()))?;

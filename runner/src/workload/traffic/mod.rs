@@ -105,7 +105,6 @@ impl Shared {
         *self.stop.borrow()
     }
 
-    /// Waits until traffic has ended.
     pub async fn wait_stopped(&self) {
         let mut stop = self.stop.clone();
         let _ = stop.wait_for(|stopped| *stopped).await;

@@ -138,7 +138,6 @@ impl Links {
         peers.links.clear();
     }
 
-    /// Queues a message; false if it was dropped.
     pub(super) fn send(&self, message: eraftpb::Message) -> bool {
         let to = message.to;
         self.peers()

@@ -26,7 +26,6 @@ pub(in super::super) struct Service {
     pub(in super::super) links: Links,
     pub(in super::super) answer: Arc<dyn Answer>,
     pub(in super::super) snapshots: Snapshots,
-    /// Becomes true at shutdown.
     pub(in super::super) stop: watch::Receiver<bool>,
 }
 

@@ -22,7 +22,6 @@ pub(super) struct LastSegment {
 pub(in super::super) struct WalContents {
     pub(in super::super) identity: Identity,
     pub(in super::super) hard_state: HardState,
-    /// The snapshots, oldest first.
     pub(in super::super) snapshots: Vec<SnapshotMeta>,
     /// The contiguous entries after the last snapshot, without overwritten entries.
     pub(in super::super) entries: Vec<Entry>,
