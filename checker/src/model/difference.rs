@@ -130,7 +130,7 @@ impl Difference {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "expected {}, answered {}", self.expected, self.answered)
+        write!(f, "expected {}, got {}", self.expected, self.answered)
     }
 }
 

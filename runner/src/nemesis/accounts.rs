@@ -54,7 +54,7 @@ impl Nemesis {
         if self.admin.auth_is_on() {
             self.send_invalid_requests(all, until).await?;
         }
-        Ok(format!("{succeeded} of {all} requests answered"))
+        Ok(format!("{succeeded} of {all} requests succeeded"))
     }
 
     /// Sends requests that must be rejected: invalid changes, root-only queries by a user, and forged tokens.

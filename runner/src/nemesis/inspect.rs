@@ -23,7 +23,7 @@ impl Nemesis {
             let request = Request::Maintenance(request);
             let asked = self.admin.ask(Purpose::Nemesis, 0, member, request);
             hash = match asked.await? {
-                Outcome::Ok { .. } => format!("{member} answered"),
+                Outcome::Ok { .. } => format!("{member} responded"),
                 // Tools query any member, so an error from the server also counts as a response.
                 refused if is_server_error(&refused) => {
                     format!("{member} refused: {}", error_text(&refused))

@@ -49,7 +49,7 @@ impl Nemesis {
         if let Outcome::Ok { response } = &outcome {
             return Ok(match response {
                 Response::Snapshot { bytes, .. } => format!("{member} sent {bytes} bytes"),
-                _ => format!("{member} answered"),
+                _ => format!("{member} responded"),
             });
         }
         if class_of(&request, &outcome) == Class::Unknown && has_ended(process).await {
@@ -124,7 +124,7 @@ impl Nemesis {
             Response::Alarms { alarms, .. } if raise && alarms.is_empty() => {
                 bail!("the store acknowledged the request, but raised no alarm")
             }
-            Response::Alarms { alarms, .. } => format!("answered with {} alarms", alarms.len()),
+            Response::Alarms { alarms, .. } => format!("responded with {} alarms", alarms.len()),
             other => bail!("unexpected response to an alarm request: {other:?}"),
         })
     }
@@ -310,7 +310,7 @@ impl Nemesis {
         if taken == 0 {
             bail!("{member} accepted none of {count} transactions: {why}");
         }
-        Ok(format!("{succeeded} of {count} transactions answered"))
+        Ok(format!("{succeeded} of {count} transactions succeeded"))
     }
 
     /// Compacts the store. Also succeeds if the revision has already been compacted.
