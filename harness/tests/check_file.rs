@@ -185,7 +185,7 @@ fn conversions() {
         (["kv.txt", "x", "--to", "jepsen-edn"], "cannot express"),
         (
             ["fresh.edn", "x", "--to", "jepsen-log"],
-            "cannot be written",
+            "cannot convert to",
         ),
     ] {
         let output = run(&[&["history", "convert"], &args[..]].concat());

@@ -115,7 +115,7 @@ mod with_models {
         assert!(page.starts_with("HTTP/1.1 200"), "{page}");
         let status = get(&address, "/.status");
         assert!(status.contains("\"unique_state_count\""), "{status}");
-        assert!(status.contains("none twice"), "{status}");
+        assert!(status.contains("exactly once"), "{status}");
         let states = get(&address, "/.states/0");
         assert!(states.contains("A put of k is committed"), "{states}");
     }

@@ -300,7 +300,7 @@ fn a_member_still_moving_is_not_judged() {
     sim.stop();
     says(
         &expect(&sim.records(), Converges, Inconclusive),
-        &["still moving"],
+        &["still changing"],
     );
 }
 

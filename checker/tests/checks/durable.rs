@@ -374,7 +374,7 @@ fn a_prefix_or_missing_content_proves_nothing() {
     let mut records = sim.finish();
     expect(&records, Durable, Violated);
     cut(&mut records.history, usize::MAX);
-    says(&expect(&records, Durable, Inconclusive), &["prefix"]);
+    says(&expect(&records, Durable, Inconclusive), &["truncated"]);
 
     let mut sim = Sim::new();
     sim.put("m1", "k", "v");

@@ -134,7 +134,7 @@ fn giving_up_early_decides_nothing() {
             Live,
             Inconclusive,
         ),
-        &["trying ended"],
+        &["stopped retrying"],
     );
 }
 

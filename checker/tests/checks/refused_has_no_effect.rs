@@ -126,7 +126,7 @@ fn a_value_that_another_request_carried_proves_nothing() {
     sim.client("m1", None, put("b1", "twice"), ALL, End::Ok);
     says(
         &expect(&sim.finish(), RefusedHasNoEffect, NotRun),
-        &["1 rejected write (no unique value"],
+        &["1 rejected write (the request writes no unique value"],
     );
 }
 
