@@ -2,11 +2,12 @@
 //!
 //! [`rpc`] sends requests to one member, without retries, and converts responses to history records. [`recorder`]
 //! writes the records in order, with times from one [`clock`] and without [`secrets`]. [`calls`] describes every RPC
-//! of the API, for callers that build requests at run time.
+//! of the API, for callers that build requests at run time. [`connect`] opens every channel, also to a user's cluster.
 #![forbid(unsafe_code)]
 
 pub mod calls;
 pub mod clock;
+pub mod connect;
 pub mod recorder;
 pub mod rpc;
 pub mod secrets;

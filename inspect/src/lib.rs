@@ -20,7 +20,7 @@ use reports::inspection::{self, Inspection, Left, Verdict, Wrong};
 use semver::Version;
 
 use self::files::Files;
-pub use self::running::{Access, inspect as inspect_running};
+pub use self::running::inspect as inspect_running;
 
 /// The result of opening a member's files.
 struct OpenedMember {

@@ -5,22 +5,18 @@
 //! most half of the time.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
-use api::errors::{is_compacted, is_permission_denied, is_user_empty};
+use api::errors::{is_auth_failed, is_compacted};
 use api::pb::etcdserverpb as pb;
 use api::pb::mvccpb::KeyValue;
 use checker::history::Bytes;
+use client::connect::{ConnectOptions, MemberConnection, explain as why, within};
 use reports::inspection::{Inspection, Key, Member, Verdict, Wrong};
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::compare::{KEYS_MAX, shown_value};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The target size of a page and the maximum size of a response, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -29,40 +25,40 @@ const PAGE_KEYS: std::ops::RangeInclusive<i64> = 16..=10_000;
 /// Attempts to read a page whose revision keeps being compacted.
 const TRIES: u32 = 5;
 
-/// TLS and auth options for connecting to members. They match etcdctl's flags.
-#[derive(Clone, Debug, Default)]
-pub struct Access {
-    pub cacert: Option<PathBuf>,
-    pub cert: Option<PathBuf>,
-    pub key: Option<PathBuf>,
-    /// `NAME:PASSWORD`.
-    pub user: Option<String>,
-}
-
 struct MemberClient {
     name: String,
-    channel: Channel,
-    token: Option<MetadataValue<Ascii>>,
+    connection: MemberConnection,
     /// The newest revision seen in its responses.
     revision: i64,
 }
 
 /// Compares the members at these endpoints. Fails if an address or a certificate is invalid, or if authentication
 /// fails.
-pub async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Result<Inspection> {
+pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
     let mut found = Inspection {
         running: true,
         ..Inspection::default()
     };
     let mut members = Vec::new();
     let mut ids = BTreeMap::new();
-    for endpoint in endpoints {
-        let mut member = MemberClient::new(endpoint, access)?;
+    for connection in options.connect()? {
+        let mut member = MemberClient {
+            name: connection.address.clone(),
+            connection,
+            revision: 0,
+        };
         let mut described = Member {
             name: member.name.clone(),
             ..Member::default()
         };
-        match member.status().await {
+        let status = match member.connection.log_in().await {
+            Err(status) if is_auth_failed(status.code() as i32, status.message()) => {
+                anyhow::bail!("{} rejected --user: {}", member.name, status.message())
+            }
+            Err(status) => Err(status),
+            Ok(()) => member.status().await,
+        };
+        match status {
             Ok(status) => {
                 described.release = status.version;
                 described.noted = status.raft_applied_index;
@@ -87,15 +83,12 @@ pub async fn inspect(endpoints: &[String], access: &Access) -> anyhow::Result<In
         found.missing.push(why);
         return Ok(found);
     }
-    for (_, member) in &mut members {
-        member.log_in(access).await?;
-    }
     if let Some((_, member)) = members.first_mut() {
         let listed = member.members().await.unwrap_or(0);
-        if listed > endpoints.len() {
+        if listed > found.members.len() {
             let why = format!(
                 "The cluster has {listed} members, but --endpoints names {}.",
-                endpoints.len()
+                found.members.len()
             );
             found.missing.push(why);
         }
@@ -200,21 +193,6 @@ async fn same_revision(
     )
 }
 
-/// Describes a failed request by its root cause, with advice if a permission is missing.
-fn why(status: &Status) -> String {
-    let (code, message) = (status.code() as i32, status.message());
-    if is_permission_denied(code, message) || is_user_empty(code, message) {
-        return format!("{message}; pass --user with a user who may read all keys");
-    }
-    let mut why = message.to_owned();
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        why = error.to_string();
-        cause = error.source();
-    }
-    why
-}
-
 fn record_difference(
     found: &mut Inspection,
     members: &[(usize, MemberClient)],
@@ -247,93 +225,29 @@ fn record_difference(
 }
 
 impl MemberClient {
-    fn new(endpoint: &str, access: &Access) -> anyhow::Result<Self> {
-        let name = endpoint.trim();
-        let (scheme, address) = name.split_once("://").unwrap_or(("http", name));
-        let address = address.trim_end_matches('/');
-        anyhow::ensure!(
-            ["http", "https"].contains(&scheme) && address.contains(':'),
-            "--endpoints: \"{name}\" is not an address; pass HOST:PORT or https://HOST:PORT"
-        );
-        let mut builder = Endpoint::from_shared(format!("{scheme}://{address}"))
-            .with_context(|| format!("--endpoints: \"{name}\" is not an address"))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(RESPONSE_TIMEOUT);
-        if scheme == "https" {
-            let read = |flag: &str, path: &Path| {
-                std::fs::read(path)
-                    .with_context(|| format!("{flag}: cannot read {}", path.display()))
-            };
-            let cacert = access.cacert.as_deref().context(
-                "https needs --cacert, the members' CA certificate (kubeadm has it at /etc/kubernetes/pki/etcd/ca.crt)",
-            )?;
-            let mut tls = ClientTlsConfig::new()
-                .ca_certificate(Certificate::from_pem(read("--cacert", cacert)?));
-            if let (Some(cert), Some(key)) = (&access.cert, &access.key) {
-                let identity = Identity::from_pem(read("--cert", cert)?, read("--key", key)?);
-                tls = tls.identity(identity);
-            }
-            builder = builder
-                .tls_config(tls)
-                .context("--cacert, --cert or --key is not a certificate or key in PEM format")?;
-        }
-        Ok(Self {
-            name: address.to_owned(),
-            channel: builder.connect_lazy(),
-            token: None,
-            revision: 0,
-        })
-    }
-
-    fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        request
-    }
-
     fn update_revision(&mut self, header: Option<&pb::ResponseHeader>) {
         let revision = header.map_or(0, |header| header.revision);
         self.revision = self.revision.max(revision);
     }
 
     async fn status(&mut self) -> Result<pb::StatusResponse, Status> {
-        let mut client = pb::maintenance_client::MaintenanceClient::new(self.channel.clone());
-        let status = client
-            .status(self.request(pb::StatusRequest {}))
-            .await?
-            .into_inner();
+        let status = self.connection.status().await?;
         self.update_revision(status.header.as_ref());
         Ok(status)
     }
 
-    async fn log_in(&mut self, access: &Access) -> anyhow::Result<()> {
-        let Some(user) = &access.user else {
-            return Ok(());
-        };
-        let (name, password) = user
-            .split_once(':')
-            .context("--user: pass NAME:PASSWORD, or set ETCDCTL_USER to it")?;
-        let mut client = pb::auth_client::AuthClient::new(self.channel.clone());
-        let message = pb::AuthenticateRequest {
-            name: name.to_owned(),
-            password: password.to_owned(),
-        };
-        let response = client.authenticate(message).await.map_err(|status| {
-            anyhow::anyhow!("{} rejected user {name}: {}", self.name, status.message())
-        })?;
-        self.token = Some(response.into_inner().token.parse()?);
-        Ok(())
-    }
-
     /// The number of members in the cluster, according to this member.
     async fn members(&mut self) -> Result<usize, Status> {
-        let mut client = pb::cluster_client::ClusterClient::new(self.channel.clone());
+        let mut client =
+            pb::cluster_client::ClusterClient::new(self.connection.session.channel().clone());
         let message = pb::MemberListRequest {
             linearizable: false,
         };
-        let listed = client.member_list(self.request(message)).await?;
+        let listed = within(
+            RESPONSE_TIMEOUT,
+            client.member_list(self.connection.session.with_token(message)),
+        )
+        .await?;
         Ok(listed.into_inner().members.len())
     }
 
@@ -344,7 +258,7 @@ impl MemberClient {
         revision: i64,
     ) -> Result<pb::RangeResponse, Status> {
         let start = Instant::now();
-        let mut client = pb::kv_client::KvClient::new(self.channel.clone())
+        let mut client = pb::kv_client::KvClient::new(self.connection.session.channel().clone())
             .max_decoding_message_size(MAX_RESPONSE_BYTES);
         let message = pb::RangeRequest {
             key: from.to_vec(),
@@ -354,7 +268,12 @@ impl MemberClient {
             serializable: true,
             ..Default::default()
         };
-        let page = client.range(self.request(message)).await?.into_inner();
+        let page = within(
+            RESPONSE_TIMEOUT,
+            client.range(self.connection.session.with_token(message)),
+        )
+        .await?
+        .into_inner();
         self.update_revision(page.header.as_ref());
         tokio::time::sleep(start.elapsed()).await;
         Ok(page)

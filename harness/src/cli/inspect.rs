@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
-use inspect::{Access, entry, inspect, inspect_running};
+use inspect::{entry, inspect, inspect_running};
 use reports::inspection::{Inspection, Verdict};
 use runner::campaign::runtime;
 use runner::system::console::outln;
@@ -14,6 +14,7 @@ use runner::system::usage::usage;
 use semver::Version;
 
 use crate::cli::conclusion::{Conclusion, Coverage};
+use crate::cli::connection::{self, ConnectionArgs};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -32,23 +33,10 @@ Exit codes: 0 identical and intact, 1 members differ or one is damaged, 2 inconc
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
     /// Data directories, databases or snapshots of one cluster's members.
-    #[arg(required_unless_present = "endpoints")]
+    #[arg(conflicts_with_all = connection::FLAGS)]
     files: Vec<PathBuf>,
-    /// Compare running members instead, at these addresses.
-    #[arg(long, value_name = "URL,URL…", value_delimiter = ',', conflicts_with_all = ["files", "release", "entry", "salvage"])]
-    endpoints: Vec<String>,
-    /// CA certificate for verifying the members [env: ETCDCTL_CACERT].
-    #[arg(long, value_name = "FILE", requires = "endpoints")]
-    cacert: Option<PathBuf>,
-    /// Client certificate [env: ETCDCTL_CERT].
-    #[arg(long, value_name = "FILE", requires = "endpoints", requires = "key")]
-    cert: Option<PathBuf>,
-    /// Private key of the client certificate [env: ETCDCTL_KEY].
-    #[arg(long, value_name = "FILE", requires = "endpoints", requires = "cert")]
-    key: Option<PathBuf>,
-    /// A user who may read all keys. Prefer ETCDCTL_USER: other local users can see command lines.
-    #[arg(long, value_name = "NAME:PASSWORD", requires = "endpoints")]
-    user: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
     /// The etcd release that the members ran, if known.
     #[arg(long, value_name = "VERSION")]
     release: Option<Version>,
@@ -83,12 +71,13 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     let create = |path| Output::create(path, OutputKind::InspectionPage, &args.files);
     let page = args.html.as_deref().map(create).transpose()?;
     let messages = page.as_ref().map_or(Messages::Stdout, Output::messages);
-    let mut found = match args.endpoints.as_slice() {
-        [] => inspect(&args.files, args.release.as_ref(), args.json).map_err(wrong)?,
-        endpoints => {
-            let asked = runtime()?.block_on(inspect_running(endpoints, &args.access()));
-            asked.map_err(|error| usage(format!("{error:#}")))?
-        }
+    let mut found = if args.files.is_empty() {
+        let options = args.connection.options()?;
+        let options = options.ok_or_else(|| usage("pass members' files, or --endpoints"))?;
+        let found = runtime()?.block_on(inspect_running(&options));
+        found.map_err(|error| usage(format!("{error:#}")))?
+    } else {
+        inspect(&args.files, args.release.as_ref(), args.json).map_err(wrong)?
     };
     found.build = runner::BUILD.into();
     if let Some(page) = page {
@@ -106,22 +95,6 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     };
     let members = Coverage::some(found.members.len(), "member(s)");
     Ok(Conclusion::new(exit, members).json(args.json || messages.is_stderr()))
-}
-
-impl Args {
-    /// The credentials from the flags, falling back to etcdctl's environment variables.
-    fn access(&self) -> Access {
-        let file = |flag: &Option<PathBuf>, name: &str| {
-            let set = std::env::var_os(name).filter(|value| !value.is_empty());
-            flag.clone().or(set.map(PathBuf::from))
-        };
-        Access {
-            cacert: file(&self.cacert, "ETCDCTL_CACERT"),
-            cert: file(&self.cert, "ETCDCTL_CERT"),
-            key: file(&self.key, "ETCDCTL_KEY"),
-            user: self.user.clone().or(std::env::var("ETCDCTL_USER").ok()),
-        }
-    }
 }
 
 fn salvage(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {

@@ -6,6 +6,7 @@ mod check;
 mod check_file;
 mod ci;
 mod conclusion;
+mod connection;
 mod coverage;
 mod debug_log;
 mod doctor;

@@ -10,10 +10,11 @@ use std::time::Duration;
 use api::pb::etcdserverpb as pb;
 use checker::history::{ErrorOrigin, Outcome, Request, Response};
 use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Identity};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::decode;
+use crate::connect::{Login, TlsPem, open_channel};
 
 /// Maximum response size in bytes. Exceeding tonic's default of 4 MiB yields `OutOfRange`, the code that etcd uses
 /// for a compacted revision.
@@ -153,23 +154,26 @@ impl Session {
     }
 
     fn connect_lazily(
-        mut builder: tonic::transport::Endpoint,
+        builder: tonic::transport::Endpoint,
         endpoint: &Endpoint,
         user: &str,
     ) -> anyhow::Result<Self> {
-        if let Some(tls) = &endpoint.tls {
-            let mut config = ClientTlsConfig::new()
-                .ca_certificate(Certificate::from_pem(&tls.ca_pem))
-                .domain_name("localhost");
-            if let Some((certificate, key)) = tls.identities.get(user) {
-                config = config.identity(Identity::from_pem(certificate, key));
+        let tls = endpoint.tls.as_ref().map(|tls| {
+            let identity = tls.identities.get(user).cloned();
+            TlsPem {
+                authorities: tls.ca_pem.clone().into(),
+                identity: identity.map(|(certificate, key)| (certificate.into(), key.into())),
+                server_name: Some("localhost"),
             }
-            builder = builder.tls_config(config)?;
-        }
-        Ok(Self {
-            channel: builder.connect_lazy(),
+        });
+        Ok(Self::on(open_channel(builder, tls.as_ref())?))
+    }
+
+    pub(crate) fn on(channel: Channel) -> Self {
+        Self {
+            channel,
             token: None,
-        })
+        }
     }
 
     pub fn channel(&self) -> &Channel {
@@ -220,36 +224,41 @@ impl Session {
         password: &str,
         limit: Duration,
     ) -> ResponseFuture<'a, Outcome> {
-        let message = pb::AuthenticateRequest {
-            name: user.to_owned(),
+        let login = Login {
+            user: user.to_owned(),
             password: password_by_name(password),
         };
         Box::pin(async move {
-            let mut client = client!(self, auth_client::AuthClient);
-            match tokio::time::timeout(limit, client.authenticate(message)).await {
-                Ok(Ok(response)) => {
-                    let response = response.into_inner();
-                    match response.token.parse() {
-                        Ok(token) => self.token = Some(token),
-                        Err(_) => {
-                            return Outcome::Error {
-                                code: Code::Internal as i32,
-                                message: "the token is not ASCII".into(),
-                                origin: ErrorOrigin::Client,
-                            };
-                        }
-                    }
-                    Outcome::Ok {
-                        response: Response::Authenticate {
-                            header: decode::header(response.header),
-                            token: NEXT_TOKEN_ID.fetch_add(1, Ordering::Relaxed),
-                        },
-                    }
-                }
+            match tokio::time::timeout(limit, self.authenticate(&login)).await {
+                Ok(Ok(header)) => Outcome::Ok {
+                    response: Response::Authenticate {
+                        header: decode::header(header),
+                        token: NEXT_TOKEN_ID.fetch_add(1, Ordering::Relaxed),
+                    },
+                },
                 Ok(Err(status)) => error_outcome(&status),
                 Err(_) => deadline_outcome(limit),
             }
         })
+    }
+
+    /// Logs in, and uses the token for later requests.
+    pub(crate) async fn authenticate(
+        &mut self,
+        login: &Login,
+    ) -> Result<Option<pb::ResponseHeader>, Status> {
+        let message = pb::AuthenticateRequest {
+            name: login.user.clone(),
+            password: login.password.clone(),
+        };
+        let mut client = client!(self, auth_client::AuthClient);
+        let response = client.authenticate(message).await?.into_inner();
+        self.token = Some(response.token.parse().map_err(|error| {
+            let mut status = Status::internal("the token is not ASCII");
+            status.set_source(Arc::new(error));
+            status
+        })?);
+        Ok(response.header)
     }
 }
 

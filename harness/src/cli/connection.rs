@@ -1,0 +1,135 @@
+//! etcdctl's flags and environment variables, for every command that connects to a running cluster.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use client::connect::{ConnectOptions, Login};
+use runner::system::usage::usage;
+
+/// The IDs of these flags, for `conflicts_with_all`.
+pub(super) const FLAGS: [&str; 6] = ["endpoints", "cacert", "cert", "key", "user", "password"];
+
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct ConnectionArgs {
+    /// Client URLs of a running cluster's members [env: ETCDCTL_ENDPOINTS].
+    #[arg(long, value_name = "URL,URL…", value_delimiter = ',')]
+    endpoints: Vec<String>,
+    /// CA certificate for verifying the members, if the system does not trust it [env: ETCDCTL_CACERT].
+    #[arg(long, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// Client certificate [env: ETCDCTL_CERT].
+    #[arg(long, value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Private key of the client certificate [env: ETCDCTL_KEY].
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// User to log in as. Prefer the variable: other local users can see command lines [env: ETCDCTL_USER].
+    #[arg(long, value_name = "NAME[:PASSWORD]")]
+    user: Option<String>,
+    /// Password, if it is not part of --user [env: ETCDCTL_PASSWORD].
+    #[arg(long, value_name = "PASSWORD")]
+    password: Option<String>,
+}
+
+impl ConnectionArgs {
+    /// The options from the flags, or else from etcdctl's variables. `None` if neither names an endpoint.
+    pub(super) fn options(&self) -> anyhow::Result<Option<ConnectOptions>> {
+        self.options_with(&|name| std::env::var_os(name))
+    }
+
+    fn options_with(
+        &self,
+        environment: &dyn Fn(&str) -> Option<OsString>,
+    ) -> anyhow::Result<Option<ConnectOptions>> {
+        let variable = |name| environment(name).filter(|value| !value.is_empty());
+        let text = |name| Some(variable(name)?.to_string_lossy().into_owned());
+        let path =
+            |flag: &Option<PathBuf>, name| flag.clone().or(variable(name).map(PathBuf::from));
+
+        let mut endpoints = self.endpoints.clone();
+        if endpoints.is_empty() {
+            let Some(list) = text("ETCDCTL_ENDPOINTS") else {
+                return Ok(None);
+            };
+            endpoints.push(list);
+        }
+        let (cert, key) = (
+            path(&self.cert, "ETCDCTL_CERT"),
+            path(&self.key, "ETCDCTL_KEY"),
+        );
+        if cert.is_some() != key.is_some() {
+            return Err(usage(
+                "pass both --cert and --key (or set ETCDCTL_CERT and ETCDCTL_KEY), or neither",
+            ));
+        }
+        // A password in --user takes precedence over the variable.
+        let has_password = self.user.as_ref().is_some_and(|user| user.contains(':'));
+        let password = self.password.clone();
+        let password = password.or(text("ETCDCTL_PASSWORD").filter(|_| !has_password));
+        let user = self.user.clone().or(text("ETCDCTL_USER"));
+        Ok(Some(ConnectOptions {
+            endpoints,
+            cacert: path(&self.cacert, "ETCDCTL_CACERT"),
+            identity: cert.zip(key),
+            login: user.map(|user| login(user, password)).transpose()?,
+        }))
+    }
+}
+
+fn login(user: String, password: Option<String>) -> anyhow::Result<Login> {
+    if let Some(password) = password {
+        return Ok(Login { user, password });
+    }
+    let (user, password) = user.split_once(':').ok_or_else(|| {
+        usage("--user has no password: pass NAME:PASSWORD, or set ETCDCTL_PASSWORD")
+    })?;
+    Ok(Login {
+        user: user.to_owned(),
+        password: password.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(args: &ConnectionArgs, set: &[(&str, &str)]) -> anyhow::Result<ConnectOptions> {
+        let environment = |name: &str| {
+            let (_, value) = set.iter().find(|(known, _)| *known == name)?;
+            Some(OsString::from(value))
+        };
+        Ok(args.options_with(&environment)?.unwrap_or_default())
+    }
+
+    #[test]
+    fn flags_take_precedence_over_etcdctls_variables() {
+        let set = [
+            ("ETCDCTL_ENDPOINTS", "a:1,b:2"),
+            ("ETCDCTL_CACERT", ""),
+            ("ETCDCTL_USER", "ops"),
+            ("ETCDCTL_PASSWORD", "x:y"),
+        ];
+        let found = options(&ConnectionArgs::default(), &set).unwrap();
+        assert_eq!(found.endpoints, ["a:1,b:2"]);
+        assert_eq!(found.cacert, None);
+        assert_eq!(found.login, login("ops:x:y".into(), None).ok());
+
+        let args = ConnectionArgs {
+            endpoints: vec!["c:3".into()],
+            user: Some("root:z".into()),
+            ..ConnectionArgs::default()
+        };
+        let found = options(&args, &set).unwrap();
+        assert_eq!(found.endpoints, ["c:3"]);
+        assert_eq!(found.login.unwrap().password, "z");
+    }
+
+    #[test]
+    fn half_a_credential_is_an_error() {
+        for (name, expected) in [("ETCDCTL_USER", "no password"), ("ETCDCTL_CERT", "--key")] {
+            let set = [("ETCDCTL_ENDPOINTS", "a:1"), (name, "x")];
+            let error = options(&ConnectionArgs::default(), &set).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+}
