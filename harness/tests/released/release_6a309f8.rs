@@ -250,7 +250,11 @@ fn a_merged_bug_keeps_its_id_and_a_users_entry_survives_a_new_built_in_one() {
         known.replace("A-17", "15919"),
     )
     .unwrap();
-    let audit = reported(dir.path(), &["audit", "3.7.4", "--known", "known.toml"], 1);
+    let audit = reported(
+        dir.path(),
+        &["audit", "3.7.4", "--all", "--known", "known.toml"],
+        1,
+    );
     assert!(audit.contains("15919"), "{audit}");
     let line = "hunt --forget range-to-the-end --forget empty-range-end --store ./missing";
     let output = gauntlet(dir.path(), &Vec::from_iter(line.split(' ')));

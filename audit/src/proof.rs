@@ -14,17 +14,17 @@ use scenarios::Scenario;
 use scenarios::bugs::Bug;
 use serde::Serialize;
 
-use super::Row;
+use crate::AffectingBug;
 
 /// The time limit for all proofs together.
 const LIMIT: Duration = Duration::from_secs(120);
 /// The assumed duration of a scenario that has not run yet.
-const USUAL: Duration = Duration::from_secs(15);
+const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 const RUNS_MAX: u64 = 3;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
-pub(super) enum Proof {
+pub(crate) enum Proof {
     /// A run had a violation that matches this bug and no other known bug.
     Proven {
         scenario: String,
@@ -42,7 +42,7 @@ pub(super) enum Proof {
 }
 
 impl Proof {
-    pub(super) fn is_proven(&self) -> bool {
+    pub(crate) fn is_proven(&self) -> bool {
         matches!(self, Self::Proven { .. })
     }
 }
@@ -58,9 +58,11 @@ impl fmt::Display for Proof {
                 let seconds = *time_to_verdict_ms as f64 / 1000.0;
                 write!(f, "proven by {scenario} in {seconds:.1} s")
             }
-            Self::NotShown { scenario, runs: 1 } => write!(f, "not shown in 1 run of {scenario}"),
+            Self::NotShown { scenario, runs: 1 } => {
+                write!(f, "not reproduced in 1 run of {scenario}")
+            }
             Self::NotShown { scenario, runs } => {
-                write!(f, "not shown in {runs} runs of {scenario}")
+                write!(f, "not reproduced in {runs} runs of {scenario}")
             }
             Self::NotProvable { why } => write!(f, "not provable here: {why}"),
         }
@@ -75,9 +77,9 @@ struct Task {
 }
 
 /// Runs the bugs' scenarios in parallel until each bug reproduces or a limit is reached, and sets each row's proof.
-pub(super) fn prove(
+pub fn prove(
     subject: &Subject,
-    rows: &mut [Row],
+    rows: &mut [AffectingBug],
     out: &Path,
     quiet: bool,
 ) -> anyhow::Result<()> {
@@ -86,7 +88,7 @@ pub(super) fn prove(
         match scenario_of(row.bug) {
             Ok(name) => {
                 let scenario = scenarios::find(name)?;
-                let (runs, takes) = (0, USUAL);
+                let (runs, takes) = (0, DEFAULT_DURATION);
                 tasks.insert(
                     name,
                     Task {
@@ -120,14 +122,14 @@ pub(super) fn prove(
             judging::read_verdict(dir).map(|judged| judged.known)
         })?;
         let scenario = &task.scenario.name;
-        let (mut is_shown, mut is_open) = (false, false);
+        let (mut is_proven, mut is_open) = (false, false);
         for row in rows.iter_mut().filter(|row| row.proof.is_none()) {
             if row.bug.shown_by() != Some(scenario) {
                 continue;
             }
-            let shows = |known: &Known| known.issue == row.bug.name() && !known.ambiguous;
-            let proof = task.proof(outcome.as_ref(), known.iter().any(shows));
-            is_shown |= proof.as_ref().is_some_and(Proof::is_proven);
+            let is_match = |known: &Known| known.issue == row.bug.name() && !known.ambiguous;
+            let proof = task.proof(outcome.as_ref(), known.iter().any(is_match));
+            is_proven |= proof.as_ref().is_some_and(Proof::is_proven);
             is_open |= proof.is_none();
             if let (Some(proof), false) = (&proof, quiet) {
                 errln!("gauntlet: {}: {proof}", row.bug);
@@ -135,7 +137,7 @@ pub(super) fn prove(
             row.proof = proof;
         }
         match outcome {
-            Some(mut run) if !is_shown && run.broken.is_empty() => run.remove()?,
+            Some(mut run) if !is_proven && run.broken.is_empty() => run.remove()?,
             _ => {}
         }
         Ok(is_open.then_some(task))
@@ -145,7 +147,7 @@ pub(super) fn prove(
 
 impl Task {
     /// The proof after `run`, or after all runs if `run` is `None`. Returns `None` if another run is needed.
-    fn proof(&self, run: Option<&Outcome>, shows: bool) -> Option<Proof> {
+    fn proof(&self, run: Option<&Outcome>, is_reproduced: bool) -> Option<Proof> {
         let (scenario, runs) = (self.scenario.name.clone(), self.runs);
         let seconds = LIMIT.as_secs();
         Some(match run {
@@ -157,7 +159,7 @@ impl Task {
                 (Some(why), _) => Proof::NotProvable {
                     why: format!("{scenario}: {why}"),
                 },
-                (None, Some(dir)) if shows => Proof::Proven {
+                (None, Some(dir)) if is_reproduced => Proof::Proven {
                     scenario,
                     time_to_verdict_ms: run.time_to_verdict_ms,
                     dir: dir.clone(),
