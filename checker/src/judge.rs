@@ -3,6 +3,7 @@
 mod machine;
 mod planned;
 pub(crate) mod summary;
+mod unmodelled;
 
 // Earlier names of the items in `crate::known`.
 pub use crate::known::{
@@ -52,11 +53,15 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
         partial: run.about.partial,
         ..options.linearizable
     };
-    let (report, left_out) = linearizable(run, &bounds);
+    let (report, left_out) = match unmodelled::Limit::of(run, Guarantee::Linearizable) {
+        Some(limit) => limit.check_before(run, |prefix| linearizable(prefix, &bounds)),
+        None => linearizable(run, &bounds),
+    };
     run.left_out = left_out;
     let harness_fault = options.harness_fault.clone();
     let mut checks = vec![report];
     checks.extend(checks::all(run));
+    unmodelled::limit_reports(run, &mut checks);
     for check in &mut checks {
         if check.verdict == Verdict::NotRun && options.tests.contains(&check.guarantee) {
             check.verdict = Verdict::Inconclusive;

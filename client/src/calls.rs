@@ -98,6 +98,11 @@ impl Call {
         self.descriptor().input()
     }
 
+    /// The type of the response message.
+    pub fn output(self) -> MessageDescriptor {
+        self.descriptor().output()
+    }
+
     pub fn is_client_streaming(self) -> bool {
         matches!(self, Self::LeaseKeepAlive | Self::Watch)
     }

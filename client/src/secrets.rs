@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 
 use checker::history::{
-    AuthRequest, Bytes, CompareResult, CompareTarget, KeyValue, Request, Response, SortOrder,
-    SortTarget, TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchResponse,
+    AuthRequest, Bytes, CompareResult, CompareTarget, KeyValue, Request, Response, SortTarget,
+    TxnOp, TxnOpResponse, TxnRequest, TxnResponse, WatchResponse,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -54,7 +54,7 @@ impl Secrets {
     pub fn hide(&self, request: &mut Request) -> Result<(), DependsOnOrder> {
         match request {
             Request::Put(put) => self.value(&mut put.value),
-            Request::Range(range) if self.sorts(range.sort_target, range.sort_order) => {
+            Request::Range(range) if self.sorts(range.sort_target) => {
                 return Err(DependsOnOrder);
             }
             Request::Txn(txn) => self.txn(txn)?,
@@ -68,8 +68,8 @@ impl Secrets {
         Ok(())
     }
 
-    fn sorts(&self, by: SortTarget, order: SortOrder) -> bool {
-        !self.keep_values && by == SortTarget::Value && order != SortOrder::None
+    fn sorts(&self, by: SortTarget) -> bool {
+        !self.keep_values && by == SortTarget::Value
     }
 
     fn txn(&self, txn: &mut TxnRequest) -> Result<(), DependsOnOrder> {
@@ -90,7 +90,7 @@ impl Secrets {
             match op {
                 TxnOp::Put(put) => self.value(&mut put.value),
                 TxnOp::Txn(inner) => self.txn(inner)?,
-                TxnOp::Range(range) if self.sorts(range.sort_target, range.sort_order) => {
+                TxnOp::Range(range) if self.sorts(range.sort_target) => {
                     return Err(DependsOnOrder);
                 }
                 TxnOp::Range(_) | TxnOp::Delete(_) => {}

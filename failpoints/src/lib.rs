@@ -27,7 +27,7 @@ mod pattern;
 pub mod ports;
 pub mod process;
 mod rng;
-mod sockets;
+pub mod sockets;
 pub mod symbol;
 pub mod trace;
 

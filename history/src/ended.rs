@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+const SIGINT: i32 = 2;
 const SIGKILL: i32 = 9;
+const SIGTERM: i32 = 15;
 
 /// An action of the plan or the harness that can cause a process to exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +92,17 @@ impl How {
 }
 
 impl ProcessEvent {
+    /// Whether the process was terminated by a signal that comes from another process. etcd raises SIGINT and SIGTERM
+    /// again after it has handled them.
+    pub fn is_termination_request(&self) -> bool {
+        matches!(
+            self.event,
+            ProcessEventKind::Signalled {
+                signal: SIGINT | SIGKILL | SIGTERM
+            }
+        )
+    }
+
     /// Whether the plan or the harness caused this event.
     pub fn is_planned(&self) -> bool {
         match self.causes.as_slice() {

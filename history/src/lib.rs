@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod bytes;
+mod clients;
 mod ended;
 mod file;
 mod machine;
@@ -24,6 +25,7 @@ mod response;
 pub mod words;
 
 pub use bytes::Bytes;
+pub use clients::{ClientEvent, ClientEventKind, UnmodelledEffect};
 pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind};
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
 pub use machine::{Exhaustion, MachineProblem};

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::bytes::id_string;
+use super::clients::ClientEvent;
 use super::ended::{NoExit, ProcessEvent};
 use super::machine::Exhaustion;
 use super::{Footer, Header, Outcome, Request};
@@ -67,6 +68,8 @@ pub enum ObservationRecord {
     NoExit(NoExit),
     /// A member failed while the machine lacked a resource.
     Exhausted(Exhaustion),
+    /// An event that concerns the external clients of `gauntlet test`.
+    Client(ClientEvent),
     /// A remark by the harness, for example why something could not be judged.
     Note {
         at: u64,

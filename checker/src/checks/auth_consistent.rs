@@ -42,6 +42,9 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         if refused == 0 && !run.auth_was_on() {
             return CheckResult::NotRun("auth was off in this run: no user logged in");
         }
+        if run.has_external_clients() {
+            return CheckResult::NotRun("the command manages its own users, so none was probed");
+        }
         if refused == 0 && is_switched_off(run) {
             return CheckResult::NotRun(
                 "the plan switched auth off: logins could not be tested at the end",

@@ -55,6 +55,10 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
             if event.event != (ProcessEventKind::Exited { code: 0 }) {
                 findings.remark(crashed_after_removal(event));
             }
+        } else if run.has_external_clients() && event.is_termination_request() {
+            let (member, how) = (&event.member, how_it_ended(event));
+            let title = format!("{member} {how} at {}, from outside gauntlet", ms(event.at));
+            findings.remark(Finding::new(title, vec![]).about(&[member]).seen(event.at));
         } else if !is_exhausted(event.pid) {
             findings.add_violation(FindingKind::Exit, unplanned_exit(event, &lines));
         }

@@ -32,7 +32,8 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 
 use crate::history::{
-    Asked, AuthRequest, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose, Request,
+    Asked, AuthRequest, ClientEvent, LogLine, ObservationRecord, Phase, ProcessEvent, Purpose,
+    Request,
 };
 
 /// Properties of the store and the plan that the records do not contain.
@@ -138,6 +139,20 @@ impl<'a> Run<'a> {
             ObservationRecord::FatalLog(line) => Some(line),
             _ => None,
         })
+    }
+
+    /// Events that concern external clients. Only runs of `gauntlet test` have them.
+    pub fn client_events(&self) -> impl Iterator<Item = &'a ClientEvent> + use<'a> {
+        let observations = self.recorded.observations.list.iter();
+        observations.filter_map(|record| match record {
+            ObservationRecord::Client(event) => Some(event),
+            _ => None,
+        })
+    }
+
+    /// Whether the clients are a user's programs rather than the harness's own.
+    pub fn has_external_clients(&self) -> bool {
+        self.client_events().next().is_some()
     }
 
     /// When a phase began; the first time if it did so more than once.

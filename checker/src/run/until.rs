@@ -45,7 +45,7 @@ impl Recorded {
     }
 
     /// The records as of `end`. Requests that had not returned by then have an unknown outcome.
-    fn until(&self, end: u64) -> Self {
+    pub(crate) fn until(&self, end: u64) -> Self {
         let mut cut = self.clone();
         let history = &mut cut.history.list;
         history.retain(|record| time(record).is_none_or(|at| at <= end));

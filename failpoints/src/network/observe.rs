@@ -1,6 +1,7 @@
 //! Hooks that observe traffic between clients and members before it is forwarded.
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -12,11 +13,25 @@ pub enum Side {
 
 /// Observes every client connection without modifying it.
 pub trait Observer: Send + Sync {
+    /// Called for every connection that a client opens, even if the member is unreachable.
     fn connected(&self, member: &str) -> Arc<dyn Conversation>;
 }
 
 /// Observes one connection, and is dropped when the connection closes.
 pub trait Conversation: Send + Sync {
+    /// Reports the two addresses of the client's socket. The proxy keeps the connection open, and forwards nothing,
+    /// until the returned future completes.
+    fn opened(
+        &self,
+        _client: SocketAddr,
+        _proxy: SocketAddr,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {})
+    }
+
+    /// Reports that one side has closed or reset the connection. Not called if a fault resets it.
+    fn closed(&self, _by: Side) {}
+
     /// The proxy forwards the bytes after the returned future completes.
     fn observe<'a>(
         &'a self,

@@ -83,6 +83,11 @@ impl<'a> Pump<'a> {
     /// before it is forwarded.
     pub(super) async fn run(mut self, observed: Option<Observed>) -> Result<(), ResetReason> {
         let mut buffer = vec![0; BUFFER];
+        let report_close = || {
+            if let Some((conversation, side)) = &observed {
+                conversation.closed(*side);
+            }
+        };
         loop {
             let rules = *self.changes.borrow_and_update();
             if rules.loses() {
@@ -108,7 +113,10 @@ impl<'a> Pump<'a> {
                 }
                 () = sleep_until(due.unwrap_or(self.last_due)), if due.is_some() && !now => {}
                 read = self.from.read(&mut buffer[..read_limit]), if read_limit > 0 => match read {
-                    Ok(0) => self.end(),
+                    Ok(0) => {
+                        report_close();
+                        self.end();
+                    }
                     Ok(read) => {
                         if let Some((conversation, side)) = &observed {
                             conversation.observe(*side, &buffer[..read]).await;
@@ -118,6 +126,7 @@ impl<'a> Pump<'a> {
                         }
                     }
                     Err(_) => {
+                        report_close();
                         self.wire.passing().await;
                         return Err(ResetReason::Broken);
                     }

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::observe::{Observer, Side};
+use super::observe::{Conversation, Observer, Side};
 use super::pump::{Pump, ResetReason};
 use super::table::{ConnectionEntry, ProxyTable};
 use super::wire::LinkState;
@@ -60,6 +60,13 @@ async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
         from: from.map(Into::into),
         to: Some(to.clone()),
     };
+    let observer = proxy.observer.get().filter(|_| proxy.from.is_some());
+    let conversation = observer.map(|observer| observer.connected(to));
+    if let (Some(conversation), Ok(client), Ok(local)) =
+        (&conversation, dialler.peer_addr(), dialler.local_addr())
+    {
+        conversation.opened(client, local).await;
+    }
     let Some(mut entry) = table.enter(proxy.from, to) else {
         table.wire(towards(proxy.from)).refused.increment();
         reset(dialler);
@@ -88,7 +95,7 @@ async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
         port: proxy.port,
         outbound: (&outbound, &outbound_wire),
         back: (&back, &back_wire),
-        observer: proxy.observer.get().filter(|_| proxy.from.is_some()),
+        conversation,
     };
     if entry.identify(from) {
         outbound_wire.accepted.increment();
@@ -104,7 +111,7 @@ struct Route<'a> {
     port: u16,
     outbound: (&'a Link, &'a LinkState),
     back: (&'a Link, &'a LinkState),
-    observer: Option<&'a Arc<dyn Observer>>,
+    conversation: Option<Arc<dyn Conversation>>,
 }
 
 impl Route<'_> {
@@ -193,9 +200,7 @@ impl Route<'_> {
         let (from_dialler, to_dialler) = dialler.split();
         let (from_target, to_target) = target.split();
         let ((outbound, outbound_wire), (back, back_wire)) = (self.outbound, self.back);
-        let member = outbound.to.as_deref().unwrap_or_default();
-        let conversation = self.observer.map(|observer| observer.connected(member));
-        let observed = |side| Some((conversation.clone()?, side));
+        let observed = |side| Some((self.conversation.clone()?, side));
         tokio::try_join!(
             Pump::new(
                 (from_dialler, to_target),

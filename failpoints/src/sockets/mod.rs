@@ -56,6 +56,35 @@ pub(crate) fn holder(inode: u64) -> Option<i32> {
         .find(|&pid| holds(pid, inode))
 }
 
+/// Finds the process that holds the socket with these local and remote addresses. The `likely` processes are tried
+/// first, then all others, newest first.
+pub fn connection_owner(local: SocketAddr, remote: SocketAddr, likely: &[i32]) -> Option<i32> {
+    let inode = connected_inode(local, remote)?;
+    let is_owner = |pid: &i32| holds(*pid, inode);
+    likely.iter().copied().find(is_owner).or_else(|| {
+        let entries = fs::read_dir("/proc").ok()?.flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        Vec::from_iter(pids).into_iter().rev().find(is_owner)
+    })
+}
+
+/// A process that has not exited.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningProcess {
+    pub program: String,
+    /// In clock ticks since boot. It distinguishes processes that reuse a pid.
+    pub started: u64,
+}
+
+/// Looks up a process. Returns `None` if it has exited, even if its parent has not yet waited for it.
+pub fn running_process(pid: i32) -> Option<RunningProcess> {
+    let stat = procfs::process::Process::new(pid).ok()?.stat().ok()?;
+    (!matches!(stat.state, 'Z' | 'X')).then_some(RunningProcess {
+        program: stat.comm,
+        started: stat.starttime,
+    })
+}
+
 /// Describes a process for messages: `pid 12 (etcd)`.
 pub(crate) fn describe(pid: i32) -> String {
     match fs::read_to_string(format!("/proc/{pid}/comm")) {

@@ -95,7 +95,7 @@ fn password_name(user: &str) -> String {
 
 /// Returns the history's label for a password that the harness assigned. Other passwords belong to randomly generated
 /// users and are returned unchanged.
-pub(super) fn password_name_of(password: &str) -> String {
+pub fn password_name_of(password: &str) -> String {
     match password.strip_prefix(PASSWORD_PREFIX) {
         Some(user) => password_name(user),
         None => password.to_owned(),
@@ -111,6 +111,8 @@ fn password_by_name(name: &str) -> String {
 pub struct Session {
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
+    /// The password for logins, if the harness did not assign it.
+    password: Option<String>,
 }
 
 /// A pending response. It is boxed and returned by non-`async` functions, because the large body of an `async`
@@ -173,6 +175,7 @@ impl Session {
         Self {
             channel,
             token: None,
+            password: None,
         }
     }
 
@@ -186,6 +189,11 @@ impl Session {
 
     pub fn forget_token(&mut self) {
         self.token = None;
+    }
+
+    /// Uses `password` for later logins, instead of the one that the request names.
+    pub fn set_password(&mut self, password: String) {
+        self.password = Some(password);
     }
 
     /// Uses `token` for later requests, regardless of who issued it.
@@ -226,7 +234,7 @@ impl Session {
     ) -> ResponseFuture<'a, Outcome> {
         let login = Login {
             user: user.to_owned(),
-            password: password_by_name(password),
+            password: (self.password.clone()).unwrap_or_else(|| password_by_name(password)),
         };
         Box::pin(async move {
             match tokio::time::timeout(limit, self.authenticate(&login)).await {

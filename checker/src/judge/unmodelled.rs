@@ -1,0 +1,101 @@
+//! Limits the checks that a request outside the history affects, such as a call of the Lock service.
+//!
+//! Such a request can explain a later response that would otherwise be a violation. An affected check therefore
+//! reports only violations that occurred before the request, and otherwise does not apply.
+
+use crate::checks;
+use crate::history::words::ms;
+use crate::history::{ClientEventKind, ReadError, UnmodelledEffect};
+use crate::run::Run;
+use crate::verdict::{CheckReport, Coverage, Finding, Guarantee, Verdict};
+
+impl Guarantee {
+    /// Whether a request with this effect can make the guarantee's check report a false violation.
+    pub fn is_limited_by(self, effect: UnmodelledEffect) -> bool {
+        use Guarantee as G;
+        match effect {
+            UnmodelledEffect::Nothing => false,
+            UnmodelledEffect::Renewals => self == G::Lease,
+            UnmodelledEffect::Keys => {
+                matches!(self, G::Linearizable | G::Durable | G::Watch | G::Lease)
+            }
+            UnmodelledEffect::Availability => matches!(self, G::Live | G::Quota),
+            UnmodelledEffect::Anything => {
+                !matches!(self, G::Converges | G::Serializable | G::ProcessStaysUp)
+            }
+        }
+    }
+}
+
+/// The first request that limits a guarantee's check.
+pub(super) struct Limit<'a> {
+    at: u64,
+    what: &'a str,
+}
+
+impl<'a> Limit<'a> {
+    pub(super) fn of(run: &Run<'a>, guarantee: Guarantee) -> Option<Self> {
+        let limits = run
+            .client_events()
+            .filter_map(|record| match &record.event {
+                ClientEventKind::Unmodelled { what, affects }
+                    if guarantee.is_limited_by(*affects) =>
+                {
+                    let at = record.at;
+                    Some(Self { at, what })
+                }
+                _ => None,
+            });
+        limits.min_by_key(|limit| limit.at)
+    }
+
+    /// Runs `check` on the records from before the request.
+    pub(super) fn check_before<T>(&self, run: &Run<'_>, check: impl FnOnce(&Run<'_>) -> T) -> T {
+        let mut recorded = run.recorded.until(self.at);
+        let why = "a later request is not in the history";
+        recorded.history.trouble = Some(ReadError::Early { why });
+        let mut prefix = Run::of(&recorded, run.about.clone());
+        prefix.left_out = run.left_out.clone();
+        check(&prefix)
+    }
+
+    /// Replaces a report with one that names the request.
+    fn mark_not_judged(&self, report: &mut CheckReport) {
+        report.verdict = Verdict::NotRun;
+        report.rest = None;
+        report.summary = format!(
+            "not judged: a client used {} at {}, which gauntlet does not model",
+            self.what,
+            ms(self.at)
+        );
+        report.findings = vec![Finding::new(&report.summary, vec![])];
+        report.findings_omitted = 0;
+        report.coverage = Coverage::default();
+    }
+}
+
+/// Applies the limits to the reports of a run. The linearizability report must already cover only its prefix.
+pub(super) fn limit_reports(run: &Run<'_>, reports: &mut [CheckReport]) {
+    for report in reports {
+        let guarantee = report.guarantee;
+        let Some(limit) = Limit::of(run, guarantee) else {
+            continue;
+        };
+        let stands = match guarantee {
+            Guarantee::Linearizable => report.verdict == Verdict::Violated,
+            Guarantee::Watch | Guarantee::Lease | Guarantee::Permitted => {
+                let before = limit.check_before(run, |prefix| checks::one(prefix, guarantee));
+                if let Some(before) = before {
+                    *report = before;
+                }
+                report.verdict == Verdict::Violated
+            }
+            // If the cluster served in the end, no request has prevented that.
+            Guarantee::Live => report.verdict == Verdict::Holds,
+            _ => report.verdict == Verdict::NotRun,
+        };
+        if !stands {
+            limit.mark_not_judged(report);
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Records about the external clients of `gauntlet test`: their processes, their connections, and the requests that
+//! the history cannot represent.
+
+use serde::{Deserialize, Serialize};
+
+/// An event at the client proxies that is not a request or a response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientEvent {
+    pub at: u64,
+    pub event: ClientEventKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum ClientEventKind {
+    /// External clients may connect from now on.
+    RecordingStarted,
+    /// A process connected for the first time. `process` is unique in the run, whereas a pid may be reused.
+    ProcessSeen {
+        process: u32,
+        pid: u32,
+        program: String,
+    },
+    /// The process has exited. `at` is the last time at which it was seen running.
+    ProcessExited { process: u32 },
+    /// A client connected to a member's proxy. The member may be unreachable.
+    Connected {
+        connection: u32,
+        member: String,
+        /// `None` if the process could not be identified.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        process: Option<u32>,
+    },
+    Disconnected {
+        connection: u32,
+        /// Whether the member sent anything on the connection.
+        established: bool,
+        /// Whether the client closed it, rather than the member or a fault.
+        by_client: bool,
+    },
+    /// From now on, invocations with this [`client`](super::Invoke::client) number belong to this connection.
+    Assigned { client: u32, connection: u32 },
+    /// This watch asked to be canceled if its member has no leader.
+    RequiresLeader { operation: u64 },
+    /// A request depends on the order of values, which hashes do not preserve, and was recorded in a weaker form.
+    /// Only the first such request has this event.
+    ValueOrderHidden,
+    /// A client sent a request that is not in the history. Only the first request of each kind has this event.
+    Unmodelled {
+        /// A noun phrase, such as `the Lock service`.
+        what: String,
+        affects: UnmodelledEffect,
+    },
+}
+
+/// What a request that is not in the history can have changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnmodelledEffect {
+    /// It only reads or watches.
+    Nothing,
+    /// It renews leases.
+    Renewals,
+    /// It changes keys or leases.
+    Keys,
+    /// It can stop the cluster from serving, as an alarm or a new voter that never starts does.
+    Availability,
+    Anything,
+}
