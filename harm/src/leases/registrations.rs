@@ -1,0 +1,154 @@
+//! A client was renewing a lease when a fault made it expire, and never put its keys again.
+
+use checker::history::Request;
+use checker::run::Class;
+
+use super::{Expiry, Owners, lock_name, reports_lease_gone};
+use crate::clients::ClientRequest;
+use crate::finding::{ClientFinding, Evidence, HarmKind, key_list, seconds};
+use crate::keys::{KeyRange, reads};
+use crate::revisions::Revisions;
+use crate::{MS, REACTION_TIME};
+
+pub(super) fn check<'a>(
+    expiry: &Expiry<'_, 'a>,
+    owners: &Owners<'_, 'a>,
+    revisions: &Revisions<'a>,
+) -> Option<ClientFinding> {
+    let process = expiry.process;
+    let (renewal, ttl) = expiry.last_renewal()?;
+    if !was_renewing(expiry, renewal) {
+        return None;
+    }
+    // A client that requests another lease is recovering.
+    let later = process.requests_since(renewal.call + 1);
+    if later
+        .iter()
+        .any(|request| matches!(request.request, Request::LeaseGrant { .. }))
+    {
+        return None;
+    }
+
+    // The client knows of the expiry from a response, or would if it renewed the lease on a working connection.
+    let told = expiry
+        .requests
+        .iter()
+        .filter(|request| reports_lease_gone(request))
+        .filter_map(|request| request.ret)
+        .min();
+    let is_served = |request: &&ClientRequest<'_>| {
+        request.class == Class::Ok && owners.of_request(request) == Some(expiry.owner)
+    };
+    let served = process
+        .requests_since(expiry.gone_at)
+        .iter()
+        .find(is_served);
+    let served = served.map(|request| {
+        request
+            .latest()
+            .saturating_add(ttl.unsigned_abs().saturating_mul(500 * MS))
+    });
+    let last = expiry.requests.last()?.connection;
+    let reconnected = (last.closed < process.alive_until && !last.closed_by_client)
+        .then(|| process.reaction_deadline(last.member, last.closed, REACTION_TIME))
+        .flatten()
+        .map(|deadline| deadline.max(expiry.gone_at.saturating_add(REACTION_TIME)));
+    let informed = told
+        .into_iter()
+        .chain(served)
+        .map(|at| at.saturating_add(REACTION_TIME));
+    let deadline = informed.chain(reconnected).min()?;
+
+    let lost = Vec::from_iter(expiry.keys().filter(|kv| {
+        let mut changes = revisions
+            .since(expiry.revision.number + 1)
+            .iter()
+            .flat_map(|revision| &revision.changes);
+        let puts_key = |request: &ClientRequest<'_>| {
+            request
+                .request
+                .puts()
+                .any(|put| put.key == kv.key && put.lease != expiry.lease)
+        };
+        // Giving up a lock is a correct reaction to its expiry.
+        lock_name(kv, revisions).is_none()
+            && deadline
+                <= process
+                    .alive_until
+                    .min(expiry.released_at(&kv.key, renewal.call))
+            && !later.iter().any(puts_key)
+            && !changes.any(|change| change.kv.key == kv.key)
+    }));
+    if lost.is_empty() {
+        return None;
+    }
+    let keys = key_list(lost.iter().map(|kv| &kv.key));
+    let mut evidence = expiry.evidence();
+    evidence.push(Evidence::event(
+        process.alive_until,
+        format!("the process is still running, without {keys}"),
+    ));
+    Some(ClientFinding {
+        kind: HarmKind::ExpiredLease,
+        client: process.describe(renewal),
+        member: renewal.member.to_owned(),
+        title: format!("A lease expired, and its owner never put {keys} again"),
+        detail: format!(
+            "Lease {:x} was last renewed at {} and had expired by {}, which deleted {keys}. The process ran for another \
+             {} without requesting a new lease.",
+            expiry.lease,
+            seconds(renewal.call),
+            seconds(expiry.gone_at),
+            seconds(process.alive_until - expiry.gone_at)
+        ),
+        advice:
+            "When keep-alives end or return a TTL of 0, grant a new lease and put the keys again."
+                .to_owned(),
+        from: expiry.gone_at,
+        until: process.alive_until,
+        occurrences: 1,
+        evidence,
+    })
+}
+
+/// Whether the client meant to keep the lease, as opposed to letting it expire.
+fn was_renewing(expiry: &Expiry<'_, '_>, last_success: &ClientRequest<'_>) -> bool {
+    let requests = expiry.requests.iter();
+    let renewals =
+        requests.filter(|request| matches!(request.request, Request::LeaseKeepAlive { .. }));
+    let (succeeded, failed): (Vec<&ClientRequest<'_>>, Vec<_>) =
+        renewals.partition(|request| request.call <= last_success.call);
+    // One renewal that is sent after the expiry may be a test of that error.
+    if failed.iter().any(|request| request.call < expiry.gone_at) {
+        return true;
+    }
+    let [.., previous, last] = succeeded[..] else {
+        return false;
+    };
+    // Otherwise the renewals must have stopped when their connection broke, which they had never survived.
+    let connection = last.connection;
+    let next_due = last.call + (last.call - previous.call) * 3 / 2;
+    let is_cut_short = !connection.closed_by_client && connection.closed <= next_due;
+    if !failed.is_empty() {
+        return is_cut_short;
+    }
+    // A client that looks for the deletion expected it.
+    let mut later = expiry.process.requests_since(last.call).iter();
+    let expects_expiry = later.any(|request| {
+        let is_about_keys = |range: KeyRange<'_>| expiry.keys().any(|kv| range.contains(&kv.key));
+        match request.request {
+            Request::LeaseTimeToLive { id } => *id == expiry.lease,
+            Request::Watch(watch) => is_about_keys(KeyRange::new(&watch.key, &watch.range_end)),
+            other => {
+                request.call < expiry.gone_at.saturating_add(REACTION_TIME)
+                    && reads(other)
+                        .any(|read| is_about_keys(KeyRange::new(&read.key, &read.range_end)))
+            }
+        }
+    });
+    is_cut_short
+        && !expects_expiry
+        && succeeded
+            .iter()
+            .all(|request| request.connection.id == connection.id)
+}

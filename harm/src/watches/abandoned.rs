@@ -1,0 +1,114 @@
+//! A watch was interrupted and never reopened, although its process kept running.
+
+use checker::history::Request;
+use checker::run::Class;
+
+use super::{ClientWatch, WatchEnd, describe_lost, skips_on_purpose};
+use crate::clients::{ClientRequest, Process};
+use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
+use crate::keys::{KeyRange, reads};
+use crate::revisions::Revisions;
+use crate::{CLOSE_SKEW, MS, REACTION_TIME};
+
+/// The reaction time of a process that has reopened this watch before, and so may only be waiting to retry.
+const RETRY_TIME: u64 = 10_000 * MS;
+
+pub(super) fn check<'a>(
+    process: &Process<'a>,
+    group: &[ClientWatch<'a>],
+    watch: &ClientWatch<'a>,
+    revisions: &Revisions<'a>,
+) -> Option<ClientFinding> {
+    if !watch.was_interrupted() {
+        return None;
+    }
+    let is_resumed = group
+        .iter()
+        .any(|other| other.was_interrupted() && watch.follows(other));
+    // A first watch that starts at a compacted revision may be a test of that error.
+    if matches!(watch.end, WatchEnd::Compacted { .. }) && !watch.has_events() && !is_resumed {
+        return None;
+    }
+    let attempts = Vec::from_iter(group.iter().filter(|later| later.follows(watch)));
+    let has_failed = |attempt: &&ClientWatch<'_>| {
+        attempt.created.is_none() && attempt.end != WatchEnd::Voluntary
+    };
+    if !attempts.iter().all(has_failed) || skips_on_purpose(group) {
+        return None;
+    }
+    let last = attempts.last().copied().unwrap_or(watch);
+    // After a compaction error, reopening takes different code than after a lost connection.
+    let may_retry = is_resumed && !matches!(watch.end, WatchEnd::Compacted { .. });
+    let patience = if may_retry { RETRY_TIME } else { REACTION_TIME };
+    let deadline = process.reaction_deadline(last.request.member, last.ended_at, patience)?;
+    if deadline > process.alive_until || has_other_source(process, watch, last, deadline) {
+        return None;
+    }
+
+    let later = revisions.since(watch.next_revision);
+    let while_alive =
+        &later[..later.partition_point(|revision| revision.known_at <= process.alive_until)];
+    let events = Vec::from_iter(watch.events(while_alive));
+    // A process that moved on to other work, and whose keys stopped changing, may no longer have needed the watch.
+    let is_waiting = process
+        .requests_since(last.ended_at.saturating_add(REACTION_TIME))
+        .is_empty();
+    if !is_waiting && events.last()?.revision.known_at < deadline {
+        return None;
+    }
+    let (lost, mut evidence) = describe_lost(&events)?;
+    evidence.extend(watch.interruption());
+    evidence.extend(
+        attempts
+            .last()
+            .map(|attempt| Evidence::request(&attempt.request, &attempt.end.describe())),
+    );
+    evidence.push(Evidence::event(
+        process.alive_until,
+        "the process is still running, without a watch",
+    ));
+    Some(ClientFinding {
+        kind: HarmKind::AbandonedWatch,
+        client: process.describe(&watch.request),
+        member: watch.request.member.to_owned(),
+        title: format!("A watch of {} broke and was never reopened", watch.keys()),
+        detail: format!(
+            "The watch ended at {} because {}. The process ran for another {} and never received {lost}.",
+            seconds(watch.ended_at),
+            watch.end.describe(),
+            seconds(process.alive_until.saturating_sub(watch.ended_at))
+        ),
+        advice: "When a watch ends with an error, reopen it from the revision after its last event. Not every \
+                 client library does that for you."
+            .to_owned(),
+        from: watch.ended_at,
+        until: process.alive_until,
+        occurrences: 1,
+        evidence,
+    })
+}
+
+/// Whether the process turned to another watch of these keys, or to reading them. A single successful read after the
+/// deadline does not count: it is a test's final assertion.
+fn has_other_source(
+    process: &Process<'_>,
+    watch: &ClientWatch<'_>,
+    last: &ClientWatch<'_>,
+    deadline: u64,
+) -> bool {
+    let range = watch.range();
+    let later = process.requests_since(last.ended_at.saturating_sub(CLOSE_SKEW));
+    let watches_keys = |request: &ClientRequest<'_>| {
+        matches!(request.request, Request::Watch(other) if KeyRange::new(&other.key, &other.range_end).overlaps(range))
+            && request.call > last.request.call
+    };
+    let reads_keys = |request: &&ClientRequest<'_>| {
+        reads(request.request).any(|read| KeyRange::new(&read.key, &read.range_end).covers(range))
+    };
+    let mut lists = later.iter().filter(reads_keys);
+    later.iter().any(watches_keys)
+        || lists
+            .next()
+            .is_some_and(|first| first.call <= deadline || first.class != Class::Ok)
+        || lists.next().is_some()
+}

@@ -1,0 +1,154 @@
+//! A watch was interrupted, and the next one started too late.
+
+use checker::history::words::count;
+use checker::run::Class;
+
+use super::{ClientWatch, WatchEnd, describe_lost, skips_on_purpose};
+use crate::clients::{ClientRequest, Process};
+use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
+use crate::keys::{KeyRange, compared, may_write, reads};
+use crate::revisions::Revisions;
+use crate::{CLOSE_SKEW, REACTION_TIME};
+
+pub(super) fn check<'a>(
+    process: &Process<'a>,
+    group: &[ClientWatch<'a>],
+    watch: &ClientWatch<'a>,
+    revisions: &Revisions<'a>,
+) -> Option<ClientFinding> {
+    let successor = find_late_successor(group, watch)?;
+    let (reopened_at, resumed) = successor.created?;
+    let listed = listed_revision(process, watch, successor);
+    let later = revisions.since(watch.next_revision.max(listed + 1));
+    let skipped = &later[..later.partition_point(|revision| revision.number < resumed)];
+    let events = Vec::from_iter(watch.events(skipped));
+    let (lost, mut evidence) = describe_lost(&events)?;
+
+    let start = match successor.start_revision() {
+        ..=0 => "the current revision".to_owned(),
+        start => format!("revision {start}"),
+    };
+    let (when, advice) = match watch.end {
+        WatchEnd::Compacted { .. } => (
+            " after a compaction",
+            "After a compaction error, read the keys again and watch from that response's revision plus 1.",
+        ),
+        _ => (
+            "",
+            "Resume a watch from the revision after the last event that it delivered, or read the keys again.",
+        ),
+    };
+    evidence.extend(watch.interruption());
+    let remark = format!("starts at revision {resumed}");
+    evidence.push(Evidence::request(&successor.request, &remark));
+    Some(ClientFinding {
+        kind: HarmKind::MissedEvents,
+        client: process.describe(&successor.request),
+        member: watch.request.member.to_owned(),
+        title: format!(
+            "A watch of {} missed {}{when}",
+            watch.keys(),
+            count(events.len(), "event")
+        ),
+        detail: format!(
+            "The watch ended at {} because {}. The client reopened it from {start} instead of revision {}, without \
+             reading the keys again, and never received {lost}.",
+            seconds(watch.ended_at),
+            watch.end.describe(),
+            watch.next_revision
+        ),
+        advice: advice.to_owned(),
+        from: watch.ended_at,
+        until: reopened_at,
+        occurrences: 1,
+        evidence,
+    })
+}
+
+/// The watch that replaced an interrupted one, unless some later watch resumed it without a gap.
+fn find_late_successor<'g, 'a>(
+    group: &'g [ClientWatch<'a>],
+    watch: &ClientWatch<'a>,
+) -> Option<&'g ClientWatch<'a>> {
+    if !watch.was_interrupted() {
+        return None;
+    }
+    let resumes = |later: &ClientWatch<'_>, earlier: &ClientWatch<'_>| {
+        later.follows(earlier) && (1..=earlier.next_revision).contains(&later.start_revision())
+    };
+    let mut later = group
+        .iter()
+        .filter(|later| later.created.is_some() && later.follows(watch));
+    if later.clone().any(|later| resumes(later, watch)) || skips_on_purpose(group) {
+        return None;
+    }
+    // The process may have several watchers of the same keys.
+    let successor = later.find(|later| !group.iter().any(|other| resumes(later, other)))?;
+
+    // A first watch that starts at a compacted revision may be a test of that error.
+    if let WatchEnd::Compacted { revision } = watch.end
+        && !watch.has_events()
+        && !group
+            .iter()
+            .any(|other| other.was_interrupted() && watch.follows(other))
+        && !(revision..=revision + 1).contains(&successor.start_revision())
+    {
+        return None;
+    }
+    Some(successor)
+}
+
+/// The highest revision at which the process learned the state of the watched keys by other means, or 0.
+fn listed_revision(
+    process: &Process<'_>,
+    watch: &ClientWatch<'_>,
+    successor: &ClientWatch<'_>,
+) -> i64 {
+    let range = watch.range();
+    let list_revision = |request: &ClientRequest<'_>| {
+        let mut ranges = reads(request.request);
+        let list = ranges.find(|read| {
+            !read.count_only && KeyRange::new(&read.key, &read.range_end).covers(range)
+        })?;
+        let current = request.revision()?;
+        Some(if list.revision > 0 {
+            list.revision
+        } else {
+            current
+        })
+    };
+    // A client that starts a watch at the revision of its own write or comparison waits for what follows that request.
+    let start_revision = |request: &ClientRequest<'_>| {
+        let revision = request.revision()?;
+        let is_own_write = range.end.is_empty()
+            && request.connection.series == successor.request.connection.series
+            && may_write(request.request, range.key);
+        let is_about_keys =
+            is_own_write || compared(request.request).any(|keys| keys.covers(range));
+        let is_start = (revision..=revision + 1).contains(&successor.start_revision());
+        (is_about_keys && is_start && request.call < successor.request.call).then_some(revision)
+    };
+
+    let requests = process.requests_since(watch.request.call.saturating_sub(CLOSE_SKEW));
+    let deadline = successor.request.call.saturating_add(REACTION_TIME);
+    let (prompt, late) =
+        requests.split_at(requests.partition_point(|request| request.call <= deadline));
+    // One late read is a test's final assertion. Several are a periodic resynchronization.
+    let is_periodic = late.iter().filter_map(list_revision).nth(1).is_some();
+    // The client may have exited while it was still trying to read.
+    let is_trying = prompt.iter().any(|request| {
+        let covers = |read: &checker::history::RangeRequest| {
+            KeyRange::new(&read.key, &read.range_end).covers(range)
+        };
+        request.class != Class::Ok
+            && request.call >= successor.request.call
+            && reads(request.request).any(covers)
+    });
+    if is_periodic || is_trying {
+        return i64::MAX - 1;
+    }
+    let known = prompt
+        .iter()
+        .filter_map(|request| list_revision(request).or_else(|| start_revision(request)));
+    known.max().unwrap_or(0)
+}

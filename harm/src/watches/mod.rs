@@ -1,0 +1,283 @@
+//! Harm to watchers: events that were skipped, watches that were never reopened, and watches that fell behind.
+
+mod abandoned;
+mod missed;
+mod stalled;
+
+use std::collections::{BTreeMap, HashMap};
+
+use checker::history::words::{Detail, count, quote, range};
+use checker::history::{ErrorOrigin, EventKind, Outcome, WatchResponse};
+use checker::run::{Run, Watch};
+
+use crate::clients::{ClientRequest, Process};
+use crate::finding::{Evidence, Findings};
+use crate::keys::KeyRange;
+use crate::revisions::{Cause, Change, Revision, Revisions};
+use crate::{CLOSE_SKEW, MS};
+
+/// gRPC status codes.
+const CANCELED: i32 = 1;
+const DEADLINE_EXCEEDED: i32 = 4;
+
+/// A response that the proxy saw this shortly before a connection broke may not have reached the client.
+const DELIVERY_TIME: u64 = 250 * MS;
+
+/// One watch of a client process.
+struct ClientWatch<'a> {
+    request: ClientRequest<'a>,
+    watch: &'a Watch<'a>,
+    /// The time at which the store confirmed the watch, and the first revision that it covers.
+    created: Option<(u64, i64)>,
+    /// The first revision that the watch has not delivered.
+    next_revision: i64,
+    end: WatchEnd,
+    /// `u64::MAX` if the watch was still open at the end of the run.
+    ended_at: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum WatchEnd {
+    /// The client canceled the watch or exited, or the watch is still open.
+    Voluntary,
+    Compacted {
+        revision: i64,
+    },
+    /// The connection broke or the store canceled the watch, for this reason.
+    Broken(String),
+}
+
+/// A change that a watch should deliver.
+struct WatchEvent<'r, 'a> {
+    revision: &'r Revision<'a>,
+    change: &'r Change,
+}
+
+pub(crate) fn check<'a>(
+    run: &'a Run<'a>,
+    process: &Process<'a>,
+    revisions: &Revisions<'a>,
+    findings: &mut Findings,
+) {
+    let requests = process.requests.iter();
+    let is_watch = |request: &&ClientRequest<'_>| request.request.kind() == "watch";
+    let requests: HashMap<_, _> = requests
+        .filter(is_watch)
+        .map(|request| (request.id, *request))
+        .collect();
+    if requests.is_empty() {
+        return;
+    }
+    // Only a watch with the same keys and filters can resume another.
+    let mut groups: BTreeMap<_, Vec<ClientWatch<'_>>> = BTreeMap::new();
+    for watch in &run.watches {
+        if let Some(request) = requests.get(&watch.op.id) {
+            let asked = watch.request;
+            let filters = (asked.filter_put, asked.filter_delete);
+            let group = groups.entry((&asked.key, &asked.range_end, filters));
+            group.or_default().push(ClientWatch::new(*request, watch));
+        }
+    }
+    for group in groups.values() {
+        for watch in group {
+            let stalled = stalled::check(run, process, watch, revisions);
+            let lost = missed::check(process, group, watch, revisions)
+                .or_else(|| abandoned::check(process, group, watch, revisions));
+            for finding in stalled.into_iter().chain(lost) {
+                findings.add(process.id, watch.keys(), finding);
+            }
+        }
+    }
+}
+
+/// The revision up to which a message shows that the watch is complete.
+fn delivered_revision(message: &WatchResponse) -> Option<i64> {
+    match message.events.last() {
+        Some(event) => Some(event.kv.mod_revision),
+        None if message.created || message.canceled => None,
+        None => Some(message.header.revision),
+    }
+}
+
+impl<'a> ClientWatch<'a> {
+    fn new(request: ClientRequest<'a>, watch: &'a Watch<'a>) -> Self {
+        let first = watch.messages.first();
+        let created = first.filter(|first| first.response.created && !first.response.canceled);
+        let created = created.map(|created| match watch.request.start_revision {
+            ..=0 => (created.at, created.response.header.revision + 1),
+            start => (created.at, start),
+        });
+        let messages = watch.messages.iter();
+        let delivered = messages.filter_map(|message| delivered_revision(&message.response));
+        let first_revision = created.map_or(0, |(_, revision)| revision);
+        let canceled = watch
+            .messages
+            .iter()
+            .find(|message| message.response.canceled);
+        Self {
+            request,
+            watch,
+            created,
+            next_revision: delivered.fold(first_revision, |next, last| next.max(last + 1)),
+            end: WatchEnd::of(canceled.map(|message| &message.response), request.outcome),
+            ended_at: (canceled.map(|message| message.at).or(request.ret)).unwrap_or(u64::MAX),
+        }
+    }
+
+    fn range(&self) -> KeyRange<'a> {
+        KeyRange::new(&self.watch.request.key, &self.watch.request.range_end)
+    }
+
+    fn keys(&self) -> String {
+        range(self.range().key, self.range().end, Detail::SHORT)
+    }
+
+    fn start_revision(&self) -> i64 {
+        self.watch.request.start_revision
+    }
+
+    fn has_events(&self) -> bool {
+        let mut messages = self.watch.messages.iter();
+        messages.any(|message| !message.response.events.is_empty())
+    }
+
+    /// Whether the client knew that the watch was established, and then lost it against its will.
+    fn was_interrupted(&self) -> bool {
+        let is_known = |(created_at, _): (u64, i64)| {
+            self.start_revision() > 0
+                || self.has_events()
+                || self.ended_at.saturating_sub(created_at) >= DELIVERY_TIME
+        };
+        self.end != WatchEnd::Voluntary && self.created.is_some_and(is_known)
+    }
+
+    /// Whether the watch was requested after `earlier` had ended.
+    fn follows(&self, earlier: &Self) -> bool {
+        self.request.call > earlier.request.call
+            && self.request.call.saturating_add(CLOSE_SKEW) >= earlier.ended_at
+    }
+
+    /// The certain events of these revisions that match the watch's keys and filters.
+    fn events<'r>(
+        &self,
+        revisions: &'r [Revision<'a>],
+    ) -> impl Iterator<Item = WatchEvent<'r, 'a>> + use<'r, 'a> {
+        let (range, request) = (self.range(), self.watch.request);
+        let certain = revisions.iter().filter(|revision| revision.is_certain);
+        let events = certain.flat_map(|revision| {
+            let changes = revision.changes.iter();
+            changes.map(move |change| WatchEvent { revision, change })
+        });
+        events.filter(move |event| {
+            let is_filtered = match event.change.kind {
+                EventKind::Put => request.filter_put,
+                EventKind::Delete => request.filter_delete,
+            };
+            !is_filtered && range.contains(&event.change.kv.key)
+        })
+    }
+
+    /// The request and the end of a watch that was interrupted.
+    fn interruption(&self) -> [Evidence; 2] {
+        let position = format!("complete up to revision {}", self.next_revision - 1);
+        let end = format!("the watch ends: {}", self.end.describe());
+        [
+            Evidence::request(&self.request, &position),
+            Evidence::about(&self.request, self.ended_at, end),
+        ]
+    }
+}
+
+/// Whether the process cancels watches of these keys and later starts new ones from the current revision. Such a
+/// client does not expect to see every event.
+fn skips_on_purpose(group: &[ClientWatch<'_>]) -> bool {
+    let is_canceled =
+        |watch: &&ClientWatch<'_>| watch.end == WatchEnd::Voluntary && watch.created.is_some();
+    let canceled = group.iter().filter(is_canceled);
+    canceled
+        .min_by_key(|watch| watch.ended_at)
+        .is_some_and(|first| {
+            let mut later = group.iter().filter(|watch| watch.follows(first));
+            later.any(|watch| watch.start_revision() <= 0)
+        })
+}
+
+impl WatchEnd {
+    fn of(canceled: Option<&WatchResponse>, outcome: Option<&Outcome>) -> Self {
+        match (canceled, outcome) {
+            (Some(message), _) if message.compact_revision > 0 => Self::Compacted {
+                revision: message.compact_revision,
+            },
+            (Some(message), _) if !message.cancel_reason.is_empty() => Self::Broken(format!(
+                "etcd canceled it with {}",
+                quote(&message.cancel_reason)
+            )),
+            (
+                None,
+                Some(Outcome::Error {
+                    code,
+                    message,
+                    origin,
+                }),
+            ) => match (*code, origin) {
+                (CANCELED, ErrorOrigin::Client) | (DEADLINE_EXCEEDED, _) => Self::Voluntary,
+                (CANCELED, _) if message == "context canceled" => Self::Voluntary,
+                (_, ErrorOrigin::Server) => {
+                    Self::Broken(format!("etcd returned {}", quote(message)))
+                }
+                _ => Self::Broken("the connection broke".to_owned()),
+            },
+            _ => Self::Voluntary,
+        }
+    }
+
+    fn describe(&self) -> String {
+        match self {
+            Self::Voluntary => "the client canceled it".to_owned(),
+            Self::Compacted { revision } => {
+                format!("the store was compacted at revision {revision}")
+            }
+            Self::Broken(reason) => reason.clone(),
+        }
+    }
+}
+
+impl WatchEvent<'_, '_> {
+    /// The request or lease expiry that caused the event.
+    fn evidence(&self, remark: &str) -> Evidence {
+        let Revision {
+            number, known_at, ..
+        } = *self.revision;
+        let key = Detail::SHORT.key(&self.change.kv.key);
+        let remark = format!("revision {number}, {remark}");
+        match self.revision.cause {
+            Cause::Request(op) => Evidence {
+                at: known_at,
+                ..Evidence::request(op, &remark)
+            },
+            Cause::Expiry { lease } => Evidence::event(
+                known_at,
+                format!("{key} expires with lease {lease:x}: {remark}"),
+            ),
+            Cause::Unknown => Evidence::event(known_at, format!("{key} changes: {remark}")),
+        }
+    }
+}
+
+/// Describes events that were never delivered, and cites the first and the last. Returns `None` if there are none.
+fn describe_lost(events: &[WatchEvent<'_, '_>]) -> Option<(String, Vec<Evidence>)> {
+    let (first, last) = (events.first()?, events.last()?);
+    let mut evidence = vec![first.evidence("never delivered")];
+    let revisions = if first.revision.number == last.revision.number {
+        format!("revision {}", first.revision.number)
+    } else {
+        evidence.push(last.evidence("never delivered"));
+        format!(
+            "revisions {} to {}",
+            first.revision.number, last.revision.number
+        )
+    };
+    let keys = crate::finding::key_list(events.iter().map(|event| &event.change.kv.key));
+    let text = format!("{} of {revisions} ({keys})", count(events.len(), "event"));
+    Some((text, evidence))
+}

@@ -1,0 +1,116 @@
+//! A watch stayed open on a member that a fault had cut off, and delivered nothing while its keys changed.
+
+use checker::history::{ClientEventKind, FaultPhase, FaultRecord};
+use checker::run::Run;
+
+use super::{ClientWatch, WatchEnd, WatchEvent, delivered_revision};
+use crate::MS;
+use crate::clients::Process;
+use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
+use crate::revisions::Revisions;
+
+/// The shortest delay of an event that counts as a stall. With etcd's default timeouts, a member without a leader
+/// takes about this long to cancel the watches that require one.
+const STALL_TIME: u64 = 4_000 * MS;
+
+/// A client that closes its connection this shortly before it exits has not given up on the watch.
+const EXIT_TIME: u64 = 500 * MS;
+
+pub(super) fn check<'a>(
+    run: &Run<'_>,
+    process: &Process<'a>,
+    watch: &ClientWatch<'a>,
+    revisions: &Revisions<'a>,
+) -> Option<ClientFinding> {
+    let (mut silent_since, mut next_revision) = watch.created?;
+    let messages = watch.watch.messages.iter();
+    let progress =
+        messages.filter_map(|message| Some((message.at, delivered_revision(&message.response)?)));
+    // A client that cancels a silent watch has noticed the stall, or no longer needs the watch.
+    let gave_up = watch.end == WatchEnd::Voluntary
+        && watch.ended_at.saturating_add(EXIT_TIME) < process.alive_until;
+    let end = (!gave_up).then_some((watch.ended_at.min(process.alive_until), i64::MAX - 1));
+    for (at, delivered) in progress.chain(end) {
+        // A member that is cut off still reports progress, at its old revision.
+        if delivered < next_revision {
+            continue;
+        }
+        if at.saturating_sub(silent_since) >= STALL_TIME {
+            let later = revisions.since(next_revision);
+            let overdue =
+                &later[..later.partition_point(|revision| revision.known_at <= at - STALL_TIME)];
+            if let Some(event) = watch.events(overdue).next() {
+                let from = event.revision.known_at.max(silent_since);
+                if let Some(finding) = describe(run, process, watch, &event, (from, at)) {
+                    return Some(finding);
+                }
+            }
+        }
+        (silent_since, next_revision) = (at, delivered + 1);
+    }
+    None
+}
+
+/// Describes a stall. Returns `None` if the client had taken precautions, or if no fault explains the stall: a client
+/// that reads slowly delays its events too.
+fn describe(
+    run: &Run<'_>,
+    process: &Process<'_>,
+    watch: &ClientWatch<'_>,
+    event: &WatchEvent<'_, '_>,
+    (from, until): (u64, u64),
+) -> Option<ClientFinding> {
+    let (member, operation) = (watch.request.member, watch.request.id.number());
+    let requires_leader = ClientEventKind::RequiresLeader { operation };
+    let member_was_current = run.traffic().iter().any(|op| {
+        op.member == member
+            && op.revision() >= Some(event.revision.number)
+            && op.latest() < from + STALL_TIME / 2
+    });
+    if member_was_current
+        || run
+            .client_events()
+            .any(|record| record.event == requires_leader)
+    {
+        return None;
+    }
+    let mut faults = run.recorded.faults.list.iter().rev();
+    let (fault_at, action) = faults.find_map(|fault| match fault {
+        FaultRecord::Fault {
+            at,
+            action,
+            targets,
+            phase: FaultPhase::Begin,
+            ..
+        } if *at <= from && targets.iter().any(|target| target == member) => {
+            Some((*at, action.replace('_', " ")))
+        }
+        _ => None,
+    })?;
+    let delay = seconds(until - from);
+    Some(ClientFinding {
+        kind: HarmKind::StalledWatch,
+        client: process.describe(&watch.request),
+        member: member.to_owned(),
+        title: format!("A watch of {} on {member} fell {delay} behind", watch.keys()),
+        detail: format!(
+            "While {member} was cut off, the watch stayed open and reported no error. Revision {} was committed by {}, \
+             and the watch had not delivered it before {}.",
+            event.revision.number,
+            seconds(event.revision.known_at),
+            seconds(until)
+        ),
+        advice: "Require a leader for the watch (WithRequireLeader in Go, the metadata hasleader=true elsewhere), \
+                 enable keepalives, and reopen the watch on another member when it fails."
+            .to_owned(),
+        from,
+        until,
+        occurrences: 1,
+        evidence: vec![
+            Evidence::request(&watch.request, "does not require a leader"),
+            Evidence::event(fault_at, format!("fault: {action} {member}")),
+            event.evidence("not delivered in time"),
+            Evidence::about(&watch.request, until, format!("the watch has been silent for {delay}")),
+        ],
+    })
+}
