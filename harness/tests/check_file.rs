@@ -403,7 +403,7 @@ fn a_truncated_stream_or_archive_is_inconclusive() {
     assert_eq!(code(&check(&tar_of("history.edn.gz", cut))), 2);
     assert_eq!(code(&check(cut)), 2);
     let args = ["history", "convert", "input", "out", "--to", "jepsen-edn"];
-    assert!(stdout(&gauntlet(&args, dir.path())).contains("cut short"));
+    assert!(stdout(&gauntlet(&args, dir.path())).contains("truncated"));
     assert_eq!(code(&gauntlet(&["check", "out"], dir.path())), 2);
     let stale = gzip(STALE_LOG.as_bytes());
     assert_eq!(code(&check(&stale[..stale.len() - 5])), 1);

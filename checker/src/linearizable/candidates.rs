@@ -15,8 +15,8 @@ pub(super) struct Candidate {
     pub rank: Rank,
 }
 
-/// A candidate's sort key: 0 if a watch event supports it and 1 otherwise; the end of the version span that still
-/// lacks a put; the invocation time.
+/// The order in which writes are tried as the source of a revision: first those that a watch event supports, then
+/// those whose put a later read needs soonest, then by invocation time.
 pub(super) type Rank = (u8, i64, u64);
 
 impl Candidate {

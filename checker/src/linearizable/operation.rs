@@ -290,7 +290,8 @@ fn took_effect(answer: &TxnResponse) -> bool {
     })
 }
 
-/// See [`Operation::stray_revision`]. A range may report the revision before the transaction's own write.
+/// Finds an inner response whose header revision is inconsistent with the transaction's. A range may report the
+/// revision before the transaction's own write.
 pub(super) fn stray_revision(txn: &TxnResponse, revision: i64) -> Option<i64> {
     txn.responses.iter().find_map(|response| {
         let (header, inner) = match response {

@@ -17,7 +17,7 @@ use crate::history::{Meanwhile, Response, WatchResponse};
 use crate::run::{Run, Watch};
 use crate::verdict::Finding;
 
-/// The number of ignored progress requests from which a member that never responds to one is reported.
+/// A member that never sends a progress notification is reported once it has ignored this many progress requests.
 const IGNORED_MIN: usize = 10;
 
 /// How long a stream must stay open after a progress request for that request to count as ignored.

@@ -63,7 +63,7 @@ fn stream_of(watch: &Watch<'_>) -> u64 {
 }
 
 impl<'a> WatchActivity<'a> {
-    /// Time is counted only for members with a watch that lived long enough to exceed the limit.
+    /// Indexes members' activity. Skips members whose watches were all too short-lived to exceed the time limit.
     pub(super) fn of(run: &Run<'a>, watches: &[Watch<'a>]) -> Self {
         let long = |watch: &&Watch<'_>| {
             let end = watch.op.ret.unwrap_or_default();
