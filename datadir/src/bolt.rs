@@ -33,6 +33,7 @@ const CHECKSUM: u64 = 32;
 struct Meta {
     page_size: u64,
     root: u64,
+    freelist: u64,
     /// Pages from here on are not in use.
     high_water: u64,
     txid: u64,
@@ -82,6 +83,7 @@ impl Meta {
         let meta = Self {
             page_size: u32_at(body, 8).into(),
             root: u64_at(body, 16),
+            freelist: u64_at(body, 32),
             high_water: u64_at(body, 40),
             txid: u64_at(body, 48),
         };
@@ -198,6 +200,20 @@ impl Database {
 
     pub(crate) fn root(&self) -> u64 {
         self.meta.root
+    }
+
+    pub fn page_size(&self) -> u64 {
+        self.meta.page_size
+    }
+
+    /// The number of allocated pages. The file may be longer.
+    pub fn page_count(&self) -> u64 {
+        self.meta.high_water
+    }
+
+    /// The page of the freelist. etcd on Linux stores none, and rebuilds it at startup.
+    pub(crate) fn freelist(&self) -> Option<u64> {
+        Some(self.meta.freelist).filter(|id| *id != u64::MAX)
     }
 
     /// Reports damaged meta pages, a wrong checksum and a wrong file size.

@@ -16,6 +16,7 @@ mod compare;
 mod log;
 mod member;
 mod salvage;
+mod wal;
 mod writer;
 
 use std::path::{Path, PathBuf};
@@ -25,6 +26,7 @@ pub use compare::{Compared, Difference, compare};
 pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision, is_member};
 pub use salvage::{Salvaged, left_in_wal, salvage, salvage_into};
+pub use wal::{SnapshotRecord, Wal, WalEnd, WalFile, wal_files};
 pub use writer::Writer;
 
 /// Why files cannot be read.

@@ -28,7 +28,7 @@ pub struct Entry {
     pub index: u64,
     /// Whether the entry is a membership change rather than a request.
     pub is_change: bool,
-    data: Vec<u8>,
+    pub(crate) data: Vec<u8>,
 }
 
 impl Entry {

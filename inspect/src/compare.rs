@@ -5,18 +5,15 @@ use std::collections::BTreeMap;
 use checker::history::{Bytes, KeyValue};
 use checker::model::Store;
 use datadir::{Error, Log, Member};
-use reports::inspection::{Inspection, Key, Since, Verdict, Wrong};
+use reports::inspection::{Inspection, Since, Verdict, Wrong};
 
 use crate::known::branch;
 use crate::replay;
 use crate::replay::Replay;
+use crate::values::{KEYS_MAX, describe_key};
 
-/// Maximum number of differing keys that are listed.
-pub(crate) const KEYS_MAX: usize = 100_000;
 /// Maximum number of a member's rows to load for a comparison by key. Larger databases are only compared row by row.
 const ROWS_MAX: usize = 4_000_000;
-/// Maximum number of characters shown of a value.
-const VALUE_MAX: usize = 200;
 
 /// The latest version of each of a member's keys.
 #[derive(Clone)]
@@ -201,15 +198,9 @@ fn list_keys(
         }
         let mut values = vec![None; found.members.len()];
         for ((at, _), kv) in members.iter().zip(&held) {
-            let others = || held.iter().flatten().map(|kv| kv.value.as_slice());
-            values[*at] = kv
-                .as_ref()
-                .map(|kv| shown_value(&kv.value, kv.mod_revision, kv.version, others()));
+            values[*at] = kv.as_deref().cloned();
         }
-        found.keys.push(Key {
-            key: key.to_string(),
-            values,
-        });
+        found.keys.push(describe_key(key, &values));
     }
     // List differences in value before differences only in revision.
     found.keys.sort_by_key(|key| {
@@ -218,21 +209,6 @@ fn list_keys(
             .flatten()
             .any(|value| value.contains("(revision "))
     });
-}
-
-/// Formats a value for comparison. If all members have the same value, adds the revision and version.
-pub(crate) fn shown_value<'v>(
-    value: &Bytes,
-    revision: i64,
-    version: i64,
-    mut others: impl Iterator<Item = &'v [u8]>,
-) -> String {
-    let text: String = value.to_string().chars().take(VALUE_MAX).collect();
-    if others.all(|other| other == value.as_slice()) {
-        format!("{text} (revision {revision}, version {version})")
-    } else {
-        text
-    }
 }
 
 /// Returns the index of the first committed entry that differs between two WALs.

@@ -12,6 +12,7 @@ mod known;
 mod replay;
 mod rights;
 mod running;
+mod values;
 
 use std::path::{Path, PathBuf};
 

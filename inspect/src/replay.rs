@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use api::pb::etcdserverpb as pb;
 use api::pb::storagepb::InternalRequest;
-use checker::history::words::{Detail, request as request_in_words};
 use checker::history::{Request, TxnOp, TxnRequest};
 use checker::model::Store;
 use client::rpc::recorded;
@@ -327,23 +326,7 @@ pub(crate) fn puts(request: &InternalRequest) -> Vec<&pb::PutRequest> {
 
 /// Describes an entry's request and the user who sent it.
 pub(crate) fn describe(log: &Log, index: u64) -> Option<String> {
-    let entry = log.entries.get(&index)?;
-    if entry.is_change {
-        return Some("a membership change".into());
-    }
-    let request = entry.request()?;
-    let user = request
-        .header
-        .as_ref()
-        .map(|header| header.username.clone());
-    let by = user
-        .filter(|user| !user.is_empty())
-        .map(|user| format!(", requested by {user}"));
-    let text = match recorded_form_with_reads(request) {
-        Some(request) => request_in_words(&request, Detail::SHORT),
-        None => "a request that changes no keys".into(),
-    };
-    Some(text + &by.unwrap_or_default())
+    crate::values::describe_entry(log.entries.get(&index)?)
 }
 
 pub(crate) fn recorded_form_with_reads(request: InternalRequest) -> Option<Request> {

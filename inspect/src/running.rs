@@ -15,7 +15,7 @@ use client::connect::{ConnectOptions, MemberConnection, explain as why, within};
 use reports::inspection::{Inspection, Key, Member, Verdict, Wrong};
 use tonic::Status;
 
-use crate::compare::{KEYS_MAX, shown_value};
+use crate::values::{KEYS_MAX, shown_value};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The target size of a page and the maximum size of a response, in bytes.

@@ -1,9 +1,14 @@
 //! Renders the inspection of members' files, for terminals and pages.
 
+mod diagnosis;
+
 use checker::history::words::and;
 use maud::{Markup, html};
 use serde::Serialize;
 
+pub use self::diagnosis::{
+    Advice, AdviceKind, AdviceStep, Answer, Answers, Coverage, Finding, FindingKind, InputKind,
+};
 use crate::document::Document;
 use crate::text::Text;
 
@@ -39,6 +44,9 @@ pub struct Inspection {
     pub keys_all: usize,
     /// Questions that the files leave open, each with the missing input.
     pub missing: Vec<String>,
+    /// What to do, in order.
+    pub advice: Vec<Advice>,
+    pub coverage: Coverage,
 }
 
 /// How to recover a cluster that has lost its quorum.
@@ -84,6 +92,25 @@ pub struct Member {
     /// Harmless anomalies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    pub input: InputKind,
+    /// The member's `--name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub etcd_name: Option<String>,
+    /// The member ID and the cluster ID in hexadecimal, as etcdctl prints them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// The size of the database in bytes, and the part of it that is in use.
+    pub size: u64,
+    pub size_in_use: u64,
+    /// The active alarms: `NOSPACE` or `CORRUPT`.
+    pub alarms: Vec<String>,
+    pub answers: Answers,
+    /// All problems of the member. `wrong` summarises the most serious, unless there are only alarms.
+    pub findings: Vec<Finding>,
+    /// The files that were read, such as `member/snap/db` and `2 WAL files (entries 70 to 312)`.
+    pub files: Vec<String>,
 }
 
 /// A defect in a member's data.
