@@ -2,29 +2,17 @@
 //! of them that it finishes. It is the thread's processor time that is measured: all engines run on
 //! one thread, and the machine may be busy with other things. What was measured where is in `docs/performance.md`.
 
-#[path = "support/cpu_time.rs"]
-mod cpu_time;
-#[path = "../tests/linearizable/history.rs"]
-#[expect(dead_code, unused_imports, reason = "shared with tests")]
-mod history;
 #[path = "support/plain.rs"]
 mod plain;
-#[path = "../tests/linearizable/simulate.rs"]
-#[expect(dead_code, reason = "shared with tests")]
-mod simulate;
-#[path = "support/traffic.rs"]
-mod traffic;
-#[path = "support/wgl.rs"]
-mod wgl;
 
 use std::time::Duration;
 
 use checker::history::Record;
 use checker::linearizable::{Options, Outcome, check};
 use checker::zones::{self, cross_check};
-use cpu_time::CpuTime;
 use criterion::{BenchmarkId, SamplingMode, Throughput};
-use traffic::{Traffic, one_stale_read, records};
+use testkit::cpu_time::CpuTime;
+use testkit::traffic::{Traffic, one_stale_read, records};
 
 type Criterion = criterion::Criterion<CpuTime>;
 

@@ -1,16 +1,11 @@
 //! Time of the check of list-append transactions, in the thread's processor time, and how it grows.
 
-#[path = "support/cpu_time.rs"]
-mod cpu_time;
-#[path = "../tests/transactions/simulate.rs"]
-mod simulate;
-
 use std::time::Duration;
 
 use checker::transactions::{Operation, Options, Outcome, Transaction, check};
-use cpu_time::CpuTime;
 use criterion::{BenchmarkId, SamplingMode, Throughput};
-use simulate::{Shape, simulate};
+use testkit::cpu_time::{self, CpuTime};
+use testkit::lists::{Shape, simulate};
 
 type Criterion = criterion::Criterion<CpuTime>;
 

@@ -7,22 +7,18 @@
 
 #[path = "support/corpus.rs"]
 mod corpus;
-#[path = "../../checker/benches/support/cpu_time.rs"]
-mod cpu_time;
 #[path = "support/figures.rs"]
 mod figures;
 #[path = "support/lean.rs"]
 mod lean;
-#[path = "../../checker/benches/support/wgl.rs"]
-mod wgl;
 
 use std::cell::OnceCell;
 use std::time::Duration;
 
-use cpu_time::CpuTime;
 use criterion::{BenchmarkGroup, BenchmarkId, SamplingMode, Throughput};
 use foreign::generic::{Model, Operation, Options, Verdict, check};
 use lean::{Op, Revisions};
+use testkit::cpu_time::CpuTime;
 
 type Criterion = criterion::Criterion<CpuTime>;
 

@@ -5,19 +5,6 @@
 //! One process writes each case's file, and a fresh process loads and checks it in each of three rounds.
 //! Times are the thread's CPU time, best of three. Memory is the process's peak (`VmHWM`).
 
-#[path = "../../checker/benches/support/cpu_time.rs"]
-#[allow(dead_code, reason = "criterion's measurement is not used here")]
-mod cpu_time;
-#[path = "../../checker/tests/linearizable/history.rs"]
-#[expect(dead_code, unused_imports, reason = "shared with tests")]
-mod history;
-#[path = "../../checker/tests/linearizable/simulate.rs"]
-#[expect(dead_code, reason = "shared with tests")]
-mod simulate;
-#[path = "../../checker/benches/support/traffic.rs"]
-#[expect(dead_code, reason = "shared with another bench")]
-mod traffic;
-
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -26,7 +13,8 @@ use std::process::Command;
 use checker::history::*;
 use checker::linearizable::{Options, Outcome, check};
 use foreign::import::bare;
-use traffic::{Traffic, records};
+use testkit::cpu_time;
+use testkit::traffic::{Traffic, records};
 
 const ROUNDS: usize = 3;
 

@@ -3,5 +3,3 @@
 mod generic;
 mod import;
 mod oracle;
-#[path = "../../checker/benches/support/wgl.rs"]
-mod wgl;

@@ -6,7 +6,7 @@ use checker::history::*;
 use checker::linearizable::Dense;
 use checker::zones::{Kind, Operation, Value, project};
 
-use crate::wgl::{Model, Timed, is_linearizable};
+use testkit::wgl::{Model, Timed, is_linearizable};
 
 /// The plain search gives up beyond these.
 const CONFIGURATIONS_MAX: usize = 200_000;

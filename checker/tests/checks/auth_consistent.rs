@@ -4,8 +4,8 @@ use checker::history::{
 use checker::verdict::Guarantee::{AuthConsistent, Live, RefusedHasNoEffect};
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
-use crate::sim::{ALL, BAD_TOKEN, DENIED, End, Sim, get, put, status};
 use crate::{expect, says};
+use testkit::cluster::{ALL, BAD_TOKEN, DENIED, End, Sim, get, put, status};
 
 const BAD_PASSWORD: (i32, &str) = (
     3,

@@ -6,8 +6,8 @@ use checker::verdict::CheckReport;
 use checker::verdict::Guarantee::Converges;
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
-use crate::sim::{ALL, DENIED, End, Sim, everything, put, status};
 use crate::{expect, says};
+use testkit::cluster::{ALL, DENIED, End, Sim, everything, put, status};
 
 fn drop_asked(records: &mut Recorded, purpose: Purpose, member: &str) {
     records.observations.list.retain(|record| match record {

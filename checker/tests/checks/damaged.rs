@@ -5,7 +5,7 @@ use checker::judge::Options;
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{Guarantee, Judgement, Verdict};
 
-use crate::sim::Sim;
+use testkit::cluster::Sim;
 
 const NIL: &str = "panic: runtime error: index out of range [7] with length 3";
 

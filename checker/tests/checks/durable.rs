@@ -5,8 +5,8 @@ use checker::history::{
 use checker::verdict::Guarantee::Durable;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 
-use crate::sim::{ALL, End, NO_LEASE, Sim, delete, everything, put, put_lease, status};
 use crate::{cut, expect, says};
+use testkit::cluster::{ALL, End, NO_LEASE, Sim, delete, everything, put, put_lease, status};
 
 const NOBODY: &[&str] = &[];
 

@@ -5,8 +5,8 @@ use checker::judge::{Options, combine};
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Exit, Guarantee, Verdict};
 
-use crate::sim::{ALL, BAD_TOKEN, DENIED, End, MS, Sim, delete, get, put};
 use crate::{cut, judge, report};
+use testkit::cluster::{ALL, BAD_TOKEN, DENIED, End, MS, Sim, delete, get, put};
 
 fn check(guarantee: Guarantee, verdict: Verdict) -> CheckReport {
     CheckReport {

@@ -8,8 +8,8 @@ use checker::run::{About, OperationId, Run};
 use checker::verdict::Guarantee::Lease;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use crate::sim::{ALL, End, NO_LEASE, Sim, get, put_lease};
 use crate::{expect, judge, says};
+use testkit::cluster::{ALL, End, NO_LEASE, Sim, get, put_lease};
 
 const SECOND: u64 = 1_000_000_000;
 const GRANT: Request = Request::LeaseGrant { id: 7, ttl: 60 };

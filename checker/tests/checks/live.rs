@@ -7,8 +7,8 @@ use checker::verdict::CheckReport;
 use checker::verdict::Guarantee::Live;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 
-use crate::sim::{ALL, End, Sim, get, put, status};
 use crate::{expect, says};
+use testkit::cluster::{ALL, End, Sim, get, put, status};
 
 /// A liveness phase in which a member answers only after a time, tried each second.
 fn slow(member: &str, purpose: Purpose, after_s: u64, give_up_s: u64) -> Recorded {

@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 
 use crate::judge;
 use crate::judge::everything_broken;
-use crate::sim::{End, Sim, put};
+use testkit::cluster::{End, Sim, put};
 
 fn directory(name: &str) -> PathBuf {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("checks-{name}"));

@@ -8,8 +8,8 @@ use checker::verdict::Guarantee::ProcessStaysUp;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 use checker::verdict::{FindingKind, Judgement};
 
-use crate::sim::Sim;
 use crate::{expect, judge, says};
+use testkit::cluster::Sim;
 
 const EXITED: ProcessEventKind = ProcessEventKind::Exited { code: 2 };
 const NO_SPACE: &str = "panic: write 0.tmp: No space left on device (os error 28)";

@@ -15,7 +15,6 @@ mod process_stays_up;
 mod quota;
 mod refused_has_no_effect;
 mod serializable;
-mod sim;
 mod swaps;
 mod watch;
 
@@ -24,6 +23,7 @@ use checker::history::ReadError;
 use checker::judge::Options;
 use checker::run::{About, Recorded, Records, Run};
 use checker::verdict::{CheckReport, Guarantee, Judgement, Verdict};
+use testkit::cluster as sim;
 
 /// The judgement of a run.
 fn judge(records: &Recorded) -> Judgement {

@@ -6,8 +6,8 @@ use checker::history::{
 use checker::verdict::Guarantee::Membership;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use super::sim::{ALL, Sim, id};
 use super::{expect, says};
+use testkit::cluster::{ALL, Sim, id};
 
 /// Asks each for its list, in which these are.
 fn lists(sim: &mut Sim, mut of: impl FnMut(&str) -> Vec<Member>) {

@@ -10,8 +10,8 @@ use checker::run::Recorded;
 use checker::verdict::Guarantee::Permitted;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use super::sim::{ALL, End, Sim, get, put, put_lease};
 use super::{expect, says};
+use testkit::cluster::{ALL, End, Sim, get, put, put_lease};
 
 fn auth(sim: &mut Sim, change: AuthRequest) {
     sim.client("m1", Some("root"), Request::Auth(change), &[], End::Ok);

@@ -4,8 +4,8 @@ use checker::history::{
 use checker::verdict::Guarantee::ProcessStaysUp;
 use checker::verdict::Verdict::{Holds, Inconclusive, NotRun, Violated};
 
-use crate::sim::{Sim, put};
 use crate::{expect, says};
+use testkit::cluster::{Sim, put};
 
 const SIGKILL: ProcessEventKind = ProcessEventKind::Signalled { signal: 9 };
 
@@ -210,7 +210,7 @@ fn a_removed_member_may_end_by_itself() {
 #[test]
 fn until_the_members_were_stopped_it_is_undecided_but_can_be_violated() {
     let mut sim = Sim::new();
-    sim.client("m1", None, put("k", "v"), &[], crate::sim::End::Ok);
+    sim.client("m1", None, put("k", "v"), &[], testkit::cluster::End::Ok);
     expect(&sim.records(), ProcessStaysUp, Inconclusive);
     let mut sim = Sim::new();
     sim.process("m1", ProcessEventKind::Signalled { signal: 6 }, false);
@@ -227,12 +227,4 @@ fn without_processes_it_does_not_apply() {
         .retain(|record| !matches!(record, ObservationRecord::Process(_)));
     sim.phase(Phase::Stop);
     expect(&sim.records(), ProcessStaysUp, NotRun);
-}
-
-impl Sim {
-    /// Ends the run long after what came before.
-    fn finish_later(mut self) -> checker::run::Recorded {
-        self.now += 60_000_000_000;
-        self.finish()
-    }
 }

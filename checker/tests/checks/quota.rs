@@ -8,8 +8,8 @@ use checker::run::{About, Recorded, Run};
 use checker::verdict::Guarantee::Quota;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use super::sim::{ALL, End, Sim, delete, get, put, status as status_request};
 use super::{expect, says};
+use testkit::cluster::{ALL, End, Sim, delete, get, put, status as status_request};
 
 const FULL: End = End::Error((8, "etcdserver: mvcc: database space exceeded"));
 

@@ -5,8 +5,8 @@ use checker::history::{
 use checker::verdict::Guarantee::RefusedHasNoEffect;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use crate::sim::{ALL, DENIED, End, Sim, delete, get, put};
 use crate::{cut, expect, says};
+use testkit::cluster::{ALL, DENIED, End, Sim, delete, get, put};
 
 const NOBODY: &[&str] = &[];
 

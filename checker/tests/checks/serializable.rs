@@ -2,8 +2,8 @@ use checker::history::ProcessEventKind::{Signalled, Started};
 use checker::verdict::Guarantee::Serializable;
 use checker::verdict::Verdict::{Holds, NotRun, Violated};
 
-use crate::sim::{ALL, End, Sim, everything};
 use crate::{expect, says};
+use testkit::cluster::{ALL, End, Sim, everything};
 
 fn read(sim: &mut Sim, member: &str) {
     sim.client(member, None, everything(true), &[], End::Ok);
@@ -20,7 +20,7 @@ fn a_member_may_lag_but_not_go_back() {
     sim.client(
         "m1",
         None,
-        crate::sim::put("k", "1"),
+        testkit::cluster::put("k", "1"),
         &["m1", "m3"],
         End::Ok,
     );
@@ -33,7 +33,7 @@ fn a_member_may_lag_but_not_go_back() {
 fn going_back_is_reported_unless_the_process_is_another() {
     let went_back = |restarted| {
         let mut sim = Sim::new();
-        sim.client("m1", None, crate::sim::put("k", "1"), ALL, End::Ok);
+        sim.client("m1", None, testkit::cluster::put("k", "1"), ALL, End::Ok);
         read(&mut sim, "m2");
         if restarted {
             sim.process("m2", Signalled { signal: 9 }, true);

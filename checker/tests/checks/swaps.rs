@@ -5,7 +5,7 @@ use checker::judge::Options;
 use checker::run::{About, Records, Run};
 use checker::verdict::Verdict;
 
-use crate::sim::Sim;
+use testkit::cluster::Sim;
 
 /// Swaps of m1 to something else, each followed by the start of a member, if any.
 fn judged(starts: &[Option<&'static str>]) -> (Vec<bool>, Verdict) {

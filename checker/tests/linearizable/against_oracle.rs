@@ -4,9 +4,10 @@ use checker::linearizable::{Options, Outcome, check, verify};
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
 
-use super::mutate::{Mutation, mutate};
 use super::oracle::is_linearizable;
-use super::simulate::{Dice, History, Shape, simulate};
+use testkit::Rng;
+use testkit::mutate::{Mutation, mutate};
+use testkit::simulate::{History, Shape, simulate};
 
 fn cases() -> u32 {
     std::env::var("PROPTEST_CASES")
@@ -68,8 +69,8 @@ proptest! {
         fast_path: bool,
     ) {
         let mut history = simulate(&Shape::small(seed, operations));
-        for (mutation, dice) in mutations {
-            mutate(&mut history, Mutation::ALL[mutation], &mut Dice(dice));
+        for (mutation, rng) in mutations {
+            mutate(&mut history, Mutation::ALL[mutation], &mut Rng(rng));
         }
         same_verdict(&history, fast_path)?;
     }
@@ -82,9 +83,9 @@ fn both_verdicts_come_up() {
     let (mut held, mut violated, mut undecided) = (0, 0, 0);
     for seed in 0..1_000 {
         let mut history = simulate(&Shape::small(seed, 10));
-        let mut dice = Dice(seed);
-        let mutation = *dice.pick(&Mutation::ALL);
-        mutate(&mut history, mutation, &mut dice);
+        let mut rng = Rng(seed);
+        let mutation = *rng.pick(&Mutation::ALL);
+        mutate(&mut history, mutation, &mut rng);
         match check(&history.records(), &[], &Options::default()) {
             Outcome::Holds { .. } => held += 1,
             Outcome::Violated { .. } => violated += 1,

@@ -4,7 +4,7 @@ use checker::history::*;
 use checker::linearizable::{Options, Outcome, Rest, report};
 use checker::verdict::Verdict;
 
-use super::history::*;
+use testkit::builder::*;
 
 #[test]
 fn nothing_holds() {

@@ -3,8 +3,7 @@
 
 mod against_oracle;
 mod by_hand;
-mod history;
-mod mutate;
 mod oracle;
-mod simulate;
 mod simulated;
+mod zones;
+mod zones_history;

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use checker::history::*;
 use checker::model::{RangeAnswer, Store};
 
-use super::simulate::{History, Op};
+use testkit::simulate::{History, Op};
 
 struct Oracle<'a> {
     ops: &'a [Op],
@@ -188,7 +188,7 @@ impl Oracle<'_> {
             }
             (Some(Outcome::Ok { .. }), Err(_)) => false,
             (Some(error @ Outcome::Error { .. }), answer) => {
-                answer.is_err_and(|refusal| super::simulate::error(refusal) == *error)
+                answer.is_err_and(|refusal| testkit::wire::error(refusal) == *error)
             }
         }
     }

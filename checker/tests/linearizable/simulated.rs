@@ -7,8 +7,9 @@ use checker::history::*;
 use checker::linearizable::{Options, OrderStep, Outcome, check, report, verify};
 use checker::verdict::{Finding, Verdict};
 
-use super::mutate::{Mutation, mutate};
-use super::simulate::{Dice, Fault, History, Shape, simulate};
+use testkit::Rng;
+use testkit::mutate::{Mutation, mutate};
+use testkit::simulate::{Fault, History, Shape, simulate};
 
 fn outcome(history: &History) -> Outcome {
     check(&history.records(), &[], &Options::default())
@@ -105,7 +106,7 @@ fn the_fast_path_settles_what_is_legal() {
     for seed in 0..40 {
         for mutation in Mutation::ALL {
             let mut history = simulate(&Shape::large(seed, 200));
-            mutate(&mut history, mutation, &mut Dice(seed));
+            mutate(&mut history, mutation, &mut Rng(seed));
             let records = history.records();
             let slow = Options {
                 fast_path: false,
@@ -153,9 +154,9 @@ fn caught(mutation: Mutation, runs: u64) -> u64 {
             clients: if seed % 2 == 0 { 16 } else { 128 },
             ..Shape::large(seed, 300)
         });
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         assert!(
-            mutate(&mut history, mutation, &mut dice),
+            mutate(&mut history, mutation, &mut rng),
             "{mutation:?} found nothing to change"
         );
         match outcome(&history) {
@@ -251,7 +252,7 @@ fn rounds(rounds: u64, corrupt: impl Fn(u64) -> i64) -> History {
                 },
                 prev_kv: None,
             });
-            history.ops.push(super::simulate::Op {
+            history.ops.push(testkit::simulate::Op {
                 client: u32::try_from(member).unwrap(),
                 member: format!("m{member}"),
                 call: at,
@@ -303,11 +304,11 @@ fn witnesses_stand_alone() {
     let mut alone = 0;
     for seed in 0..200 {
         let mut history = simulate(&Shape::large(seed, 300));
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         mutate(
             &mut history,
-            *dice.pick(&[Mutation::Revision, Mutation::SwappedRevisions]),
-            &mut dice,
+            *rng.pick(&[Mutation::Revision, Mutation::SwappedRevisions]),
+            &mut rng,
         );
         let Outcome::Violated { witness, .. } = outcome(&history) else {
             continue;
@@ -415,8 +416,8 @@ fn two_changes_are_both_reported() {
             break;
         }
         let sound = simulate(&Shape::large(seed, 300));
-        let mut dice = Dice(seed);
-        let Some(changes) = two_changes(&sound, &mut dice) else {
+        let mut rng = Rng(seed);
+        let Some(changes) = two_changes(&sound, &mut rng) else {
             continue;
         };
         tried += 1;
@@ -448,21 +449,21 @@ fn two_changes_are_both_reported() {
 struct Change {
     mutation: Mutation,
     at: usize,
-    op: super::simulate::Op,
+    op: testkit::simulate::Op,
     /// What is found where nothing else is changed.
     alone: Vec<Finding>,
 }
 
 /// Changes of two operations, where each is a violation by itself.
-fn two_changes(sound: &History, dice: &mut Dice) -> Option<[Change; 2]> {
+fn two_changes(sound: &History, rng: &mut Rng) -> Option<[Change; 2]> {
     let mut one = || {
-        let mutation = *dice.pick(&Mutation::ALL);
+        let mutation = *rng.pick(&Mutation::ALL);
         if matches!(mutation, Mutation::SwappedRevisions | Mutation::Removed) {
             return None;
         }
         let mut history = sound.clone();
-        mutate(&mut history, mutation, dice);
-        let text = |op: &super::simulate::Op| format!("{op:?}");
+        mutate(&mut history, mutation, rng);
+        let text = |op: &testkit::simulate::Op| format!("{op:?}");
         let at =
             (0..sound.ops.len()).find(|at| text(&sound.ops[*at]) != text(&history.ops[*at]))?;
         let Outcome::Violated { witness, .. } = outcome(&history) else {

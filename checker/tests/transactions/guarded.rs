@@ -7,7 +7,7 @@ use checker::history::*;
 use checker::transactions::{Options, SecondOpinion, format, parse, project, second_opinion};
 use proptest::prelude::*;
 
-use crate::simulate::Rng;
+use testkit::Rng;
 
 fn key(n: u64) -> Bytes {
     Bytes::from(std::format!("l/{n}"))
@@ -100,7 +100,7 @@ fn read(rng: &mut Rng) -> TxnRequest {
 fn append(client: &mut Client, number: u32, rng: &mut Rng) -> TxnRequest {
     let mut txn = TxnRequest::default();
     for (key, (revision, list)) in &client.shown {
-        if txn.success.len() == 2 || rng.chance(30) {
+        if txn.success.len() == 2 || rng.percent(30) {
             continue;
         }
         client.appends += 1;
@@ -178,7 +178,7 @@ fn simulate(seed: u64, count: u64) -> Vec<Record> {
                 events.push(Reverse((now + 1 + rng.below(50), 2, at)));
             }
             _ => {
-                let lost = rng.chance(5);
+                let lost = rng.percent(5);
                 let outcome = match (&client.answer, lost) {
                     (Some(answer), false) => Outcome::Ok {
                         response: Response::Txn(answer.clone()),

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use checker::transactions::{Operation, Options, Outcome, Status, Transaction, check};
 use proptest::prelude::*;
 
-use crate::simulate::{Rng, Shape, simulate};
+use testkit::Rng;
+use testkit::lists::{Shape, simulate};
 
 fn shape(rng: &mut Rng) -> Shape {
     Shape {

@@ -5,5 +5,4 @@ mod guarded;
 mod large;
 mod oracle;
 mod random;
-mod simulate;
 mod text;

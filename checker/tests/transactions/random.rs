@@ -7,8 +7,9 @@ use checker::transactions::{
 use proptest::prelude::*;
 
 use crate::oracle::is_strictly_serializable;
-use crate::simulate::{Rng, Shape, simulate};
 use crate::text::render;
+use testkit::Rng;
+use testkit::lists::{Shape, simulate};
 
 fn small(seed: u64) -> Vec<Transaction> {
     let mut rng = Rng(seed ^ 0x5eed);
@@ -22,7 +23,7 @@ fn small(seed: u64) -> Vec<Transaction> {
     };
     let mut transactions = simulate(shape, seed);
     // Times in steps of 2 ms, so that there are ties.
-    if rng.chance(50) {
+    if rng.percent(50) {
         for transaction in &mut transactions {
             transaction.call /= 2_000_000;
             transaction.ret = transaction.ret.map(|ret| ret.div_ceil(2_000_000));

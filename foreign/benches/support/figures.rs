@@ -4,9 +4,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use foreign::generic::Options;
+use testkit::{cpu_time, wgl};
 
+use crate::holds;
 use crate::lean::{Revisions, history};
-use crate::{cpu_time, holds, wgl};
 
 /// The plain search gives up beyond these.
 const CONFIGURATIONS_MAX: usize = 200_000;

@@ -1,17 +1,10 @@
-//! A minimal model of a store with revisions, and a generator of put and get histories for it.
-//!
-//! Each closed-loop client sends a request, waits 1 ms + Exp(4 ms) for the response, and pauses for
-//! Exp(1 ms). An operation takes effect at a uniformly random time between its call and return. Half of
-//! the operations put new values and half are gets, on ten keys. In a lossy history, 2 % of the puts get
-//! no response, and half of those take effect.
+//! A minimal model of a store with revisions, and histories of puts and gets for it.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-
+use checker::history::{Bytes, Outcome, Record, Request, Response};
 use foreign::generic::{Model, Operation};
+use testkit::traffic::{Traffic, records};
 
 const KEYS: usize = 10;
-const MILLI: f64 = 1e6;
 
 /// A store of ten numbered keys, the values of which are numbers; 0 is no value.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +84,7 @@ impl Model for Revisions {
 }
 
 /// The same store for the plain search.
-impl crate::wgl::Model for Revisions {
+impl testkit::wgl::Model for Revisions {
     type State = State;
     type Operation = Op;
 
@@ -100,83 +93,45 @@ impl crate::wgl::Model for Revisions {
     }
 }
 
-/// Steele, Lea & Flood, *Fast splittable pseudorandom number generators*, 2014.
-struct Dice(u64);
-
-impl Dice {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut word = self.0;
-        word = (word ^ word >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ word >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        word ^ word >> 31
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    /// Uniform in (0, 1].
-    fn uniform(&mut self) -> f64 {
-        ((self.next() >> 11) + 1) as f64 / (1_u64 << 53) as f64
-    }
-
-    /// Nanoseconds, exponentially distributed around a mean in milliseconds.
-    fn exponential(&mut self, mean: f64) -> u64 {
-        (-self.uniform().ln() * mean * MILLI) as u64
-    }
-}
-
 /// Generates a history in call order. If `lossy`, some puts get no response.
 pub(crate) fn history(operations: usize, clients: u32, lossy: bool) -> Vec<Operation<Op>> {
-    let mut dice = Dice(1);
+    // Keys and values are a letter followed by a number.
+    let number = |bytes: &Bytes| bytes.to_string()[1..].parse::<u64>().expect("a number");
     let mut history: Vec<Operation<Op>> = Vec::with_capacity(operations);
-    let mut state = Revisions.initial();
-    // Times, and a client that calls or an operation that takes effect.
-    let mut moments: BinaryHeap<Reverse<(u64, Result<u32, usize>)>> = (0..clients)
-        .map(|client| Reverse((dice.exponential(1.0), Ok(client))))
-        .collect();
-    let mut fresh = 0;
-    while let Some(Reverse((now, moment))) = moments.pop() {
-        match moment {
-            Ok(_) if history.len() == operations => {}
-            Ok(client) => {
-                let key = dice.below(KEYS as u64) as u8;
-                let latency = MILLI as u64 + dice.exponential(4.0);
-                let effect = now + (dice.uniform() * latency as f64) as u64;
-                let is_put = dice.below(100) < 50;
-                let is_lost = lossy && is_put && dice.below(100) < 2;
-                let op = if is_put {
-                    fresh += 1;
-                    LostPut(key, fresh)
-                } else {
-                    Get(key, 0, 0, 0)
+    // Operations that are called at the same time may be recorded out of the order of their IDs.
+    let mut positions = vec![0; operations];
+    for record in records(Traffic::plain(operations, clients, lossy)) {
+        match record {
+            Record::Invoke(invoke) => {
+                let op = match &invoke.request {
+                    Request::Put(put) => LostPut(number(&put.key) as u8, number(&put.value)),
+                    Request::Range(range) => Get(number(&range.key) as u8, 0, 0, 0),
+                    other => panic!("neither a put nor a get: {other:?}"),
                 };
-                if !is_lost || dice.below(100) < 50 {
-                    moments.push(Reverse((effect, Err(history.len()))));
-                }
-                let ret = now + latency;
-                history.push(Operation {
-                    op,
-                    call: now,
-                    ret: (!is_lost).then_some(ret),
-                });
-                moments.push(Reverse((ret + dice.exponential(1.0), Ok(client))));
+                positions[invoke.id as usize] = history.len();
+                let (call, ret) = (invoke.at, None);
+                history.push(Operation { op, call, ret });
             }
-            Err(at) => {
-                let Operation { op, ret, .. } = &mut history[at];
-                if let LostPut(..) = op {
-                    state = Model::step(&Revisions, &state, op).expect("always possible");
-                }
-                *op = match *op {
-                    LostPut(key, value) if ret.is_some() => Put(key, value, state.revision),
-                    Get(key, ..) => {
-                        let (value, made) = state.keys[usize::from(key)];
-                        Get(key, value, made, state.revision)
+            Record::Return(returned) => {
+                let operation = &mut history[positions[returned.id as usize]];
+                let Outcome::Ok { response } = returned.outcome else {
+                    panic!("puts and gets do not fail");
+                };
+                operation.ret = Some(returned.at);
+                operation.op = match (operation.op, response) {
+                    (LostPut(key, value), Response::Put(put)) => {
+                        Put(key, value, put.header.revision as u64)
                     }
-                    other => other,
+                    (Get(key, ..), Response::Range(range)) => {
+                        let found = range.kvs.first();
+                        let (value, modified) =
+                            found.map_or((0, 0), |kv| (number(&kv.value), kv.mod_revision));
+                        Get(key, value, modified as u64, range.header.revision as u64)
+                    }
+                    other => panic!("the response does not match the request: {other:?}"),
                 };
             }
+            other => panic!("unexpected record: {other:?}"),
         }
     }
     history

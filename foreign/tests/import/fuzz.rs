@@ -7,6 +7,7 @@ mod body;
 use std::path::Path;
 
 use foreign::import::Format;
+use testkit::Rng;
 
 /// Executions of each format where nothing else is asked for.
 const EXECUTIONS: u64 = 4_000;
@@ -72,40 +73,23 @@ const PIECES: [&str; 54] = [
     "INFO jepsen.util - 1\t:invoke\t:read\tnil\n",
 ];
 
-/// SplitMix64 (Steele, Lea and Flood 2014).
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.next() % (bound.max(1) as u64)).expect("below a usize")
-    }
-}
-
-fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
-    let at = random.below(bytes.len() + 1);
-    let end = (at + random.below(24)).min(bytes.len());
-    match random.below(9) {
+fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
+    let at = rng.index(bytes.len() + 1);
+    let end = (at + rng.index(24)).min(bytes.len());
+    match rng.index(9) {
         0 => bytes.truncate(at),
         1 => drop(bytes.drain(at..end)),
         2 => {
             if let Some(byte) = bytes.get_mut(at) {
-                *byte ^= 1 << random.below(8);
+                *byte ^= 1 << rng.index(8);
             }
         }
         3 => {
-            let byte = u8::try_from(random.below(256)).expect("a byte");
+            let byte = u8::try_from(rng.index(256)).expect("a byte");
             bytes.insert(at, byte);
         }
         4 | 5 => {
-            let piece = PIECES[random.below(PIECES.len())].bytes();
+            let piece = PIECES[rng.index(PIECES.len())].bytes();
             drop(bytes.splice(at..end, piece));
         }
         6 => {
@@ -113,8 +97,8 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
             let digits: Vec<_> = (0..bytes.len())
                 .filter(|i| bytes[*i].is_ascii_digit())
                 .collect();
-            if let Some(digit) = digits.get(random.below(digits.len())) {
-                bytes[*digit] = b'0' + u8::try_from(random.below(10)).expect("a digit");
+            if let Some(digit) = digits.get(rng.index(digits.len())) {
+                bytes[*digit] = b'0' + u8::try_from(rng.index(10)).expect("a digit");
             }
         }
         7 => {
@@ -124,10 +108,10 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
                 .map(<[u8]>::to_vec)
                 .collect();
             if !lines.is_empty() {
-                let line = lines[random.below(lines.len())].clone();
+                let line = lines[rng.index(lines.len())].clone();
                 let mut lines = lines;
-                let to = random.below(lines.len());
-                if random.below(2) == 0 {
+                let to = rng.index(lines.len());
+                if rng.index(2) == 0 {
                     lines.remove(to);
                 } else {
                     lines.insert(to, line);
@@ -136,8 +120,8 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
             }
         }
         _ => {
-            let other = &seeds[random.below(seeds.len())];
-            let from = random.below(other.len());
+            let other = &seeds[rng.index(seeds.len())];
+            let from = rng.index(other.len());
             drop(bytes.splice(at.., other[from..].iter().copied()));
         }
     }
@@ -164,10 +148,10 @@ fn fuzz(format: Format, target: &str) {
     let executions = executions.map_or(EXECUTIONS, |text| text.parse().expect("a number"));
     let start: u64 = std::env::var("FUZZ_SEED").map_or(1, |text| text.parse().expect("a number"));
     for execution in 0..executions {
-        let mut random = Random(start << 40 | execution);
-        let mut bytes = seeds[random.below(seeds.len())].clone();
-        for _ in 0..=random.below(6) {
-            mutate(&mut bytes, &seeds, &mut random);
+        let mut rng = Rng(start << 40 | execution);
+        let mut bytes = seeds[rng.index(seeds.len())].clone();
+        for _ in 0..=rng.index(6) {
+            mutate(&mut bytes, &seeds, &mut rng);
         }
         let input = bytes.clone();
         if std::panic::catch_unwind(|| body::run(format, &input)).is_err() {

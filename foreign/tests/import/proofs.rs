@@ -5,37 +5,25 @@ use foreign::generic::Operation;
 use foreign::import::judge::Options;
 use foreign::import::{Format, History, Objects, judge, read_bytes};
 use foreign::models::CasRegisterOp;
+use testkit::Rng;
 
-/// SplitMix64 (Steele, Lea and Flood 2014).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-}
-
-/// Five processes on one register, whose answers are drawn: most such histories are violated.
+/// Five processes on one register, with random responses: most such histories are violated.
 fn drawn(seed: u64) -> String {
-    let mut random = Random(seed);
+    let mut rng = Rng(seed);
     let mut pending: [Option<String>; 5] = Default::default();
     let mut text = String::new();
     for _ in 0..60 {
-        let process = random.below(5);
+        let process = rng.below(5);
         let event =
             |kind: &str, what: &str| format!("{{:process {process}, :type :{kind}, :f {what}}}\n");
         let slot = &mut pending[usize::try_from(process).expect("one of five")];
         if let Some(asked) = slot.take() {
-            let seen = random.below(3);
+            let seen = rng.below(3);
             text += &event("ok", &asked.replace("nil", &seen.to_string()));
             continue;
         }
-        let (a, b) = (random.below(3), random.below(3));
-        let asked = match random.below(4) {
+        let (a, b) = (rng.below(3), rng.below(3));
+        let asked = match rng.below(4) {
             0 => format!(":write, :value {a}"),
             1 => format!(":cas, :value [{a} {b}]"),
             _ => ":read, :value nil".to_owned(),

@@ -10,8 +10,10 @@ use proptest::prelude::*;
 
 use super::etcd_model::{Etcd, EtcdOp, EtcdState, etcd_history};
 use super::judges::is_linearizable;
-use super::mutate::{Mutation, mutate};
-use super::simulate::{Dice, History, Shape, response, simulate};
+use testkit::Rng;
+use testkit::mutate::{Mutation, mutate};
+use testkit::simulate::{History, Shape, simulate};
+use testkit::wire::response;
 
 /// The model with only the past states that responses need, and no other hindsight.
 fn naive<'a>(operations: &[Operation<EtcdOp<'a>>]) -> Etcd<'a> {
@@ -179,10 +181,10 @@ fn both_stores_do_the_same() {
 
 fn drawn(seed: u64, operations: usize, change: Option<u64>) -> History {
     let mut history = simulate(&Shape::small(seed, operations));
-    if let Some(dice) = change {
-        let mut dice = Dice(dice);
-        let mutation = *dice.pick(&Mutation::ALL);
-        mutate(&mut history, mutation, &mut dice);
+    if let Some(rng) = change {
+        let mut rng = Rng(rng);
+        let mutation = *rng.pick(&Mutation::ALL);
+        mutate(&mut history, mutation, &mut rng);
     }
     history
 }

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use foreign::generic::{Model, Operation};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-use crate::wgl;
+use testkit::wgl;
 
 /// What both oracles say; they must agree.
 pub(crate) fn is_linearizable<M: Model>(model: &M, operations: &[Operation<M::Op>]) -> bool {

@@ -3,14 +3,6 @@
 //!
 //! Default case counts are for a debug build in seconds; `PROPTEST_CASES` raises them.
 
-#[path = "../../../checker/tests/linearizable/history.rs"]
-#[expect(dead_code, unused_imports, reason = "shared with tests")]
-mod history;
-#[path = "../../../checker/tests/linearizable/mutate.rs"]
-mod mutate;
-#[path = "../../../checker/tests/linearizable/simulate.rs"]
-mod simulate;
-
 mod etcd;
 mod etcd_model;
 mod judges;

@@ -9,8 +9,8 @@ use checker::verdict::Guarantee::Lease;
 use checker::verdict::Verdict::{Holds, Inconclusive, Violated};
 
 use super::SECOND;
-use crate::sim::{ALL, End, NO_LEASE, Sim, put, put_lease};
 use crate::{expect, says};
+use testkit::cluster::{ALL, End, NO_LEASE, Sim, put, put_lease};
 
 const TTL: u64 = 4;
 

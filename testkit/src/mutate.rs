@@ -1,40 +1,40 @@
-//! Single changes to a history, each of which a broken store could have made.
+//! Corrupts one operation of a history, as a faulty store might.
 
 use checker::history::*;
 
-use super::simulate::{Dice, History};
+use crate::Rng;
+use crate::simulate::History;
 
-/// What may be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mutation {
+pub enum Mutation {
     /// The header's revision is off by one or two.
     Revision,
     /// Two operations' revisions are swapped.
     SwappedRevisions,
-    /// A shown value is another one.
+    /// A returned value is replaced.
     Value,
-    /// A shown mod revision, create revision or version is off by one.
+    /// A returned mod revision, create revision or version is off by one.
     Bookkeeping,
     /// A key-value is left out of a range, and not counted.
     Missing,
-    /// A range answers what it could have answered some revisions ago.
+    /// A range returns the data of an earlier revision.
     Stale,
     /// A count, of keys or of deleted keys, is off by one.
     Count,
-    /// The other branch of a transaction.
+    /// A transaction reports its other branch.
     Branch,
     /// A previous key-value is left out.
     NoPrevious,
-    /// The operation ends before, or begins after, it did.
+    /// The operation returns earlier, or is called later.
     Time,
-    /// Success or error becomes unknown: never a violation by itself.
+    /// The outcome becomes unknown, which is never a violation.
     Forgotten,
     /// The operation is not in the history at all.
     Removed,
 }
 
 impl Mutation {
-    pub(crate) const ALL: [Self; 12] = [
+    pub const ALL: [Self; 12] = [
         Self::Revision,
         Self::SwappedRevisions,
         Self::Value,
@@ -50,17 +50,17 @@ impl Mutation {
     ];
 }
 
-/// Changes one operation, drawn among all; false where none can be changed that way.
-pub(crate) fn mutate(history: &mut History, mutation: Mutation, dice: &mut Dice) -> bool {
+/// Mutates a random operation. Returns false if the mutation applies to none.
+pub fn mutate(history: &mut History, mutation: Mutation, rng: &mut Rng) -> bool {
     let count = history.ops.len();
     if count == 0 {
         return false;
     }
-    let start = usize::try_from(dice.below(count as u64)).unwrap();
-    (0..count).any(|i| apply(history, (start + i) % count, mutation, dice))
+    let start = usize::try_from(rng.below(count as u64)).unwrap();
+    (0..count).any(|i| apply(history, (start + i) % count, mutation, rng))
 }
 
-fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) -> bool {
+fn apply(history: &mut History, at: usize, mutation: Mutation, rng: &mut Rng) -> bool {
     match mutation {
         Mutation::Removed => {
             history.ops.remove(at);
@@ -72,7 +72,7 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) 
             if op.outcome.is_none() || op.call == op.ret {
                 return false;
             }
-            if dice.percent(50) {
+            if rng.percent(50) {
                 op.ret = op.call;
             } else {
                 op.call = op.ret;
@@ -80,7 +80,7 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) 
             return true;
         }
         Mutation::SwappedRevisions => {
-            let other = usize::try_from(dice.below(history.ops.len() as u64)).unwrap();
+            let other = usize::try_from(rng.below(history.ops.len() as u64)).unwrap();
             let revision = |i: usize| response(&history.ops[i].outcome).map(revision_of);
             let (Some(a), Some(b)) = (revision(at), revision(other)) else {
                 return false;
@@ -101,9 +101,9 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) 
             if mutation == Mutation::Stale && !matches!(response, Response::Range(_)) {
                 return false;
             }
-            let by = i64::try_from(1 + dice.below(2)).unwrap();
+            let by = i64::try_from(1 + rng.below(2)).unwrap();
             let header = header_of(response);
-            let up = mutation == Mutation::Revision && dice.percent(50);
+            let up = mutation == Mutation::Revision && rng.percent(50);
             if !up && *header <= by {
                 return false;
             }
@@ -116,14 +116,14 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) 
             if kvs.is_empty() {
                 return false;
             }
-            let pick = usize::try_from(dice.below(kvs.len() as u64)).unwrap();
+            let pick = usize::try_from(rng.below(kvs.len() as u64)).unwrap();
             let kv = &mut *kvs[pick];
             if mutation == Mutation::Value {
-                kv.value = format!("v{}", dice.below(4)).into();
+                kv.value = format!("v{}", rng.below(4)).into();
                 return true;
             }
-            let by = if dice.percent(50) { 1 } else { -1 };
-            match dice.below(3) {
+            let by = if rng.percent(50) { 1 } else { -1 };
+            match rng.below(3) {
                 0 => kv.mod_revision += by,
                 1 => kv.create_revision += by,
                 _ => kv.version += by,
@@ -144,7 +144,7 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) 
                 true
             }
             Response::Delete(delete) => {
-                delete.deleted += if delete.deleted > 0 && dice.percent(50) {
+                delete.deleted += if delete.deleted > 0 && rng.percent(50) {
                     -1
                 } else {
                     1
@@ -162,7 +162,7 @@ fn apply(history: &mut History, at: usize, mutation: Mutation, dice: &mut Dice) 
     }
 }
 
-/// The answer of the other branch, as if nothing had been there.
+/// The response of the other branch, as if its keys did not exist.
 fn other_branch(history: &mut History, at: usize) -> bool {
     let op = &mut history.ops[at];
     let Request::Txn(request) = &op.request else {

@@ -1,26 +1,15 @@
 //! Zones as a cross-check of recorded histories: never against an order that the revision order
 //! has proved, and able to find what a wrong store shows on one key.
 
-#[path = "linearizable/history.rs"]
-#[expect(
-    dead_code,
-    unused_imports,
-    reason = "shared with the tests of the revision order"
-)]
-mod history;
-#[path = "linearizable/mutate.rs"]
-mod mutate;
-#[path = "linearizable/simulate.rs"]
-mod simulate;
-
 use checker::history::*;
 use checker::linearizable::{self, Options};
 use checker::zones::{CrossCheck, cross_check};
-use history::{Builder, delete, deleted, get, got, kv, put, put_at, put_lease, put_prev};
-use history::{Ends, Unknown, put_at_prev, swap, swapped};
-use mutate::{Mutation, mutate};
 use proptest::prelude::*;
-use simulate::{Dice, Shape, simulate};
+use testkit::Rng;
+use testkit::builder::{Builder, delete, deleted, get, got, kv, put, put_at, put_lease, put_prev};
+use testkit::builder::{Ends, Unknown, put_at_prev, swap, swapped};
+use testkit::mutate::{Mutation, mutate};
+use testkit::simulate::{Shape, simulate};
 
 fn holds(records: &[Record]) -> bool {
     matches!(
@@ -47,8 +36,8 @@ proptest! {
         mutations in prop::collection::vec((0..Mutation::ALL.len(), any::<u64>()), 0..=2),
     ) {
         let mut history = simulate(&shape(seed, operations));
-        for (mutation, dice) in mutations {
-            mutate(&mut history, Mutation::ALL[mutation], &mut Dice(dice));
+        for (mutation, rng) in mutations {
+            mutate(&mut history, Mutation::ALL[mutation], &mut Rng(rng));
         }
         let records = history.records();
         let crossed = cross_check(&records, &[]);
@@ -83,7 +72,7 @@ fn wrong_values_and_times_are_found() {
     let found = |mutation: Mutation| {
         let rejected = (0..100).filter(|seed| {
             let mut history = simulate(&Shape::large(*seed, 300));
-            mutate(&mut history, mutation, &mut Dice(*seed));
+            mutate(&mut history, mutation, &mut Rng(*seed));
             !cross_check(&history.records(), &[]).violations.is_empty()
         });
         rejected.count()

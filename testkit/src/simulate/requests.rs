@@ -1,4 +1,4 @@
-//! What simulated clients ask for.
+//! Generates the requests of simulated clients.
 
 use checker::history::*;
 
@@ -6,14 +6,14 @@ use super::Simulation;
 
 impl Simulation {
     fn key(&mut self) -> Bytes {
-        format!("k{}", self.dice.below(self.shape.keys)).into()
+        format!("k{}", self.rng.below(self.shape.keys)).into()
     }
 
     fn value(&mut self) -> Bytes {
         self.fresh += 1;
         let value = match self.shape.values {
             0 => self.fresh,
-            values => self.dice.below(values),
+            values => self.rng.below(values),
         };
         format!("v{value}").into()
     }
@@ -25,16 +25,16 @@ impl Simulation {
                 if known.is_empty() {
                     0
                 } else {
-                    *self.dice.pick(&known)
+                    *self.rng.pick(&known)
                 }
             }
-            leases => i64::try_from(1 + self.dice.below(leases)).unwrap(),
+            leases => i64::try_from(1 + self.rng.below(leases)).unwrap(),
         }
     }
 
     pub(super) fn request(&mut self) -> Request {
         let key = self.key();
-        match self.dice.below(100) {
+        match self.rng.below(100) {
             0..35 => Request::Put(self.put(key)),
             35..55 => Request::Range(self.range(key)),
             55..65 => Request::Delete(self.delete(key)),
@@ -43,7 +43,7 @@ impl Simulation {
                 Request::Txn(txn)
             }
             85..88 => {
-                let back = i64::try_from(self.dice.below(8)).unwrap();
+                let back = i64::try_from(self.rng.below(8)).unwrap();
                 let revision = (self.store.revision() + 1 - back).max(1);
                 Request::Compact {
                     revision,
@@ -76,7 +76,7 @@ impl Simulation {
     }
 
     fn put(&mut self, key: Bytes) -> PutRequest {
-        let lease = if self.dice.percent(15) {
+        let lease = if self.rng.percent(15) {
             self.lease()
         } else {
             0
@@ -87,11 +87,11 @@ impl Simulation {
             lease,
             ..Default::default()
         };
-        put.prev_kv = self.dice.percent(30);
-        if self.dice.percent(5) {
+        put.prev_kv = self.rng.percent(30);
+        if self.rng.percent(5) {
             put.ignore_value = true;
             put.value = Bytes::default();
-        } else if self.dice.percent(5) {
+        } else if self.rng.percent(5) {
             put.ignore_lease = true;
             put.lease = 0;
         }
@@ -99,8 +99,8 @@ impl Simulation {
     }
 
     fn delete(&mut self, key: Bytes) -> DeleteRequest {
-        let prev_kv = self.dice.percent(50);
-        if self.dice.percent(20) {
+        let prev_kv = self.rng.percent(50);
+        if self.rng.percent(20) {
             let range_end = Bytes::from("k").prefix_end();
             return DeleteRequest {
                 key,
@@ -120,32 +120,32 @@ impl Simulation {
             key,
             ..Default::default()
         };
-        if self.dice.percent(50) {
+        if self.rng.percent(50) {
             range.key = "k".into();
-            range.range_end = if self.dice.percent(50) {
+            range.range_end = if self.rng.percent(50) {
                 range.key.prefix_end()
             } else {
                 "\0".into()
             };
-            range.limit = if self.dice.percent(30) { 2 } else { 0 };
-            range.count_only = self.dice.percent(10);
-            range.keys_only = self.dice.percent(10);
-            if self.dice.percent(20) {
-                range.sort_target = *self.dice.pick(&[
+            range.limit = if self.rng.percent(30) { 2 } else { 0 };
+            range.count_only = self.rng.percent(10);
+            range.keys_only = self.rng.percent(10);
+            if self.rng.percent(20) {
+                range.sort_target = *self.rng.pick(&[
                     SortTarget::Key,
                     SortTarget::Mod,
                     SortTarget::Value,
                     SortTarget::Version,
                     SortTarget::Create,
                 ]);
-                range.sort_order = *self.dice.pick(&[SortOrder::Ascend, SortOrder::Descend]);
+                range.sort_order = *self.rng.pick(&[SortOrder::Ascend, SortOrder::Descend]);
             }
-            if self.dice.percent(10) {
+            if self.rng.percent(10) {
                 range.min_mod_revision = (self.store.revision() - 3).max(0);
             }
         }
-        if self.dice.percent(25) {
-            let back = i64::try_from(self.dice.below(6)).unwrap();
+        if self.rng.percent(25) {
+            let back = i64::try_from(self.rng.below(6)).unwrap();
             range.revision = (self.store.revision() + 1 - back).max(1);
         }
         range
@@ -153,20 +153,20 @@ impl Simulation {
 
     fn txn(&mut self, key: Bytes, nest: bool) -> TxnRequest {
         let known = self.seen.get(&key).copied().unwrap_or(0);
-        let target = match self.dice.below(4) {
-            0 => CompareTarget::Version(i64::try_from(self.dice.below(3)).unwrap()),
+        let target = match self.rng.below(4) {
+            0 => CompareTarget::Version(i64::try_from(self.rng.below(3)).unwrap()),
             1 => CompareTarget::Value(self.value()),
             2 => CompareTarget::Create(known),
             _ => CompareTarget::Mod(known),
         };
-        let result = *self.dice.pick(&[
+        let result = *self.rng.pick(&[
             CompareResult::Equal,
             CompareResult::Equal,
             CompareResult::Greater,
             CompareResult::Less,
             CompareResult::NotEqual,
         ]);
-        let range_end = if self.dice.percent(10) {
+        let range_end = if self.rng.percent(10) {
             "\0".into()
         } else {
             Bytes::default()
@@ -180,7 +180,7 @@ impl Simulation {
         let other = self.key();
         let mut success = vec![TxnOp::Put(self.put(key.clone()))];
         if other != key {
-            success.push(if self.dice.percent(50) {
+            success.push(if self.rng.percent(50) {
                 TxnOp::Put(self.put(other))
             } else {
                 TxnOp::Delete(DeleteRequest {
@@ -190,7 +190,7 @@ impl Simulation {
                 })
             });
         }
-        if nest && self.dice.percent(10) {
+        if nest && self.rng.percent(10) {
             let mut inner = self.txn("n".into(), false);
             inner.success.truncate(1);
             success.push(TxnOp::Txn(inner));
@@ -201,7 +201,7 @@ impl Simulation {
         };
         success.push(TxnOp::Range(look.clone()));
         let mut failure = vec![TxnOp::Range(look)];
-        if self.dice.percent(20) {
+        if self.rng.percent(20) {
             failure.push(TxnOp::Delete(DeleteRequest {
                 key,
                 ..Default::default()

@@ -12,23 +12,25 @@ use checker::history::{
 mod finish;
 mod requests;
 
-pub(crate) use requests::{delete, everything, get, id, put, put_lease, status};
+pub use requests::{everything, id, status};
 
-pub(crate) const MS: u64 = 1_000_000;
-pub(crate) const DENIED: (i32, &str) = (7, "etcdserver: permission denied");
-pub(crate) const BAD_TOKEN: (i32, &str) = (16, "etcdserver: invalid auth token");
-pub(crate) const NO_LEASE: (i32, &str) = (5, "etcdserver: requested lease not found");
+pub use crate::builder::{delete, get, put, put_lease};
+
+pub const MS: u64 = 1_000_000;
+pub const DENIED: (i32, &str) = (7, "etcdserver: permission denied");
+pub const BAD_TOKEN: (i32, &str) = (16, "etcdserver: invalid auth token");
+pub const NO_LEASE: (i32, &str) = (5, "etcdserver: requested lease not found");
 
 /// How a simulated request ends.
 #[derive(Clone, Copy)]
-pub(crate) enum End {
+pub enum End {
     Ok,
     Error((i32, &'static str)),
     Timeout,
 }
 
 impl End {
-    pub(crate) fn outcome(self, ok: impl FnOnce() -> Response) -> Outcome {
+    pub fn outcome(self, ok: impl FnOnce() -> Response) -> Outcome {
         match self {
             Self::Ok => Outcome::Ok { response: ok() },
             Self::Error((code, message)) => Outcome::Error {
@@ -46,13 +48,13 @@ impl End {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Store {
-    pub(crate) revision: i64,
-    pub(crate) keys: BTreeMap<Bytes, KeyValue>,
+pub struct Store {
+    pub revision: i64,
+    pub keys: BTreeMap<Bytes, KeyValue>,
 }
 
 impl Store {
-    pub(crate) fn put(&mut self, key: &str, value: &str, lease: i64) {
+    pub fn put(&mut self, key: &str, value: &str, lease: i64) {
         self.revision += 1;
         let kv = self.keys.entry(key.into()).or_insert_with(|| KeyValue {
             key: key.into(),
@@ -65,32 +67,38 @@ impl Store {
         kv.lease = lease;
     }
 
-    pub(crate) fn delete(&mut self, key: &str) {
+    pub fn delete(&mut self, key: &str) {
         if self.keys.remove(&Bytes::from(key)).is_some() {
             self.revision += 1;
         }
     }
 }
 
-pub(crate) struct Sim {
-    pub(crate) now: u64,
-    pub(crate) history: Vec<Record>,
-    pub(crate) observations: Vec<ObservationRecord>,
-    pub(crate) stores: BTreeMap<&'static str, Store>,
-    pub(crate) learners: BTreeSet<&'static str>,
-    pub(crate) applied: BTreeMap<&'static str, u64>,
-    pub(crate) index: u64,
-    pub(crate) compacted: i64,
-    pub(crate) term: u64,
+pub struct Sim {
+    pub now: u64,
+    pub history: Vec<Record>,
+    pub observations: Vec<ObservationRecord>,
+    pub stores: BTreeMap<&'static str, Store>,
+    pub learners: BTreeSet<&'static str>,
+    pub applied: BTreeMap<&'static str, u64>,
+    pub index: u64,
+    pub compacted: i64,
+    pub term: u64,
     op: u64,
     observation: u64,
 }
 
-pub(crate) const ALL: &[&str] = &["m1", "m2", "m3"];
+pub const ALL: &[&str] = &["m1", "m2", "m3"];
+
+impl Default for Sim {
+    fn default() -> Self {
+        Self::new()
+    }
+}
 
 impl Sim {
-    /// Three voters, up, in the traffic phase.
-    pub(crate) fn new() -> Self {
+    /// Creates three running voters, in the traffic phase.
+    pub fn new() -> Self {
         let store = Store {
             revision: 1,
             ..Store::default()
@@ -117,18 +125,18 @@ impl Sim {
         sim
     }
 
-    pub(crate) fn tick(&mut self) -> u64 {
+    pub fn tick(&mut self) -> u64 {
         self.now += 10 * MS;
         self.now
     }
 
-    pub(crate) fn phase(&mut self, phase: Phase) {
+    pub fn phase(&mut self, phase: Phase) {
         let at = self.tick();
         self.observations
             .push(ObservationRecord::Phase { at, phase });
     }
 
-    pub(crate) fn process(&mut self, member: &str, event: ProcessEventKind, planned: bool) {
+    pub fn process(&mut self, member: &str, event: ProcessEventKind, planned: bool) {
         let at = self.tick();
         self.observations
             .push(ObservationRecord::Process(ProcessEvent {
@@ -142,7 +150,7 @@ impl Sim {
             }));
     }
 
-    pub(crate) fn membership(&mut self) {
+    pub fn membership(&mut self) {
         let at = self.tick();
         let members = self.stores.keys().map(|name| MemberInfo {
             name: (*name).to_owned(),
@@ -155,7 +163,7 @@ impl Sim {
             .push(ObservationRecord::Membership { at, members });
     }
 
-    pub(crate) fn header(&self, member: &str) -> ResponseHeader {
+    pub fn header(&self, member: &str) -> ResponseHeader {
         let revision = self.stores.get(member).map_or(0, |store| store.revision);
         ResponseHeader {
             cluster_id: 1,
@@ -165,8 +173,8 @@ impl Sim {
         }
     }
 
-    /// A client's request that is applied on some members, and how it ended.
-    pub(crate) fn client(
+    /// Records a client's request, which is applied on the members in `on`.
+    pub fn client(
         &mut self,
         member: &str,
         user: Option<&str>,
@@ -180,7 +188,7 @@ impl Sim {
         id
     }
 
-    pub(crate) fn invoke(&mut self, member: &str, user: Option<&str>, request: Request) -> u64 {
+    pub fn invoke(&mut self, member: &str, user: Option<&str>, request: Request) -> u64 {
         self.op += 1;
         let at = self.tick();
         self.history.push(Record::Invoke(Invoke {
@@ -194,14 +202,14 @@ impl Sim {
         self.op
     }
 
-    pub(crate) fn end(&mut self, id: u64, member: &str, request: &Request, end: End) {
+    pub fn end(&mut self, id: u64, member: &str, request: &Request, end: End) {
         let at = self.tick();
         let outcome = end.outcome(|| self.respond(member, request));
         self.history
             .push(Record::Return(Return { id, at, outcome }));
     }
 
-    pub(crate) fn apply(&mut self, request: &Request, on: &[&str]) {
+    pub fn apply(&mut self, request: &Request, on: &[&str]) {
         if matches!(
             request,
             Request::Put(_) | Request::Delete(_) | Request::LeaseRevoke { .. }
@@ -230,7 +238,7 @@ impl Sim {
         }
     }
 
-    pub(crate) fn respond(&self, member: &str, request: &Request) -> Response {
+    pub fn respond(&self, member: &str, request: &Request) -> Response {
         let header = self.header(member);
         match request {
             Request::Range(range) => {
@@ -297,7 +305,7 @@ impl Sim {
                     hash_revision: 0,
                 })
             }
-            other => panic!("the simulated cluster has no answer to {other:?}"),
+            other => panic!("the simulated cluster cannot respond to {other:?}"),
         }
     }
 
@@ -319,7 +327,7 @@ impl Sim {
     }
 
     /// A watch that is told of progress to a revision, then of progress to the one before.
-    pub(crate) fn read_that_goes_back(&mut self, member: &'static str) {
+    pub fn read_that_goes_back(&mut self, member: &'static str) {
         let back = |store: &mut Store, by| store.revision -= by;
         self.stores.entry(member).and_modify(|store| back(store, 1));
         self.client(member, None, requests::everything(true), &[], End::Ok);
@@ -328,7 +336,7 @@ impl Sim {
             .and_modify(|store| back(store, -1));
     }
 
-    pub(crate) fn watch_that_goes_back(&mut self, member: &str) {
+    pub fn watch_that_goes_back(&mut self, member: &str) {
         let request = Request::Watch(WatchRequest {
             key: "k".into(),
             ..WatchRequest::default()
@@ -349,11 +357,11 @@ impl Sim {
         }
     }
 
-    pub(crate) fn put(&mut self, member: &str, key: &str, value: &str) -> u64 {
+    pub fn put(&mut self, member: &str, key: &str, value: &str) -> u64 {
         self.client(member, None, put(key, value), ALL, End::Ok)
     }
 
-    pub(crate) fn ask(
+    pub fn ask(
         &mut self,
         purpose: Purpose,
         round: u32,
@@ -369,7 +377,7 @@ impl Sim {
         self.record(purpose, round, member, user, request, outcome)
     }
 
-    pub(crate) fn record(
+    pub fn record(
         &mut self,
         purpose: Purpose,
         round: u32,

@@ -1,28 +1,26 @@
-//! The plain search of Wing and Gong with Lowe's cache, for tests and as what the engines are
-//! measured against: G. Lowe, *Testing for linearizability*, Concurrency and Computation 29(4),
-//! 2017, and Porcupine's `checker.go`. No partitions, no reductions.
+//! Wing and Gong's linearizability search with Lowe's cache, without partitioning or reductions. It is the reference
+//! for tests and benchmarks. See G. Lowe, *Testing for linearizability*, Concurrency and Computation 29(4), 2017.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
 /// A sequential object.
-pub(crate) trait Model {
-    /// Its state.
+pub trait Model {
     type State: Clone + Eq + Hash;
-    /// An operation with its answer.
+    /// A request with its response.
     type Operation;
 
-    /// The state after an operation, if its answer is right in this one.
+    /// The next state, or `None` if the response is impossible in this state.
     fn step(state: &Self::State, operation: &Self::Operation) -> Option<Self::State>;
 }
 
 /// An operation with the times of its call and of its return, if it did return.
-pub(crate) type Timed<O> = (O, u64, Option<u64>);
+pub type Timed<O> = (O, u64, Option<u64>);
 
 const HEAD: usize = 0;
 
 /// Calls and returns in a doubly linked list, in the order of time; a call comes before a return at
-/// the same time. Unanswered operations have no return and need not be linearized.
+/// the same time. Operations without a return need not be linearized.
 struct Entries {
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -85,9 +83,9 @@ impl Entries {
     }
 }
 
-/// Whether some order of all answered and any of the unanswered operations explains everything;
-/// None if that would take more than so many configurations.
-pub(crate) fn is_linearizable<M: Model>(
+/// Whether a history is linearizable. Operations without a return may be omitted. Returns `None` if the search
+/// exceeds its limit on configurations.
+pub fn is_linearizable<M: Model>(
     initial: M::State,
     operations: &[Timed<M::Operation>],
     configurations_max: usize,

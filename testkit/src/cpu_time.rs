@@ -1,4 +1,4 @@
-//! The processor time of the thread as what is measured.
+//! A Criterion measurement of the current thread's CPU time.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use criterion::measurement::{Measurement, ValueFormatter, WallTime};
 use nix::time::{ClockId, clock_gettime};
 
 /// Measures the time that the thread was running.
-pub(crate) struct CpuTime;
+pub struct CpuTime;
 
 /// How long the thread has been running.
-pub(crate) fn now() -> Duration {
+pub fn now() -> Duration {
     let now = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("the thread's clock");
     now.into()
 }

@@ -1,90 +1,59 @@
-//! A simulated store: many clients at once, each operation taking effect at one moment between its
-//! call and its return. Its histories are legal by construction.
+//! A simulated store with concurrent clients. Each operation takes effect at one instant between its call and its
+//! return, so the history is linearizable unless a [`Fault`] is set.
 
-#[path = "requests.rs"]
 mod requests;
-#[path = "wire.rs"]
-mod wire;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 
 use checker::history::*;
 use checker::model::{Answer, Refusal, Store};
 
-use super::history::header;
-pub(crate) use wire::{error, response};
+use crate::Rng;
+use crate::builder::header;
+use crate::schedule::{Moment, Schedule};
+use crate::wire::{error, response};
 
-pub(crate) const MILLI: u64 = 1_000_000;
+pub const MILLI: u64 = 1_000_000;
 
-/// A small deterministic source of numbers (splitmix64).
-pub(crate) struct Dice(pub(crate) u64);
-
-impl Dice {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.next() % end.max(1)
-    }
-
-    pub(crate) fn percent(&mut self, chance: u64) -> bool {
-        self.below(100) < chance
-    }
-
-    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
-        &items[usize::try_from(self.below(items.len() as u64)).unwrap()]
-    }
-}
-
-/// What a simulation is made of.
+/// The parameters of a simulation.
 #[derive(Clone, Debug)]
-pub(crate) struct Shape {
-    pub(crate) seed: u64,
-    pub(crate) operations: usize,
-    pub(crate) clients: usize,
-    pub(crate) members: u64,
-    pub(crate) keys: u64,
-    /// Distinct values; 0 means that each is new.
-    pub(crate) values: u64,
-    /// Percent of mutations whose result is lost.
-    pub(crate) unknown: u64,
-    /// Longest time between call, effect and return, in milliseconds; small means ties.
-    pub(crate) spread: u64,
-    /// Distinct lease ids; 0 means that each is new.
-    pub(crate) leases: u64,
-    /// Watch events of everything are recorded.
-    pub(crate) watched: bool,
-    /// What the store does wrong, once, at the first occasion from the middle on.
-    pub(crate) fault: Option<Fault>,
+pub struct Shape {
+    pub seed: u64,
+    pub operations: usize,
+    pub clients: usize,
+    pub members: u64,
+    pub keys: u64,
+    /// The number of distinct values, or 0 to make every value unique.
+    pub values: u64,
+    /// The percentage of requests whose response is lost.
+    pub unknown: u64,
+    /// The longest time between call, effect and return, in milliseconds. A small value produces equal times.
+    pub spread: u64,
+    /// The number of distinct lease IDs, or 0 to make every ID unique.
+    pub leases: u64,
+    /// Whether the history includes a watch on all keys.
+    pub watched: bool,
+    /// A bug that occurs once, at the first opportunity in the second half of the history.
+    pub fault: Option<Fault>,
 }
 
-/// What a broken store may do.
-#[allow(
-    dead_code,
-    reason = "others that share this file simulate sound stores only"
-)]
+/// A bug of the simulated store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
-    /// A put is acknowledged and forgotten, its revision with it.
+pub enum Fault {
+    /// An acknowledged put is lost, and its revision is reused.
     LostWrite,
-    /// A put is acknowledged and forgotten, though its revision counts.
+    /// An acknowledged put is lost, but the revision advances.
     LostContent,
-    /// A put is applied a second time, which nobody asked for.
+    /// A put is applied twice.
     AppliedTwice,
-    /// A delete is acknowledged and its revision counts, but the key stays.
+    /// A delete is acknowledged and the revision advances, but the key remains.
     Resurrected,
-    /// A linearizable range is answered as of up to three revisions ago.
+    /// A linearizable range returns data that is up to three revisions old.
     StaleRead,
 }
 
 impl Shape {
-    pub(crate) fn large(seed: u64, operations: usize) -> Self {
+    pub fn large(seed: u64, operations: usize) -> Self {
         Self {
             seed,
             operations,
@@ -100,47 +69,47 @@ impl Shape {
         }
     }
 
-    pub(crate) fn small(seed: u64, operations: usize) -> Self {
-        let mut dice = Dice(seed ^ 0xabcd);
+    pub fn small(seed: u64, operations: usize) -> Self {
+        let mut rng = Rng(seed ^ 0xabcd);
         Self {
             seed,
             operations,
-            clients: 1 + usize::try_from(dice.below(5)).unwrap(),
+            clients: 1 + usize::try_from(rng.below(5)).unwrap(),
             members: 2,
-            keys: 1 + dice.below(3),
-            values: *dice.pick(&[0, 1, 2, 3]),
-            unknown: *dice.pick(&[0, 20, 40]),
-            spread: *dice.pick(&[2, 5, 30]),
+            keys: 1 + rng.below(3),
+            values: *rng.pick(&[0, 1, 2, 3]),
+            unknown: *rng.pick(&[0, 20, 40]),
+            spread: *rng.pick(&[2, 5, 30]),
             leases: 2,
-            watched: dice.percent(20),
+            watched: rng.percent(20),
             fault: None,
         }
     }
 }
 
-/// One operation of a history, whole.
+/// A request and its outcome.
 #[derive(Clone, Debug)]
-pub(crate) struct Op {
-    pub(crate) client: u32,
-    pub(crate) member: String,
+pub struct Op {
+    pub client: u32,
+    pub member: String,
     /// Milliseconds.
-    pub(crate) call: u64,
-    pub(crate) ret: u64,
-    pub(crate) request: Request,
-    /// None where the result is lost.
-    pub(crate) outcome: Option<Outcome>,
+    pub call: u64,
+    pub ret: u64,
+    pub request: Request,
+    /// `None` if the response is lost.
+    pub outcome: Option<Outcome>,
 }
 
-/// A history as operations; events are hints.
+/// The operations of a run, and the events that its watch received.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct History {
-    pub(crate) ops: Vec<Op>,
-    pub(crate) events: Vec<Event>,
+pub struct History {
+    pub ops: Vec<Op>,
+    pub events: Vec<Event>,
 }
 
 impl History {
-    /// As records of `history.jsonl`, in the order of time; operation `i` has the id `i`.
-    pub(crate) fn records(&self) -> Vec<Record> {
+    /// Converts to the records of `history.jsonl`, in order of time. Operation `i` gets the ID `i`.
+    pub fn records(&self) -> Vec<Record> {
         let mut timed = Vec::new();
         for (id, op) in self.ops.iter().enumerate() {
             let id = id as u64;
@@ -184,37 +153,28 @@ impl History {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Moment {
-    Effect(usize),
-    Expiry { lease: i64, due: u64 },
-    Call(u32),
-}
-
 struct Simulation {
     shape: Shape,
-    dice: Dice,
+    rng: Rng,
     store: Store,
-    moments: BinaryHeap<Reverse<(u64, u64, Moment)>>,
-    turn: u64,
+    schedule: Schedule,
     history: History,
-    /// What is known to clients of leases, and when each is due to expire.
-    leases: BTreeMap<i64, (u64, u64)>,
+    /// The leases that clients know, with their expiration times.
+    leases: BTreeMap<i64, u64>,
     fresh: u64,
     /// Last known mod revision of each key, for guards.
     seen: BTreeMap<Bytes, i64>,
-    /// The revision that a stale read is answered with.
+    /// The header revision of the stale read.
     stale: Option<i64>,
 }
 
 /// Simulates a run.
-pub(crate) fn simulate(shape: &Shape) -> History {
+pub fn simulate(shape: &Shape) -> History {
     let mut simulation = Simulation {
         shape: shape.clone(),
-        dice: Dice(shape.seed),
+        rng: Rng(shape.seed),
         store: Store::with_past(),
-        moments: BinaryHeap::new(),
-        turn: 0,
+        schedule: Schedule::default(),
         history: History::default(),
         leases: BTreeMap::new(),
         fresh: 0,
@@ -222,37 +182,34 @@ pub(crate) fn simulate(shape: &Shape) -> History {
         stale: None,
     };
     for client in 0..shape.clients {
-        let at = simulation.dice.below(shape.spread);
-        simulation.push(at, Moment::Call(u32::try_from(client).unwrap()));
+        let at = simulation.rng.below(shape.spread);
+        simulation
+            .schedule
+            .push(at, Moment::Call(u32::try_from(client).unwrap()));
     }
-    while let Some(Reverse((now, _, moment))) = simulation.moments.pop() {
+    while let Some((now, moment)) = simulation.schedule.pop() {
         match moment {
             Moment::Call(client) => simulation.call(now, client),
             Moment::Effect(op) => simulation.effect(op),
-            Moment::Expiry { lease, due } => simulation.expire(now, lease, due),
+            Moment::Expiry { lease, due } => simulation.expire(lease, due),
         }
     }
     simulation.history
 }
 
 impl Simulation {
-    fn push(&mut self, at: u64, moment: Moment) {
-        self.turn += 1;
-        self.moments.push(Reverse((at, self.turn, moment)));
-    }
-
     fn call(&mut self, now: u64, client: u32) {
         if self.history.ops.len() >= self.shape.operations {
             return;
         }
         let spread = self.shape.spread;
         let request = self.request();
-        let effect = now + self.dice.below(spread);
-        let ret = effect + self.dice.below(spread);
-        let next = ret + u64::from(self.dice.percent(70)) + self.dice.below(spread);
+        let effect = now + self.rng.below(spread);
+        let ret = effect + self.rng.below(spread);
+        let next = ret + u64::from(self.rng.percent(70)) + self.rng.below(spread);
         let index = self.history.ops.len();
         let member = format!("m{}", 1 + u64::from(client) % self.shape.members);
-        let lost = self.dice.percent(self.shape.unknown);
+        let lost = self.rng.percent(self.shape.unknown);
         let outcome = None;
         self.history.ops.push(Op {
             client,
@@ -264,16 +221,16 @@ impl Simulation {
         });
         if lost {
             // Half of them take effect, some long after the client has given up.
-            if self.dice.percent(50) {
-                let late = if self.dice.percent(30) { spread * 5 } else { 0 };
-                let at = effect + self.dice.below(1 + late);
+            if self.rng.percent(50) {
+                let late = if self.rng.percent(30) { spread * 5 } else { 0 };
+                let at = effect + self.rng.below(1 + late);
                 self.history.ops[index].ret = u64::MAX;
-                self.push(at, Moment::Effect(index));
+                self.schedule.push(at, Moment::Effect(index));
             }
         } else {
-            self.push(effect, Moment::Effect(index));
+            self.schedule.push(effect, Moment::Effect(index));
         }
-        self.push(next, Moment::Call(client));
+        self.schedule.push(next, Moment::Call(client));
     }
 
     fn effect(&mut self, index: usize) {
@@ -282,7 +239,7 @@ impl Simulation {
         let before = self.store.revision();
         let outcome = match &op.request {
             Request::Range(range) if range.serializable => {
-                let back = i64::try_from(self.dice.below(4)).unwrap();
+                let back = i64::try_from(self.rng.below(4)).unwrap();
                 let local = (self.store.revision() - back)
                     .max(1)
                     .max(self.store.compacted());
@@ -315,7 +272,7 @@ impl Simulation {
                         self.renew(*id, op.ret.min(at + 100));
                     }
                     let header = match request {
-                        // The answering member's own revision when it answers.
+                        // A compaction returns the member's current revision.
                         Request::Compact { .. } => before,
                         Request::Put(_) => before + 1,
                         _ => self.stale.take().unwrap_or(self.store.revision()),
@@ -342,7 +299,7 @@ impl Simulation {
         let sound = self.store.clone();
         let answer = self.store.apply(request)?;
         let counts = self.store.revision() > sound.revision();
-        // The revision counts, but for a key that nobody reads.
+        // Advance the revision by writing a key that no client reads.
         let elsewhere = |mut store: Store| {
             let put = PutRequest {
                 key: "zz".into(),
@@ -358,7 +315,7 @@ impl Simulation {
                 self.store.apply(request)?;
             }
             (Fault::StaleRead, Request::Range(range)) if range.revision == 0 => {
-                let back = i64::try_from(1 + self.dice.below(3)).unwrap();
+                let back = i64::try_from(1 + self.rng.below(3)).unwrap();
                 let revision = (sound.revision() - back).max(1);
                 self.stale = Some(revision);
                 self.shape.fault = None;
@@ -376,20 +333,15 @@ impl Simulation {
         Ok(answer)
     }
 
-    /// The lease lives on for its time from `latest`, and then a while.
+    /// Schedules the expiration of a lease for shortly after `latest` plus its TTL.
     fn renew(&mut self, lease: i64, latest: u64) {
-        let due = latest.min(1 << 40) + 1_000 + self.dice.below(500);
-        self.turn += 1;
-        self.leases.insert(lease, (due, self.turn));
-        self.push(due, Moment::Expiry { lease, due });
+        let due = latest.min(1 << 40) + 1_000 + self.rng.below(500);
+        self.leases.insert(lease, due);
+        self.schedule.push(due, Moment::Expiry { lease, due });
     }
 
-    fn expire(&mut self, _now: u64, lease: i64, due: u64) {
-        if self
-            .leases
-            .get(&lease)
-            .is_some_and(|(last, _)| *last == due)
-        {
+    fn expire(&mut self, lease: i64, due: u64) {
+        if self.leases.get(&lease) == Some(&due) {
             self.leases.remove(&lease);
             let before = self.store.revision();
             let _gone_already = self.store.revoke(lease);
@@ -420,7 +372,7 @@ impl Simulation {
 }
 
 impl std::fmt::Display for History {
-    /// One line an operation, for failing tests.
+    /// Prints one line per operation.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (id, op) in self.ops.iter().enumerate() {
             let Op {

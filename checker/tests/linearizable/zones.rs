@@ -1,12 +1,9 @@
 //! The check by zones against the plain search, and by hand.
 
-#[path = "../benches/support/wgl.rs"]
-mod wgl;
-
 use checker::zones::{Checked, Contradiction, Kind, Operation, Outcome, Violation, check};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
-use wgl::{Model, Timed, is_linearizable};
+use testkit::wgl::{Model, Timed, is_linearizable};
 
 type Op = Operation<u8, u8>;
 

@@ -5,49 +5,24 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use checker::transactions::{Operation, Status, Transaction};
 
-/// SplitMix64.
-pub(crate) struct Rng(pub(crate) u64);
-
-impl Rng {
-    pub(crate) fn bits(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut x = self.0;
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^ (x >> 31)
-    }
-
-    pub(crate) fn below(&mut self, n: u64) -> u64 {
-        self.bits() % n
-    }
-
-    pub(crate) fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-
-    /// 1 ms and exponentially distributed 4 ms, in nanoseconds.
-    fn latency(&mut self) -> u64 {
-        let uniform = (self.below(1 << 32) + 1) as f64 / (1_u64 << 32) as f64;
-        1_000_000 + (-uniform.ln() * 4e6) as u64
-    }
-}
+use crate::Rng;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Shape {
-    pub(crate) transactions: usize,
-    pub(crate) clients: u32,
-    /// Lists in use at any time.
-    pub(crate) keys: u32,
-    /// Appends after which a list is left for a new one.
-    pub(crate) appends_a_key: u32,
-    /// Per cent.
-    pub(crate) unknown: u64,
-    /// Per cent.
-    pub(crate) aborted: u64,
+pub struct Shape {
+    pub transactions: usize,
+    pub clients: u32,
+    /// The number of lists in use at any time.
+    pub keys: u32,
+    /// The number of appends after which a list is replaced by a new one.
+    pub appends_a_key: u32,
+    /// The percentage of transactions with an unknown outcome.
+    pub unknown: u64,
+    /// The percentage of aborted transactions.
+    pub aborted: u64,
 }
 
-/// A legal history in order of calls.
-pub(crate) fn simulate(shape: Shape, seed: u64) -> Vec<Transaction> {
+/// Generates a strictly serializable history, in order of calls.
+pub fn simulate(shape: Shape, seed: u64) -> Vec<Transaction> {
     let mut rng = Rng(seed);
     let mut ready: BinaryHeap<_> = (0..shape.clients)
         .map(|c| Reverse((u64::from(c), c)))
@@ -65,7 +40,7 @@ pub(crate) fn simulate(shape: Shape, seed: u64) -> Vec<Transaction> {
         let ret = call + rng.latency();
         let mut point = call + rng.below(ret - call + 1);
         let (status, mut takes_effect) = match rng.below(100) {
-            draw if draw < shape.unknown => (Status::Unknown, rng.chance(50)),
+            draw if draw < shape.unknown => (Status::Unknown, rng.percent(50)),
             draw if draw < shape.unknown + shape.aborted => (Status::Aborted, false),
             _ => (Status::Committed, true),
         };
@@ -76,7 +51,7 @@ pub(crate) fn simulate(shape: Shape, seed: u64) -> Vec<Transaction> {
         for _ in 0..=rng.below(4) {
             let slot = rng.below(names.len() as u64) as usize;
             let key = names[slot];
-            if rng.chance(50) {
+            if rng.percent(50) {
                 next_element += 1;
                 operations.push(Operation::Append {
                     key,
@@ -95,8 +70,8 @@ pub(crate) fn simulate(shape: Shape, seed: u64) -> Vec<Transaction> {
                 });
             }
         }
-        // Half of those that are not committed do not know what they read.
-        if status != Status::Committed && rng.chance(50) {
+        // Half of the uncommitted transactions report no reads.
+        if status != Status::Committed && rng.percent(50) {
             operations.retain(|op| matches!(op, Operation::Append { .. }));
             takes_effect &= !operations.is_empty();
         }

@@ -1,4 +1,4 @@
-//! What comes after traffic: liveness, probes, and reading the members' state.
+//! The end of a run: liveness probes, auth probes and reads of the members' final state.
 
 use checker::history::{
     AuthRequest, MaintenanceRequest, Phase, ProcessEventKind, Purpose, Request,
@@ -19,7 +19,7 @@ impl Sim {
             .collect()
     }
 
-    pub(crate) fn liveness(&mut self) {
+    pub fn liveness(&mut self) {
         self.phase(Phase::Heal);
         self.phase(Phase::Liveness);
         for member in self.voters() {
@@ -40,7 +40,7 @@ impl Sim {
         self.phase(Phase::Final);
     }
 
-    pub(crate) fn statuses(&mut self) {
+    pub fn statuses(&mut self) {
         for round in 0..2 {
             for member in self.names() {
                 self.ask(
@@ -55,7 +55,7 @@ impl Sim {
         }
     }
 
-    pub(crate) fn hashes(&mut self, round: u32) {
+    pub fn hashes(&mut self, round: u32) {
         let revision = self
             .stores
             .values()
@@ -75,7 +75,7 @@ impl Sim {
         }
     }
 
-    pub(crate) fn contents(&mut self) {
+    pub fn contents(&mut self) {
         for serializable in [false, true] {
             let members = if serializable {
                 self.names()
@@ -89,28 +89,34 @@ impl Sim {
         }
     }
 
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.phase(Phase::Stop);
         for member in self.names() {
             self.process(member, ProcessEventKind::Exited { code: 0 }, true);
         }
     }
 
-    pub(crate) fn judge_state(&mut self) {
+    pub fn judge_state(&mut self) {
         self.statuses();
         self.hashes(0);
         self.contents();
         self.stop();
     }
 
-    /// Everything after traffic.
-    pub(crate) fn finish(mut self) -> Recorded {
+    /// Records the rest of a sound run, and returns its records.
+    pub fn finish(mut self) -> Recorded {
         self.liveness();
         self.judge_state();
         self.records()
     }
 
-    pub(crate) fn records(self) -> Recorded {
+    /// Like [`finish`](Self::finish), a minute later.
+    pub fn finish_later(mut self) -> Recorded {
+        self.now += 60_000_000_000;
+        self.finish()
+    }
+
+    pub fn records(self) -> Recorded {
         Recorded {
             history: Records::whole(self.history),
             observations: Records::whole(self.observations),
@@ -118,8 +124,8 @@ impl Sim {
         }
     }
 
-    /// The probes of auth, as sound members answer them.
-    pub(crate) fn probe_auth(&mut self) {
+    /// Records the auth probes, with correct responses.
+    pub fn probe_auth(&mut self) {
         for member in self.voters() {
             self.log_in(member, End::Ok);
             self.allowed(member, End::Ok);
@@ -127,7 +133,7 @@ impl Sim {
         }
     }
 
-    pub(crate) fn log_in(&mut self, member: &str, end: End) -> u64 {
+    pub fn log_in(&mut self, member: &str, end: End) -> u64 {
         let request = Request::Authenticate {
             user: "alice".into(),
             password: "alice".into(),
@@ -135,7 +141,7 @@ impl Sim {
         self.ask(Purpose::AuthLogin, 0, member, None, request, end)
     }
 
-    pub(crate) fn allowed(&mut self, member: &str, end: End) -> u64 {
+    pub fn allowed(&mut self, member: &str, end: End) -> u64 {
         let value = format!("probe-{member}");
         self.ask(
             Purpose::AuthAllowed,
@@ -147,7 +153,7 @@ impl Sim {
         )
     }
 
-    pub(crate) fn denied(&mut self, member: &str, end: End) -> u64 {
+    pub fn denied(&mut self, member: &str, end: End) -> u64 {
         self.ask(
             Purpose::AuthDenied,
             0,
@@ -158,7 +164,7 @@ impl Sim {
         )
     }
 
-    pub(crate) fn enable_auth(&mut self) {
+    pub fn enable_auth(&mut self) {
         let request = Request::Auth(AuthRequest::Enable);
         self.ask(Purpose::Setup, 0, "m1", None, request, End::Ok);
     }

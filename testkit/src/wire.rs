@@ -1,12 +1,11 @@
-//! The model's answers and errors as a server sends them.
+//! Converts the model's results to the responses and errors that a server sends.
 
 use checker::history::*;
 use checker::model::{Answer, RangeAnswer, Refusal};
 
-use super::super::history::header;
+use crate::builder::header;
 
-/// The answer on the wire.
-pub(crate) fn response(request: &Request, answer: &Answer, revision: i64) -> Response {
+pub fn response(request: &Request, answer: &Answer, revision: i64) -> Response {
     let header = header(revision);
     match (request, answer) {
         (Request::Compact { .. }, _) => Response::Compact { header },
@@ -62,8 +61,7 @@ fn range_response(range: &RangeAnswer) -> RangeResponse {
     }
 }
 
-/// The error on the wire.
-pub(crate) fn error(refusal: Refusal) -> Outcome {
+pub fn error(refusal: Refusal) -> Outcome {
     let (code, message) = match refusal {
         Refusal::KeyNotFound => (3, "etcdserver: key not found"),
         Refusal::LeaseNotFound => (5, "etcdserver: requested lease not found"),

@@ -1,4 +1,4 @@
-//! Histories written down operation by operation. Times are in milliseconds.
+//! Builds histories operation by operation. Times are in milliseconds.
 
 use checker::history::*;
 use checker::linearizable::{Options, Outcome, check, report, verify};
@@ -8,14 +8,14 @@ const MILLI: u64 = 1_000_000;
 
 /// Builds the records of `history.jsonl`.
 #[derive(Clone, Default)]
-pub(crate) struct Builder {
-    pub(crate) records: Vec<Record>,
+pub struct Builder {
+    pub records: Vec<Record>,
     next: u64,
 }
 
 impl Builder {
-    /// An operation from `call` to `ret`, through member `m{member}`; returns its id.
-    pub(crate) fn op(
+    /// Adds an operation from `call` to `ret` on member `m{member}`, and returns its ID.
+    pub fn op(
         &mut self,
         (call, ret): (u64, u64),
         member: u32,
@@ -56,8 +56,8 @@ impl Builder {
         id
     }
 
-    /// Checks; an order found must be confirmed by the separate replay.
-    pub(crate) fn check(&self) -> Outcome {
+    /// Checks linearizability. Panics if the independent replay rejects the order that was found.
+    pub fn check(&self) -> Outcome {
         let outcome = check(&self.records, &[], &Options::default());
         if let Outcome::Holds { order } = &outcome {
             verify(&self.records, &[], order).expect("the order is confirmed");
@@ -65,12 +65,12 @@ impl Builder {
         outcome
     }
 
-    pub(crate) fn holds(&self) {
+    pub fn holds(&self) {
         let outcome = self.check();
         assert!(matches!(outcome, Outcome::Holds { .. }), "{outcome:#?}");
     }
 
-    pub(crate) fn violated(&self) -> Finding {
+    pub fn violated(&self) -> Finding {
         let Outcome::Violated { witness, .. } = self.check() else {
             panic!("not found to be violated: {:#?}", self.check())
         };
@@ -85,22 +85,22 @@ impl Builder {
 }
 
 /// How an operation ends.
-pub(crate) enum Ends {
+pub enum Ends {
     Ok(Response),
     Error(i32, &'static str),
     Unknown,
 }
 
-pub(crate) use Ends::{Error, Unknown};
+pub use Ends::{Error, Unknown};
 
-pub(crate) fn header(revision: i64) -> ResponseHeader {
+pub fn header(revision: i64) -> ResponseHeader {
     ResponseHeader {
         revision,
         ..Default::default()
     }
 }
 
-pub(crate) fn put(key: &str, value: &str) -> Request {
+pub fn put(key: &str, value: &str) -> Request {
     Request::Put(PutRequest {
         key: key.into(),
         value: value.into(),
@@ -108,7 +108,7 @@ pub(crate) fn put(key: &str, value: &str) -> Request {
     })
 }
 
-pub(crate) fn put_prev(key: &str, value: &str) -> Request {
+pub fn put_prev(key: &str, value: &str) -> Request {
     Request::Put(PutRequest {
         key: key.into(),
         value: value.into(),
@@ -117,7 +117,7 @@ pub(crate) fn put_prev(key: &str, value: &str) -> Request {
     })
 }
 
-pub(crate) fn put_lease(key: &str, value: &str, lease: i64) -> Request {
+pub fn put_lease(key: &str, value: &str, lease: i64) -> Request {
     Request::Put(PutRequest {
         key: key.into(),
         value: value.into(),
@@ -126,28 +126,28 @@ pub(crate) fn put_lease(key: &str, value: &str, lease: i64) -> Request {
     })
 }
 
-pub(crate) fn put_at(revision: i64) -> Ends {
+pub fn put_at(revision: i64) -> Ends {
     Ends::Ok(Response::Put(PutResponse {
         header: header(revision),
         prev_kv: None,
     }))
 }
 
-pub(crate) fn put_at_prev(revision: i64, prev_kv: KeyValue) -> Ends {
+pub fn put_at_prev(revision: i64, prev_kv: KeyValue) -> Ends {
     Ends::Ok(Response::Put(PutResponse {
         header: header(revision),
         prev_kv: Some(prev_kv),
     }))
 }
 
-pub(crate) fn get(key: &str) -> Request {
+pub fn get(key: &str) -> Request {
     Request::Range(RangeRequest {
         key: key.into(),
         ..Default::default()
     })
 }
 
-pub(crate) fn get_at(key: &str, revision: i64) -> Request {
+pub fn get_at(key: &str, revision: i64) -> Request {
     Request::Range(RangeRequest {
         key: key.into(),
         revision,
@@ -155,7 +155,7 @@ pub(crate) fn get_at(key: &str, revision: i64) -> Request {
     })
 }
 
-pub(crate) fn get_local(key: &str) -> Request {
+pub fn get_local(key: &str) -> Request {
     Request::Range(RangeRequest {
         key: key.into(),
         serializable: true,
@@ -163,7 +163,7 @@ pub(crate) fn get_local(key: &str) -> Request {
     })
 }
 
-pub(crate) fn list(prefix: &str) -> Request {
+pub fn list(prefix: &str) -> Request {
     let key = Bytes::from(prefix);
     let range_end = key.prefix_end();
     Request::Range(RangeRequest {
@@ -173,7 +173,7 @@ pub(crate) fn list(prefix: &str) -> Request {
     })
 }
 
-pub(crate) fn got(revision: i64, kvs: &[KeyValue]) -> Ends {
+pub fn got(revision: i64, kvs: &[KeyValue]) -> Ends {
     let count = i64::try_from(kvs.len()).unwrap();
     let header = header(revision);
     Ends::Ok(Response::Range(RangeResponse {
@@ -185,7 +185,7 @@ pub(crate) fn got(revision: i64, kvs: &[KeyValue]) -> Ends {
 }
 
 /// A key-value: key, value, create revision, mod revision, version.
-pub(crate) fn kv(
+pub fn kv(
     key: &str,
     value: &str,
     create_revision: i64,
@@ -202,18 +202,18 @@ pub(crate) fn kv(
     }
 }
 
-pub(crate) fn leased(kv: KeyValue, lease: i64) -> KeyValue {
+pub fn leased(kv: KeyValue, lease: i64) -> KeyValue {
     KeyValue { lease, ..kv }
 }
 
-pub(crate) fn delete(key: &str) -> Request {
+pub fn delete(key: &str) -> Request {
     Request::Delete(DeleteRequest {
         key: key.into(),
         ..Default::default()
     })
 }
 
-pub(crate) fn deleted(revision: i64, deleted: i64) -> Ends {
+pub fn deleted(revision: i64, deleted: i64) -> Ends {
     let header = header(revision);
     Ends::Ok(Response::Delete(DeleteResponse {
         header,
@@ -222,35 +222,35 @@ pub(crate) fn deleted(revision: i64, deleted: i64) -> Ends {
     }))
 }
 
-pub(crate) fn compact(revision: i64) -> Request {
+pub fn compact(revision: i64) -> Request {
     Request::Compact {
         revision,
         physical: false,
     }
 }
 
-pub(crate) fn compacted(revision: i64) -> Ends {
+pub fn compacted(revision: i64) -> Ends {
     Ends::Ok(Response::Compact {
         header: header(revision),
     })
 }
 
-pub(crate) fn is_compacted() -> Ends {
+pub fn is_compacted() -> Ends {
     Ends::Error(11, "etcdserver: mvcc: required revision has been compacted")
 }
 
-pub(crate) fn is_future() -> Ends {
+pub fn is_future() -> Ends {
     Ends::Error(
         11,
         "etcdserver: mvcc: required revision is a future revision",
     )
 }
 
-pub(crate) fn grant(id: i64, ttl: i64) -> Request {
+pub fn grant(id: i64, ttl: i64) -> Request {
     Request::LeaseGrant { id, ttl }
 }
 
-pub(crate) fn granted(revision: i64, id: i64, ttl: i64) -> Ends {
+pub fn granted(revision: i64, id: i64, ttl: i64) -> Ends {
     Ends::Ok(Response::LeaseGrant {
         header: header(revision),
         id,
@@ -258,18 +258,18 @@ pub(crate) fn granted(revision: i64, id: i64, ttl: i64) -> Ends {
     })
 }
 
-pub(crate) fn revoke(id: i64) -> Request {
+pub fn revoke(id: i64) -> Request {
     Request::LeaseRevoke { id }
 }
 
-pub(crate) fn revoked(revision: i64) -> Ends {
+pub fn revoked(revision: i64) -> Ends {
     Ends::Ok(Response::LeaseRevoke {
         header: header(revision),
     })
 }
 
 /// A transaction that puts if a key's mod revision is as given, and reads the key otherwise.
-pub(crate) fn swap(key: &str, mod_revision: i64, value: &str) -> Request {
+pub fn swap(key: &str, mod_revision: i64, value: &str) -> Request {
     Request::Txn(TxnRequest {
         compare: vec![Compare {
             key: key.into(),
@@ -290,7 +290,7 @@ pub(crate) fn swap(key: &str, mod_revision: i64, value: &str) -> Request {
     })
 }
 
-pub(crate) fn swapped(revision: i64) -> Ends {
+pub fn swapped(revision: i64) -> Ends {
     Ends::Ok(Response::Txn(TxnResponse {
         header: header(revision),
         succeeded: true,
@@ -298,7 +298,7 @@ pub(crate) fn swapped(revision: i64) -> Ends {
     }))
 }
 
-pub(crate) fn not_swapped(revision: i64, kvs: &[KeyValue]) -> Ends {
+pub fn not_swapped(revision: i64, kvs: &[KeyValue]) -> Ends {
     let count = i64::try_from(kvs.len()).unwrap();
     Ends::Ok(Response::Txn(TxnResponse {
         header: header(revision),

@@ -1,36 +1,35 @@
-//! Histories as a sound store would give them to clients in a closed loop: each client sends,
-//! waits 1 ms + Exp(4 ms) for the answer, thinks for Exp(1 ms), and sends again. An operation takes
-//! effect at a moment drawn uniformly between its call and its return, on one store with one
-//! revision. Half of the operations are puts of new values, half gets, on ten keys, unless the mix
-//! is asked for. Where answers are lost, 2 % of the writes lose theirs, and half of those have
-//! taken effect.
+//! Large linearizable histories of closed-loop clients, for benchmarks.
+//!
+//! Each client sends a request, waits 1 ms + Exp(4 ms) for the response, and pauses for Exp(1 ms). An operation takes
+//! effect at a uniformly random time between its call and its return.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 
 use checker::history::*;
 use checker::model::Store;
 
-use crate::simulate::{Dice, error, response};
+use crate::Rng;
+use crate::builder::header;
+use crate::schedule::{Moment, Schedule};
+use crate::wire::{error, response};
 
-const MILLI: f64 = 1e6;
 const LEASE_SECONDS: i64 = 5;
 
-/// What a history is made of.
+/// The parameters of a history.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Traffic {
-    pub(crate) operations: usize,
-    pub(crate) clients: u32,
-    pub(crate) keys: u64,
-    /// Whether writes lose their answers.
-    pub(crate) unknown: bool,
+pub struct Traffic {
+    pub operations: usize,
+    pub clients: u32,
+    pub keys: u64,
+    /// Whether 2 % of the writes get no response. Half of those take effect.
+    pub unknown: bool,
     /// Whether transactions, deletes, leases, compactions and ranges are mixed in.
-    pub(crate) mixed: bool,
+    pub mixed: bool,
 }
 
 impl Traffic {
     /// Half puts, half gets, on ten keys.
-    pub(crate) fn plain(operations: usize, clients: u32, unknown: bool) -> Self {
+    pub fn plain(operations: usize, clients: u32, unknown: bool) -> Self {
         Self {
             operations,
             clients,
@@ -41,45 +40,36 @@ impl Traffic {
     }
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Moment {
-    Call(u32),
-    Effect(usize),
-    Expiry { lease: i64, due: u64 },
-}
-
 struct Running {
     traffic: Traffic,
-    dice: Dice,
+    rng: Rng,
     store: Store,
-    moments: BinaryHeap<Reverse<(u64, u64, Moment)>>,
-    turn: u64,
+    schedule: Schedule,
     fresh: i64,
-    /// Leases that are known, and when each is due.
+    /// The granted leases, with their expiration times.
     leases: BTreeMap<i64, u64>,
     records: Vec<(u64, u64, Record)>,
-    /// For each operation its request, and when it returns if it does.
+    /// Each operation's request and return time, if it returns.
     sent: Vec<(Request, Option<u64>)>,
 }
 
-/// The records of `history.jsonl` of such a run.
-pub(crate) fn records(traffic: Traffic) -> Vec<Record> {
+/// Generates the records of `history.jsonl`.
+pub fn records(traffic: Traffic) -> Vec<Record> {
     let mut running = Running {
         traffic,
-        dice: Dice(1),
+        rng: Rng(1),
         store: Store::new(),
-        moments: BinaryHeap::new(),
-        turn: 0,
+        schedule: Schedule::default(),
         fresh: 0,
         leases: BTreeMap::new(),
         records: Vec::with_capacity(2 * traffic.operations),
         sent: Vec::with_capacity(traffic.operations),
     };
     for client in 0..traffic.clients {
-        let at = running.exponential(1.0);
-        running.at(at, Moment::Call(client));
+        let at = running.rng.exponential(1.0);
+        running.schedule.push(at, Moment::Call(client));
     }
-    while let Some(Reverse((now, _, moment))) = running.moments.pop() {
+    while let Some((now, moment)) = running.schedule.pop() {
         match moment {
             Moment::Call(client) => running.call(now, client),
             Moment::Effect(id) => running.effect(now, id),
@@ -98,40 +88,25 @@ pub(crate) fn records(traffic: Traffic) -> Vec<Record> {
 }
 
 impl Running {
-    fn at(&mut self, time: u64, moment: Moment) {
-        self.turn += 1;
-        self.moments.push(Reverse((time, self.turn, moment)));
-    }
-
-    /// Uniform in (0, 1].
-    fn uniform(&mut self) -> f64 {
-        ((self.dice.next() >> 11) + 1) as f64 / (1_u64 << 53) as f64
-    }
-
-    /// Nanoseconds, exponentially distributed around a mean in milliseconds.
-    fn exponential(&mut self, mean: f64) -> u64 {
-        (-self.uniform().ln() * mean * MILLI) as u64
-    }
-
     fn call(&mut self, now: u64, client: u32) {
         let id = self.sent.len();
         if id == self.traffic.operations {
             return;
         }
         let request = self.request();
-        let latency = MILLI as u64 + self.exponential(4.0);
-        let moment = now + (self.uniform() * latency as f64) as u64;
+        let latency = self.rng.latency();
+        let moment = now + (self.rng.uniform() * latency as f64) as u64;
         let ret = now + latency;
         let writes = !matches!(
             request,
             Request::Range(_) | Request::LeaseGrant { .. } | Request::LeaseKeepAlive { .. }
         );
-        let lost = self.traffic.unknown && writes && self.dice.percent(2);
-        if !lost || self.dice.percent(50) {
-            self.at(moment, Moment::Effect(id));
+        let lost = self.traffic.unknown && writes && self.rng.percent(2);
+        if !lost || self.rng.percent(50) {
+            self.schedule.push(moment, Moment::Effect(id));
         }
-        let next = ret + self.exponential(1.0);
-        self.at(next, Moment::Call(client));
+        let next = ret + self.rng.exponential(1.0);
+        self.schedule.push(next, Moment::Call(client));
         let invoke = Invoke {
             id: id as u64,
             at: now,
@@ -154,8 +129,7 @@ impl Running {
                     self.renew(*id, ret.unwrap_or(now));
                 }
                 let ttl = if there { LEASE_SECONDS } else { 0 };
-                let mut header = super::history::header(before);
-                header.revision = before;
+                let header = header(before);
                 let response = Response::LeaseKeepAlive {
                     header,
                     id: *id,
@@ -169,7 +143,7 @@ impl Running {
                     if let Request::LeaseGrant { id, .. } = request {
                         self.renew(*id, ret.unwrap_or(now));
                     }
-                    // A compaction is answered with the member's own revision.
+                    // A compaction returns the member's current revision.
                     let revision = match request {
                         Request::Compact { .. } => before,
                         _ => self.store.revision(),
@@ -188,16 +162,16 @@ impl Running {
 
     fn renew(&mut self, lease: i64, latest: u64) {
         let lives = u64::try_from(LEASE_SECONDS).expect("positive") * 1_000_000_000;
-        let due = latest + lives + self.exponential(100.0);
+        let due = latest + lives + self.rng.exponential(100.0);
         self.leases.insert(lease, due);
-        self.at(due, Moment::Expiry { lease, due });
+        self.schedule.push(due, Moment::Expiry { lease, due });
     }
 
     fn request(&mut self) -> Request {
-        let key = Bytes::from(format!("k{}", self.dice.below(self.traffic.keys)));
+        let key = Bytes::from(format!("k{}", self.rng.below(self.traffic.keys)));
         if self.traffic.mixed {
             self.of_mix(key)
-        } else if self.dice.percent(50) {
+        } else if self.rng.percent(50) {
             Request::Put(self.put(key))
         } else {
             get(key)
@@ -216,14 +190,14 @@ impl Running {
     /// 36 % puts, a tenth of them leased; 40 % gets; 8 % deletes; 10 % guarded transactions; 2 %
     /// ranges over everything; 4 % leases; one compaction in 2,000.
     fn of_mix(&mut self, key: Bytes) -> Request {
-        match self.dice.below(2_000) {
+        match self.rng.below(2_000) {
             0 => Request::Compact {
                 revision: (self.store.revision() - 100).max(1),
                 physical: false,
             },
             1..720 => {
                 let mut put = self.put(key);
-                if self.dice.percent(10) {
+                if self.rng.percent(10) {
                     put.lease = self.lease();
                 }
                 Request::Put(put)
@@ -271,7 +245,7 @@ impl Running {
         }
     }
 
-    /// One of the leases that are known; 0, which is none, before there are any.
+    /// A random granted lease, or 0 if there is none.
     fn lease(&mut self) -> i64 {
         let (Some((first, _)), Some((last, _))) =
             (self.leases.first_key_value(), self.leases.last_key_value())
@@ -279,7 +253,7 @@ impl Running {
             return 0;
         };
         let span = u64::try_from(last - first).expect("in order") + 1;
-        let from = first + i64::try_from(self.dice.below(span)).expect("below the last");
+        let from = first + i64::try_from(self.rng.below(span)).expect("below the last");
         self.leases.range(from..).next().map_or(0, |(id, _)| *id)
     }
 }
@@ -291,9 +265,8 @@ fn get(key: Bytes) -> Request {
     })
 }
 
-/// Makes one get in the middle of a history stale: it answers what an earlier one had seen of the
-/// same key long before it was sent.
-pub(crate) fn one_stale_read(records: &mut [Record]) {
+/// Makes a get in the middle of a history stale: it returns the response of a much earlier get of the same key.
+pub fn one_stale_read(records: &mut [Record]) {
     let get_of = |record: &Record| match record {
         Record::Return(Return {
             id,
