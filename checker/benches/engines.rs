@@ -11,7 +11,7 @@ use checker::history::Record;
 use checker::linearizable::{Options, Outcome, check};
 use checker::zones::{self, cross_check};
 use criterion::{BenchmarkId, SamplingMode, Throughput};
-use testkit::cpu_time::CpuTime;
+use testkit::cpu_time::{self, CpuTime};
 use testkit::traffic::{Traffic, one_stale_read, records};
 
 type Criterion = criterion::Criterion<CpuTime>;
