@@ -22,7 +22,7 @@ fn run(scenario: &str, guarantee: &str) -> (i32, Value) {
 #[ignore = "needs etcd 3.6.17 and ptrace"]
 fn leases_are_judged_after_traffic_has_ended() {
     let traffic = r#"
-        cluster = { members = 3, heartbeat = "50 ms", election = "500 ms" }
+        cluster = { members = 1, heartbeat = "50 ms", election = "500 ms" }
         traffic = { profile = "writes", time = "2 s", clients = 1, rate = 50, lease_ttl = "3 s", weights = { lease_grant = 30 } }
     "#;
     let (code, check) = run(traffic, "lease");
@@ -32,7 +32,8 @@ fn leases_are_judged_after_traffic_has_ended() {
     let never_queued = r#"
         [[step]]
         do = "arm"
-        target = "leader"
+        phase = "setup"
+        target = "m1"
         fault = "forgets"
         symbol = "lease.(*LeaseExpiredNotifier).RegisterOrUpdate"
         act = "skip"
