@@ -7,6 +7,7 @@ use checker::verdict::{FindingKind, Guarantee, Kind};
 use client::calls::Call;
 use client::rpc::recorded;
 use futures_util::future::join;
+use scenarios::plan::{Cut, Shape, Target};
 use serde_json::json;
 
 use crate::client::{POLL, lock};
@@ -45,12 +46,12 @@ impl LiveSession<'_> {
         let micros = line.request["micros"].as_str();
         let micros = micros.and_then(|text| text.parse().ok()).unwrap_or(0);
         let member = format!("m{}", line.member);
-        let cluster = self.admin.cluster();
+        let nemesis = self.nemesis.clone();
         self.shared.step(line.member, "kill").await?;
         lock(&self.shared.status).begin_crash();
         let kill = async {
             tokio::time::sleep(Duration::from_micros(micros)).await;
-            cluster.kill(&member).await
+            nemesis.kill(&member).await
         };
         let (sent, killed) = join(self.send(requests), kill).await;
         lock(&self.shared.status).end_crash(killed.is_ok());
@@ -80,11 +81,11 @@ impl LiveSession<'_> {
             }
             _ if !status.can_spare_member() => {}
             Fault::Kill | Fault::Pause | Fault::Cut => {
-                self.shared.step(line.member, fault.name()).await?;
+                let step = self.shared.step(line.member, fault.name()).await?;
                 let done = match fault {
-                    Fault::Kill => cluster.kill(&member).await.map(|_| ()),
-                    Fault::Pause => cluster.pause(&member).await,
-                    _ => cluster.cut(&member).await,
+                    Fault::Kill => self.nemesis.kill(&member).await,
+                    Fault::Pause => self.nemesis.pause(&member).await,
+                    _ => self.isolate(step, &member).await,
                 };
                 if done.is_err() {
                     lock(&self.shared.status).abort();
@@ -94,6 +95,17 @@ impl LiveSession<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn isolate(&self, step: usize, member: &str) -> anyhow::Result<String> {
+        let cut = Cut {
+            target: Target::Member(member.to_owned()),
+            how: Default::default(),
+            shape: Shape::Isolate,
+            to: None,
+            clients: Default::default(),
+        };
+        self.nemesis.cut(step, &cut, &[member.to_owned()]).await
     }
 
     /// Adds a learner and starts it, if the cluster accepts it.
@@ -175,8 +187,8 @@ impl LiveSession<'_> {
 
     pub(crate) async fn restart(&mut self, member: &str) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
-        if cluster.kill(member).await.is_err() {
-            // The member had already exited.
+        if self.nemesis.kill(member).await.is_err() {
+            // The member had already exited, or the signal had no effect.
             lock(&self.shared.status).abort();
             return Ok(());
         }

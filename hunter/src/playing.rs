@@ -1,6 +1,7 @@
 //! Runs a sequence on a started cluster, and collects violations that the history cannot show: hangs and state differences.
 
 use std::collections::HashMap;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,9 +11,12 @@ use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use client::calls::{Call, GrpcService};
 use client::rpc::{Session, Until};
 use futures_util::future::join_all;
+use runner::nemesis::Nemesis;
 use runner::run::judging::{Evidence, runs_second_store};
 use runner::workload::admin::Admin;
+use runner::workload::traffic::Gate;
 use runner::workload::wind_down::enter;
+use scenarios::plan::Plan;
 use tokio::sync::watch;
 
 use crate::client::{
@@ -53,6 +57,7 @@ pub(crate) struct SessionEnd {
 
 pub(crate) struct LiveSession<'a> {
     pub(crate) admin: &'a Admin,
+    pub(crate) nemesis: Nemesis,
     pub(crate) shared: Arc<SessionState>,
     pub(crate) clients: Vec<Client>,
     evidence: Evidence,
@@ -65,6 +70,7 @@ pub(crate) struct LiveSession<'a> {
 impl<'a> LiveSession<'a> {
     pub(crate) fn new(
         admin: &'a Admin,
+        plan: &Plan,
         sequence: &Sequence,
         mode: CheckMode,
     ) -> anyhow::Result<Self> {
@@ -83,6 +89,7 @@ impl<'a> LiveSession<'a> {
             recorder: admin.recorder().clone(),
             clients: sequence.setup.clients,
             status: Mutex::new(SessionStatus::new(sequence.setup.members)),
+            steps: AtomicUsize::new(0),
             sent: Mutex::default(),
             responses: (mode == CheckMode::Responses).then(Mutex::default),
             passwords: Mutex::default(),
@@ -108,6 +115,7 @@ impl<'a> LiveSession<'a> {
         };
         Ok(Self {
             admin,
+            nemesis: Nemesis::new(plan, admin.clone(), Gate::default()),
             clients: (1..=sequence.setup.clients).map(client).collect(),
             shared,
             evidence: Vec::new(),

@@ -204,7 +204,7 @@ impl HuntRunner {
     ) -> anyhow::Result<PlayResult> {
         let plan = self.plan(sequence, seed)?;
         let phases = async |admin: &Admin| {
-            LiveSession::new(admin, sequence, mode)?
+            LiveSession::new(admin, &plan, sequence, mode)?
                 .play(sequence)
                 .await
         };

@@ -4,6 +4,7 @@ mod status;
 mod watches;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -57,6 +58,8 @@ pub(crate) struct SessionState {
     pub(crate) tally: Mutex<Tally>,
     pub(crate) timed_out: Mutex<Vec<Line>>,
     pub(crate) complete: watch::Sender<HistoryState>,
+    /// The number of faults recorded so far.
+    pub(crate) steps: AtomicUsize,
     /// The indexes of the sequence's lines that were sent, in sending order.
     pub(crate) sent: Mutex<Vec<usize>>,
     /// The responses, if they are to be compared with those of a second run of the sequence.
@@ -74,13 +77,16 @@ impl SessionState {
         *lock(&self.status)
     }
 
-    /// Records a fault in the same form as a plan's step, which known-bug signatures rely on.
-    pub(crate) async fn step(&self, member: u32, action: &str) -> anyhow::Result<()> {
+    /// Records a fault in the same form as a plan's step, which known-bug signatures rely on. Returns its number.
+    pub(crate) async fn step(&self, member: u32, action: &str) -> anyhow::Result<usize> {
+        let step = self.steps.fetch_add(1, Ordering::Relaxed);
         let member = [format!("m{member}")];
         for phase in [FaultPhase::Begin, FaultPhase::End] {
-            self.recorder.fault(0, action, &member, phase, "").await?;
+            self.recorder
+                .fault(step, action, &member, phase, "")
+                .await?;
         }
-        Ok(())
+        Ok(step)
     }
 }
 
