@@ -55,7 +55,6 @@ mod wheel;
 use std::path::PathBuf;
 use std::{env, fmt};
 
-use clap::ValueEnum;
 use semver::Version;
 use serde::{Deserialize, Serialize};
 
@@ -108,9 +107,8 @@ impl Options {
 }
 
 /// A place to get etcd from.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ValueEnum,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
     /// etcd's official release archives.

@@ -12,8 +12,9 @@ use runner::run::archive::{Archive, TruncatedArchive};
 use runner::run::judging;
 use runner::system::console::{out, out_painted, outln};
 use runner::system::usage::usage;
+use triage::rerun::run_directory;
 
-use super::{KnownBugs, check_file as file, run_directory};
+use super::{KnownBugs, check_file as file};
 use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const CHECK_EXAMPLES: &str = "\

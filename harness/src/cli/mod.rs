@@ -31,7 +31,6 @@ mod test;
 mod upload;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use checker::verdict::Exit;
@@ -193,7 +192,7 @@ impl KnownBugs {
 
 /// Loads a scenario by name or path, and warns about parts of its file that are ignored.
 fn scenario(name: &str) -> anyhow::Result<Scenario> {
-    if hunt::replay::is_sequence(name) {
+    if triage::replay::is_sequence(name) {
         return Err(usage(format!(
             "{name} is not a scenario file: pass the requests of a finding to gauntlet hunt --replay"
         )));
@@ -266,23 +265,6 @@ fn run_verb(verb: Verb) -> ExitCode {
 
 fn exit_code(exit: Exit) -> ExitCode {
     ExitCode::from(exit.code())
-}
-
-/// Returns the canonical path of `dir`, or a usage error if it is not a run directory.
-fn run_directory(dir: &std::path::Path) -> anyhow::Result<PathBuf> {
-    if !dir.is_dir() {
-        return Err(usage(format!(
-            "{} is not a directory: pass a run directory, for example runs/latest",
-            dir.display()
-        )));
-    }
-    if !dir.join("plan.toml").is_file() {
-        return Err(usage(format!(
-            "{} is not a run directory: it has no plan.toml. Run directories are runs/<scenario>/<time>-<seed>-<pid>, and runs/latest points at the last one",
-            dir.display()
-        )));
-    }
-    Ok(std::fs::canonicalize(dir)?)
 }
 
 #[cfg(test)]

@@ -1,18 +1,15 @@
 //! `gauntlet reproduce`.
 
-use std::path::Path;
-
 use checker::verdict::Exit;
 use clap::Args as ClapArgs;
-use reports::quoted;
 use runner::campaign::odds::HitCount;
 use runner::campaign::{Jobs, Outcome, run};
 use runner::run::progress::Progress;
 use runner::system::console::outln;
-use scenarios::plan::Plan;
+use triage::rerun::{is_reproduced, verdict_with_guarantees};
 
 use super::KnownBugs;
-use super::rerun::{RerunArgs, allow_flags, is_reproduced};
+use super::rerun::RerunArgs;
 use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
@@ -43,19 +40,9 @@ pub(super) struct Args {
     known: KnownBugs,
 }
 
-/// The command that reruns a plan. It allows all of the plan's commands, so use it only if the user already has.
-pub(super) fn command(dir: &Path, plan: &Plan) -> String {
-    let dir = dir.display().to_string();
-    format!(
-        "gauntlet reproduce {}{}",
-        quoted(&dir),
-        allow_flags(&plan.needs_consent())
-    )
-}
-
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
-    let Some((ready, before)) = args.again.ready()? else {
+    let Some((ready, before)) = args.again.rerun().prepare()? else {
         return Ok(Conclusion::failure(Exit::NothingRan));
     };
     let (mut seen, mut strongest) = (HitCount::default(), Exit::Holds);
@@ -89,15 +76,6 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         (0, other) => other,
     };
     Ok(Conclusion::new(exit, Coverage::some(runs, "attempt(s)")))
-}
-
-pub(super) fn verdict_with_guarantees(outcome: &Outcome) -> String {
-    let names: Vec<_> = outcome.broken.iter().map(|g| g.name()).collect();
-    if names.is_empty() {
-        outcome.verdict_name().to_owned()
-    } else {
-        format!("{} ({})", outcome.verdict_name(), names.join(", "))
-    }
 }
 
 fn summary_line(outcome: &Outcome) -> String {

@@ -1,6 +1,5 @@
 //! Runs scenarios against stores in parallel, and passes each outcome to the caller as soon as its run finishes.
 
-pub mod bisect;
 pub(crate) mod capacity;
 pub mod coverage;
 pub mod exit_code;

@@ -1,7 +1,7 @@
 //! `gauntlet hunt`.
 
 mod print;
-pub(super) mod replay;
+mod replay;
 
 use std::fs::File;
 use std::io::ErrorKind;

@@ -5,13 +5,13 @@ use checker::verdict::Guarantee;
 use semver::Version;
 use serde::Serialize;
 
-use crate::campaign::Outcome;
-use crate::campaign::odds::HitCount;
+use runner::campaign::Outcome;
+use runner::campaign::odds::HitCount;
 
 /// A release is skipped after this many runs if none of them reached a verdict.
 const INCONCLUSIVE_MAX: usize = 3;
 
-pub const NO_VERDICT: &str = "no run reached a verdict";
+pub(super) const NO_VERDICT: &str = "no run reached a verdict";
 
 /// The acceptable probability of classifying an affected release as unaffected.
 const ERROR_MAX: f64 = 0.01;
@@ -26,7 +26,7 @@ pub struct ReleaseRuns {
 
 /// The failures that occur on one end of the range and not on the other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FailureDiff {
+pub(super) struct FailureDiff {
     /// True if the older end fails (the bug was fixed), false if the newer end does (it was introduced).
     pub fixed: bool,
     /// Unrelated failures, which also occur on the unaffected end.
@@ -35,7 +35,7 @@ pub struct FailureDiff {
 
 impl FailureDiff {
     /// Compares the older end with the newer end. Returns `None` if they have the same failures.
-    pub fn between(ends: &[ReleaseRuns; 2]) -> Option<Self> {
+    pub(super) fn between(ends: &[ReleaseRuns; 2]) -> Option<Self> {
         let [old, new] = [ends[0].all(), ends[1].all()];
         let (fixed, other) = match (are_among(&old, &new), are_among(&new, &old)) {
             (false, _) => (true, new),
@@ -45,12 +45,12 @@ impl FailureDiff {
         Some(Self { fixed, other })
     }
 
-    pub fn shown_by(&self, run: &Outcome) -> bool {
+    pub(super) fn shown_by(&self, run: &Outcome) -> bool {
         !are_among(&run.shown, &self.other)
     }
 
     /// The guarantees that the distinguishing failures violated in a release's runs.
-    pub fn broken(&self, tested: &ReleaseRuns) -> Vec<&'static str> {
+    pub(super) fn broken(&self, tested: &ReleaseRuns) -> Vec<&'static str> {
         let shown = tested.all().into_iter();
         let own = shown.filter(|failure| !are_among(std::slice::from_ref(failure), &self.other));
         let mut broken: Vec<_> = own.filter_map(|failure| failure.guarantee).collect();
@@ -66,7 +66,7 @@ fn are_among(some: &[Failure], all: &[Failure]) -> bool {
 }
 
 impl ReleaseRuns {
-    pub fn new(version: &Version) -> Self {
+    pub(super) fn new(version: &Version) -> Self {
         Self {
             version: version.clone(),
             passed_over: None,
@@ -74,7 +74,7 @@ impl ReleaseRuns {
         }
     }
 
-    pub fn add(&mut self, run: Outcome) {
+    pub(super) fn add(&mut self, run: Outcome) {
         self.runs.push(run);
         let last = &self.runs[self.runs.len() - 1];
         let gives_up =
@@ -85,20 +85,20 @@ impl ReleaseRuns {
     }
 
     /// Whether another run is needed: the failure has not reproduced, and too few runs have passed to rule it out.
-    pub fn is_open(&self, sign: &FailureDiff, seen: HitCount, most: u64) -> bool {
-        let is_undecided = self.shown(sign) == 0 && seen.missed(self.held(sign)) >= ERROR_MAX;
+    pub(super) fn is_open(&self, diff: &FailureDiff, seen: HitCount, most: u64) -> bool {
+        let is_undecided = self.shown(diff) == 0 && seen.missed(self.held(diff)) >= ERROR_MAX;
         is_undecided && self.passed_over.is_none() && (self.runs.len() as u64) < most
     }
 
     /// The number of runs that reproduced the failure.
-    pub fn shown(&self, sign: &FailureDiff) -> u64 {
-        self.runs.iter().filter(|run| sign.shown_by(run)).count() as u64
+    pub(super) fn shown(&self, diff: &FailureDiff) -> u64 {
+        self.runs.iter().filter(|run| diff.shown_by(run)).count() as u64
     }
 
     /// The number of runs that reached a verdict without reproducing the failure.
-    pub fn held(&self, sign: &FailureDiff) -> u64 {
+    pub(super) fn held(&self, diff: &FailureDiff) -> u64 {
         let runs = self.runs.iter();
-        let held = runs.filter(|run| run.is_decided() && !sign.shown_by(run));
+        let held = runs.filter(|run| run.is_decided() && !diff.shown_by(run));
         held.count() as u64
     }
 
@@ -109,13 +109,13 @@ impl ReleaseRuns {
 }
 
 /// How often the failure reproduced on affected releases.
-pub fn count(looks: &[ReleaseRuns], sign: &FailureDiff) -> HitCount {
+pub(super) fn count(releases: &[ReleaseRuns], diff: &FailureDiff) -> HitCount {
     let mut count = HitCount::default();
-    for tested in looks {
-        let shown = tested.shown(sign);
+    for tested in releases {
+        let shown = tested.shown(diff);
         if shown > 0 {
             count.shown += shown;
-            count.runs += shown + tested.held(sign);
+            count.runs += shown + tested.held(diff);
         }
     }
     count
@@ -123,12 +123,12 @@ pub fn count(looks: &[ReleaseRuns], sign: &FailureDiff) -> HitCount {
 
 /// The index of the end to run next. The ends alternate until they differ; after that only the unaffected end runs. Returns
 /// `None` once the difference is certain, an end is skipped, or the end has had `most` runs.
-pub fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
+pub(super) fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
     let next = match FailureDiff::between(ends) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
-        Some(sign) => {
-            let without = usize::from(sign.fixed);
-            if count(ends, &sign).missed(ends[without].held(&sign)) < ERROR_MAX {
+        Some(diff) => {
+            let without = usize::from(diff.fixed);
+            if count(ends, &diff).missed(ends[without].held(&diff)) < ERROR_MAX {
                 return None;
             }
             without
@@ -140,7 +140,7 @@ pub fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
 
 /// The order in which releases are tried, most informative first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Priority {
+pub(super) enum Priority {
     /// A known bug was introduced or fixed in this release or the next.
     Change,
     /// The release is installed, or an installation source lists it.
@@ -150,7 +150,7 @@ pub enum Priority {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Classification {
+pub(super) enum Classification {
     LikeOlder,
     LikeNewer,
     /// The release could not be installed or run.
@@ -159,7 +159,7 @@ pub enum Classification {
 
 /// A binary search between the last release that behaves like the older end and the first that behaves like the newer.
 #[derive(Clone, Debug)]
-pub struct Search {
+pub(super) struct Search {
     /// Each release with its priority, which is `None` once it has been skipped.
     releases: Vec<(Version, Option<Priority>)>,
     last: usize,
@@ -168,7 +168,7 @@ pub struct Search {
 
 impl Search {
     /// Starts a search over the `known` releases between two ends that were already tested.
-    pub fn new(
+    pub(super) fn new(
         older: &Version,
         newer: &Version,
         known: &[Version],
@@ -185,18 +185,18 @@ impl Search {
     }
 
     /// The next release to test: among those of the highest priority, the nearest to the middle.
-    pub fn next(&self) -> Option<usize> {
+    pub(super) fn next(&self) -> Option<usize> {
         let middle = usize::midpoint(self.last, self.first);
         let open = self.last + 1..self.first;
         open.filter(|at| self.releases[*at].1.is_some())
             .min_by_key(|at| (self.releases[*at].1, at.abs_diff(middle)))
     }
 
-    pub fn version(&self, at: usize) -> &Version {
+    pub(super) fn version(&self, at: usize) -> &Version {
         &self.releases[at].0
     }
 
-    pub fn learn(&mut self, at: usize, found: Classification) {
+    pub(super) fn learn(&mut self, at: usize, found: Classification) {
         match found {
             Classification::LikeOlder => self.last = at,
             Classification::LikeNewer => self.first = at,
@@ -204,12 +204,13 @@ impl Search {
         }
     }
 
-    pub fn last(&self) -> &Version {
+    /// The last release that behaves like the older end.
+    pub(super) fn last(&self) -> &Version {
         &self.releases[self.last].0
     }
 
     /// The first release known to behave like the newer end, preceded by the skipped releases just before it.
-    pub fn first(&self) -> Vec<&Version> {
+    pub(super) fn first(&self) -> Vec<&Version> {
         let between = &self.releases[self.last + 1..=self.first];
         between.iter().map(|(version, _)| version).collect()
     }
@@ -255,9 +256,9 @@ mod tests {
             let run = [older, newer][end][ends[end].runs.len()].clone();
             ends[end].add(run);
         }
-        let sign = FailureDiff::between(&ends);
+        let diff = FailureDiff::between(&ends);
         let [old, new] = ends;
-        (old, new, sign)
+        (old, new, diff)
     }
 
     fn often(broken: &[&str]) -> Vec<Outcome> {
@@ -266,15 +267,15 @@ mod tests {
 
     #[test]
     fn ends_are_distinguished_by_what_only_one_breaks() {
-        let (old, new, sign) = ends(&often(&["lost", "lease"]), &often(&["lease"]));
-        let sign = sign.unwrap();
-        assert!(sign.fixed);
-        assert_eq!((old.shown(&sign), new.shown(&sign)), (1, 0));
-        assert_eq!(new.held(&sign), 5, "enough to be sure, and no more");
-        let (.., sign) = ends(&often(&[]), &often(&["lease"]));
-        assert!(!sign.unwrap().fixed);
-        let (old, new, sign) = ends(&often(&["lease"]), &often(&["lease"]));
-        assert_eq!(sign, None);
+        let (old, new, diff) = ends(&often(&["lost", "lease"]), &often(&["lease"]));
+        let diff = diff.unwrap();
+        assert!(diff.fixed);
+        assert_eq!((old.shown(&diff), new.shown(&diff)), (1, 0));
+        assert_eq!(new.held(&diff), 5, "enough to be sure, and no more");
+        let (.., diff) = ends(&often(&[]), &often(&["lease"]));
+        assert!(!diff.unwrap().fixed);
+        let (old, new, diff) = ends(&often(&["lease"]), &often(&["lease"]));
+        assert_eq!(diff, None);
         assert_eq!((old.runs.len(), new.runs.len()), (20, 20));
     }
 
@@ -282,20 +283,20 @@ mod tests {
     fn a_rare_bug_takes_more_runs_of_the_end_without_it() {
         let mut older = often(&[]);
         older[5] = run(&["lost"]);
-        let (old, new, sign) = ends(&older, &often(&[]));
-        assert_eq!(old.shown(&sign.unwrap()), 1);
+        let (old, new, diff) = ends(&older, &often(&[]));
+        assert_eq!(old.shown(&diff.unwrap()), 1);
         assert_eq!((old.runs.len(), new.runs.len()), (6, 17));
     }
 
     #[test]
     fn a_release_without_a_verdict_is_skipped() {
-        let (old, _, sign) = ends(&vec![inconclusive(); 20], &often(&[]));
+        let (old, _, diff) = ends(&vec![inconclusive(); 20], &often(&[]));
         assert_eq!(old.passed_over.as_deref(), Some("no port is free"));
-        assert_eq!((old.runs.len(), sign), (3, None));
-        let (.., sign) = ends(&often(&["lost"]), &often(&[]));
+        assert_eq!((old.runs.len(), diff), (3, None));
+        let (.., diff) = ends(&often(&["lost"]), &often(&[]));
         let mut tested = ReleaseRuns::new(&Version::new(3, 5, 1));
         let mut runs = vec![inconclusive(), run(&["lost"]), run(&[])].into_iter();
-        while tested.is_open(sign.as_ref().unwrap(), HitCount::default(), 20) {
+        while tested.is_open(diff.as_ref().unwrap(), HitCount::default(), 20) {
             tested.add(runs.next().unwrap());
         }
         assert_eq!((tested.runs.len(), tested.passed_over), (2, None));

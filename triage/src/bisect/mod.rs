@@ -1,0 +1,179 @@
+//! Finds the release that introduced or fixed a failure.
+
+mod result;
+mod search;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use checker::verdict::Exit;
+use hunter::sequence::Sequence;
+use install::{self, InstallError, Options};
+use runner::campaign::{Cell, Outcome, create_output_dir};
+use runner::subject::{self, Subject, SubjectError};
+use runner::system::console::errln;
+use runner::system::usage::usage;
+use scenarios::Scenario;
+use semver::Version;
+
+pub use self::result::BisectResult;
+use self::result::{Boundary, changes, row};
+pub use self::search::ReleaseRuns;
+use self::search::{Classification, FailureDiff, NO_VERDICT, Priority, Search, count, next_end};
+use crate::replay;
+
+/// What each release is tested with.
+pub enum Test {
+    Scenario(Scenario),
+    Requests(Sequence),
+}
+
+impl Test {
+    /// Reads a request sequence if `name` has its extension, and otherwise calls `find_scenario`.
+    pub fn named(
+        name: &str,
+        find_scenario: impl FnOnce(&str) -> anyhow::Result<Scenario>,
+    ) -> anyhow::Result<Self> {
+        if !replay::is_sequence(name) {
+            return Ok(Self::Scenario(find_scenario(name)?));
+        }
+        let sequence = replay::read(Path::new(name))?;
+        match sequence.setup.other_store() {
+            Some(_) => Err(usage(format!(
+                "{name}:1: it needs two stores, and bisect tests one release at a time; use gauntlet hunt --replay"
+            ))),
+            None => Ok(Self::Requests(sequence)),
+        }
+    }
+
+    fn run(&self, subject: &Subject, seed: u64, out: &Path) -> anyhow::Result<Outcome> {
+        match self {
+            Self::Scenario(scenario) => Cell::new(scenario, subject, seed, out).run(),
+            Self::Requests(sequence) => replay::outcome(sequence, subject, seed, out),
+        }
+    }
+}
+
+pub struct Bisection<'a> {
+    /// The test's name or path, as the user passed it.
+    pub name: &'a str,
+    pub test: Test,
+    /// The maximum number of runs per release.
+    pub runs: u64,
+    /// The seed of the first run on each release.
+    pub seed: u64,
+    /// The parent directory for run directories.
+    pub out: &'a Path,
+}
+
+impl Bisection<'_> {
+    /// Bisects between the older and the newer of `ends`. Calls `on_release` with a table row for each tested release.
+    pub fn run(
+        &self,
+        options: &Options,
+        ends: [&Version; 2],
+        on_release: impl Fn(&str),
+    ) -> anyhow::Result<BisectResult> {
+        let out = create_output_dir(self.out)?;
+        let run = |tested: &mut ReleaseRuns, subject: &Subject| {
+            let seed = self.seed.wrapping_add(tested.runs.len() as u64);
+            let outcome = self.test.run(subject, seed, &out)?;
+            errln!("etcd {}: {}", tested.version, summary_line(&outcome));
+            tested.add(outcome);
+            anyhow::Ok(())
+        };
+        let report =
+            |tested: &ReleaseRuns, diff: Option<&FailureDiff>| on_release(&row(tested, diff));
+        let subjects = [store(ends[0])?, store(ends[1])?];
+        let mut releases = ends.map(ReleaseRuns::new);
+        while let Some(end) = next_end(&releases, self.runs) {
+            run(&mut releases[end], &subjects[end])?;
+        }
+        let diff = FailureDiff::between(&releases);
+        for tested in &releases {
+            report(tested, diff.as_ref());
+        }
+        let is_known = releases.iter().all(|end| end.passed_over.is_none());
+        let mut result = BisectResult {
+            scenario: match &self.test {
+                Test::Scenario(scenario) => scenario.name.clone(),
+                Test::Requests(_) => self.name.to_owned(),
+            },
+            found: None,
+            releases: releases.into(),
+            exit: Exit::NothingRan.code(),
+        };
+        let Some(diff) = diff.filter(|_| is_known) else {
+            return Ok(result);
+        };
+
+        let mut search = search(&result.scenario, options, ends)?;
+        while let Some(at) = search.next() {
+            let mut tested = ReleaseRuns::new(search.version(at));
+            match store(&tested.version) {
+                Ok(subject) => {
+                    let seen = count(&result.releases, &diff);
+                    while tested.is_open(&diff, seen, self.runs) {
+                        run(&mut tested, &subject)?;
+                    }
+                    if tested.shown(&diff) + tested.held(&diff) == 0 {
+                        tested.passed_over.get_or_insert(NO_VERDICT.into());
+                    }
+                }
+                Err(SubjectError::Install(
+                    InstallError::NoSource { .. } | InstallError::NoRelease { .. },
+                )) => {
+                    tested.passed_over = Some("it could not be installed".to_owned());
+                }
+                Err(error) => return Err(error.into()),
+            }
+            report(&tested, Some(&diff));
+            let found = match &tested.passed_over {
+                Some(_) => Classification::Nothing,
+                None if (tested.shown(&diff) > 0) == diff.fixed => Classification::LikeOlder,
+                None => Classification::LikeNewer,
+            };
+            search.learn(at, found);
+            result.releases.push(tested);
+        }
+        let found = Boundary::new(&result.scenario, &result.releases, &diff, &search);
+        (result.found, result.exit) = (Some(found), Exit::Holds.code());
+        Ok(result)
+    }
+}
+
+/// Builds the search over the releases between the two ends, with a priority for each.
+fn search(scenario: &str, options: &Options, ends: [&Version; 2]) -> anyhow::Result<Search> {
+    let known = install::releases(options);
+    let listing = install::list(options)?;
+    let installed = listing.installed.into_iter().map(|release| release.version);
+    let listed = listing.installable.into_iter().map(|r| r.version);
+    let listed = BTreeSet::from_iter(installed.chain(listed));
+    let changes = BTreeSet::from_iter(changes(scenario).map(|(release, ..)| release));
+    let next = |version: &Version| known.iter().find(|later| *later > version);
+    let likely = |version: &Version| {
+        let change =
+            changes.contains(version) || next(version).is_some_and(|next| changes.contains(next));
+        if change {
+            Priority::Change
+        } else if listed.contains(version) {
+            Priority::Listed
+        } else {
+            Priority::Unlisted
+        }
+    };
+    Ok(Search::new(ends[0], ends[1], &known, likely))
+}
+
+fn store(version: &Version) -> Result<Subject, SubjectError> {
+    let spec = format!("etcd@{version}");
+    subject::resolve(&spec, &[], &mut |line| errln!("{line}"))
+}
+
+fn summary_line(run: &Outcome) -> String {
+    let (seed, seconds) = (&run.seed, run.time_to_verdict_ms as f64 / 1000.0);
+    match &run.why {
+        Some(why) => format!("seed {seed}: {why}"),
+        None => format!("seed {seed}: {} after {seconds:.1} s", run.verdict_name()),
+    }
+}

@@ -1,0 +1,9 @@
+//! Investigates a failure: reruns its plan, shrinks the plan, and finds the releases that have the failure.
+
+#![forbid(unsafe_code)]
+
+pub mod bisect;
+pub mod ledger;
+pub mod replay;
+pub mod rerun;
+pub mod shrink;
