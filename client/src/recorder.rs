@@ -59,6 +59,12 @@ impl QueueEntry {
     }
 }
 
+/// Sees each record of the clients' history before it is written, and before the recorded message is passed on.
+pub trait HistoryObserver: Send + Sync {
+    /// An observer that keeps a response from its client must replace the outcome in `record`.
+    fn observe(&self, record: &mut Record);
+}
+
 #[derive(Clone)]
 pub struct Recorder {
     /// The lines waiting to be written, each with a timestamp taken just before it was queued.
@@ -69,6 +75,7 @@ pub struct Recorder {
     failure: watch::Sender<Option<String>>,
     abandoned: Arc<AtomicBool>,
     secrets: Arc<OnceLock<Arc<Secrets>>>,
+    observer: Arc<OnceLock<Arc<dyn HistoryObserver>>>,
 }
 
 /// A handle on the writer thread. [`Writer::finish`] writes the footers.
@@ -111,6 +118,7 @@ impl Recorder {
             failure,
             abandoned,
             secrets: Arc::default(),
+            observer: Arc::default(),
         };
         Ok((recorder, Writer { thread }))
     }
@@ -127,6 +135,11 @@ impl Recorder {
     /// Redacts secrets from the harness's own requests and responses from now on.
     pub fn hide(&self, secrets: Arc<Secrets>) {
         let _ = self.secrets.set(secrets);
+    }
+
+    /// Sets the observer of the history. Only the first call has an effect.
+    pub fn set_observer(&self, observer: Arc<dyn HistoryObserver>) {
+        let _ = self.observer.set(observer);
     }
 
     pub fn operations(&self) -> u64 {
@@ -148,10 +161,13 @@ impl Recorder {
     }
 
     /// Queues a line. Fails as soon as a failure is reported, since the writer closes the queue slightly later.
-    async fn queue(&self, line: QueueEntry) -> Result<(), RecorderGone> {
+    async fn queue(&self, mut line: QueueEntry) -> Result<(), RecorderGone> {
         let failure = || self.failure.borrow().clone();
         if let Some(reason) = failure() {
             return Err(RecorderGone(reason));
+        }
+        if let (QueueEntry::History(record), Some(observer)) = (&mut line, self.observer.get()) {
+            observer.observe(record);
         }
         line.log();
         let sent = self.queue.send((self.clock.now(), line)).await;

@@ -27,6 +27,22 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            stream: Stream::new(seed, "cluster"),
+            drawn: Vec::new(),
+            cast: TargetScope::default(),
+            step: 0,
+            room: 0,
+            releases: Vec::new(),
+            next: None,
+            flaws: Vec::new(),
+            passed_over: None,
+            origins: Vec::new(),
+        }
+    }
+
     /// Switches to the random number stream of another part of the plan, such as `cluster` or `traffic`.
     pub(crate) fn component(&mut self, name: &str) {
         self.stream = Stream::new(self.seed, name);

@@ -49,6 +49,7 @@
 mod avoid;
 pub mod bugs;
 mod check;
+mod clients;
 mod cluster;
 mod compose;
 mod consent;
@@ -78,6 +79,7 @@ mod traffic;
 pub mod format {}
 
 pub use avoid::Trigger;
+pub use clients::{client_scenarios, parse_action};
 pub use compose::compose;
 pub use error::{Error, Problem};
 pub use expect::{Comparison, Subject, expectation};
@@ -109,7 +111,8 @@ mod tests {
         let operations = plan::Operation::ALL
             .iter()
             .map(|operation| operation.name());
-        let scenarios = library().iter().map(|scenario| scenario.name.as_str());
+        let scenarios = library().iter().chain(client_scenarios());
+        let scenarios = scenarios.map(|scenario| scenario.name.as_str());
         let names = actions.chain(operations);
         for name in names.chain(PROFILES).chain(scenarios) {
             assert!(README.contains(&format!("`{name}`")), "{name}");

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
+use crate::clients::{self, client_scenarios};
 use crate::error::Error;
 use crate::names::suggest;
 use crate::scenario::Scenario;
@@ -106,7 +107,8 @@ pub(crate) fn shadows_built_in(name: &str, text: &str) -> bool {
 impl Scenario {
     /// The argument that selects this scenario on a command line: its file, or its name if it is built in or generated.
     pub fn argument(&self) -> &str {
-        let is_built_in = files().contains(&(&self.file, &self.text));
+        let file = (self.file.as_str(), self.text.as_str());
+        let is_built_in = files().contains(&file) || clients::FILES.contains(&file);
         if is_built_in || !Path::new(&self.file).exists() {
             &self.name
         } else {
@@ -130,10 +132,9 @@ pub fn find(name_or_path: &str) -> Result<Scenario, Error> {
             })?;
         return Scenario::parse(name_or_path, &text);
     }
-    let names: Vec<_> = library().iter().map(|s| s.name.as_str()).collect();
-    let found = library()
-        .iter()
-        .find(|scenario| scenario.name == name_or_path);
+    let built_in = || library().iter().chain(client_scenarios());
+    let names: Vec<_> = built_in().map(|s| s.name.as_str()).collect();
+    let found = built_in().find(|scenario| scenario.name == name_or_path);
     found.cloned().ok_or_else(|| Error::UnknownScenario {
         name: name_or_path.into(),
         hint: suggest(name_or_path, names),

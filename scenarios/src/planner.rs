@@ -11,9 +11,7 @@ use crate::error::{At, Error, Flaw, Problem};
 use crate::field::{Source, Table};
 use crate::fields::Fields;
 use crate::plan::{PLAN_MAJOR, PLAN_MINOR, Plan, SEED_SCHEME};
-use crate::steps::TargetScope;
 use crate::stores::pin::StorePin;
-use crate::stream::Stream;
 use crate::{Overrides, Scenario, bugs, check, cluster, library, overrides, steps, traffic};
 
 /// The number of seeds with which a file is validated: enough to cover every option of a small choice.
@@ -104,7 +102,7 @@ impl Scenario {
 }
 
 /// Calls `with` on a file's root table, and fails with every problem that it reported.
-fn read<T>(file: &str, text: &str, with: impl FnOnce(&Table<'_>) -> T) -> Result<T, Error> {
+pub(crate) fn read<T>(file: &str, text: &str, with: impl FnOnce(&Table<'_>) -> T) -> Result<T, Error> {
     let refuse = |mut problems: Vec<Problem>| {
         problems.sort();
         problems.dedup();
@@ -140,19 +138,7 @@ struct GeneratedPlan {
 
 impl GeneratedPlan {
     fn new(root: &Table<'_>, seed: u64, overrides: &Overrides) -> Self {
-        let mut draft = Draft {
-            seed,
-            stream: Stream::new(seed, "cluster"),
-            drawn: Vec::new(),
-            cast: TargetScope::default(),
-            step: 0,
-            room: 0,
-            releases: Vec::new(),
-            next: None,
-            flaws: Vec::new(),
-            passed_over: None,
-            origins: Vec::new(),
-        };
+        let mut draft = Draft::new(seed);
         let mut f = Fields::new(root.clone(), "", &mut draft);
         let name = f.require("name", "");
         if let Some(name) = &name {

@@ -388,7 +388,8 @@ fn steps_repeated_without_end() {
 
 #[test]
 fn unknown_scenario() {
-    let names: Vec<_> = library().iter().map(|one| one.name.as_str()).collect();
+    let built_in = library().iter().chain(scenarios::client_scenarios());
+    let names: Vec<_> = built_in.map(|scenario| scenario.name.as_str()).collect();
     assert_eq!(
         find("defrag-crsh").unwrap_err().to_string(),
         format!(

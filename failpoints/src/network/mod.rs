@@ -43,7 +43,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 pub use dialler::probe;
@@ -236,14 +236,23 @@ impl PeerProxies {
         let _ = self.observer.set(observer);
     }
 
-    fn serve(&self, member: &str, from: Option<&'static str>, port: u16, listener: TcpListener) {
-        let proxy = ProxyConfig {
+    /// Relays a client connection that was accepted elsewhere, as if the member's client proxy had accepted it.
+    pub async fn relay_client(&self, member: &str, target_port: u16, client: TcpStream) {
+        relay::forward(self.config(member, Some(CLIENTS), target_port), client).await;
+    }
+
+    fn config(&self, member: &str, from: Option<&'static str>, port: u16) -> ProxyConfig {
+        ProxyConfig {
             table: Arc::clone(&self.table),
             to: member.into(),
             from,
             port,
             observer: Arc::clone(&self.observer),
-        };
+        }
+    }
+
+    fn serve(&self, member: &str, from: Option<&'static str>, port: u16, listener: TcpListener) {
+        let proxy = self.config(member, from, port);
         let serving = tokio::spawn(relay::serve(proxy, listener));
         self.listeners()
             .insert((member.into(), from.is_some()), Listener(serving));
@@ -293,6 +302,17 @@ impl PeerProxies {
         let (id, severed) = self.table.impose(effect, links);
         table::wait_closed(severed).await;
         Ok(Imposed(id))
+    }
+
+    /// Like [`impose`](Self::impose), but does not wait for the connections that the effect resets. A blackhole
+    /// resets none, so it is fully in effect when this returns.
+    pub fn impose_now(
+        &self,
+        effect: Effect,
+        links: BTreeSet<Link>,
+    ) -> Result<Imposed, NetworkError> {
+        self.check_links(&links)?;
+        Ok(Imposed(self.table.impose(effect, links).0))
     }
 
     /// Removes an effect. Other effects and cuts on the same links stay active.

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Link;
 use super::effect::Slow;
-use super::observe::Observed;
+use super::observe::{Observed, Side};
 use super::wire::{LinkRules, LinkState};
 
 /// The read size, and the most that a blackhole holds before the sender blocks.
@@ -80,7 +80,7 @@ impl<'a> Pump<'a> {
     }
 
     /// Runs until this direction closes; the opposite direction may continue. The observer, if any, sees each chunk
-    /// before it is forwarded.
+    /// before it is forwarded. It does not see responses that a blackhole withholds, since the client may never get them.
     pub(super) async fn run(mut self, observed: Option<Observed>) -> Result<(), ResetReason> {
         let mut buffer = vec![0; BUFFER];
         let report_close = || {
@@ -88,6 +88,7 @@ impl<'a> Pump<'a> {
                 conversation.closed(*side);
             }
         };
+        let observes_responses = matches!(observed, Some((_, Side::Member)));
         loop {
             let rules = *self.changes.borrow_and_update();
             if rules.loses() {
@@ -102,7 +103,12 @@ impl<'a> Pump<'a> {
             }
             let due = self.due(&rules);
             let now = due.is_some_and(|due| due <= Instant::now());
-            let read_limit = self.read_limit(&rules);
+            let is_held = !rules.passes() && !rules.loses();
+            let read_limit = if observes_responses && is_held {
+                0
+            } else {
+                self.read_limit(&rules)
+            };
             tokio::select! {
                 biased;
                 _ = self.changes.changed() => {}
@@ -116,6 +122,10 @@ impl<'a> Pump<'a> {
                     Ok(0) => {
                         report_close();
                         self.end();
+                    }
+                    Ok(read) if observes_responses && rules.loses() => {
+                        self.wire.lost.add(read);
+                        self.torn = true;
                     }
                     Ok(read) => {
                         if let Some((conversation, side)) = &observed {

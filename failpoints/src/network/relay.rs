@@ -54,7 +54,7 @@ pub(super) async fn serve(proxy: ProxyConfig, listener: TcpListener) {
     }
 }
 
-async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
+pub(super) async fn forward(proxy: ProxyConfig, dialler: TcpStream) {
     let ProxyConfig { table, to, .. } = &proxy;
     let towards = |from: Option<&str>| Link {
         from: from.map(Into::into),

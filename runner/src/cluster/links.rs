@@ -160,7 +160,7 @@ impl Cluster {
         Ok(!self.names_where(is_unreachable).await.is_empty() || !self.broken_links()?.is_empty())
     }
 
-    fn proxies(&self) -> anyhow::Result<&PeerProxies> {
+    pub(super) fn proxies(&self) -> anyhow::Result<&PeerProxies> {
         self.inner.proxies.as_ref().ok_or_else(|| {
             anyhow!("links cannot be broken: the plan has neither peer nor client proxies")
         })

@@ -4,6 +4,7 @@
 //! has a peer proxy, whose address it advertises. Ports are reserved outside the kernel's ephemeral range for the
 //! whole run, so that an outgoing connection cannot take the port of a member that is down.
 
+mod client_links;
 mod disks;
 mod ends;
 mod exhaustion;
@@ -44,6 +45,7 @@ use failpoints::trace::ReleasedBy;
 use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
+pub(crate) use self::client_links::ClientLinkFault;
 pub use self::functions::{Unfit, check_faults};
 pub use self::logs::LogTail;
 pub use self::member::Life;

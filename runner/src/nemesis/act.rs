@@ -42,6 +42,21 @@ impl Nemesis {
             Action::SlowLink(slow) => self.slow_link(step, slow, targets).await,
             Action::DropConnections(drop) => self.drop_connections(step, drop, targets).await,
             Action::HealNetwork { .. } => on.each(|member| cluster.heal_network(member)).await,
+            Action::FlapConnections { count } => self.flap_connections(step, *count).await,
+            Action::LoseResponse { count, within_ms } => {
+                let within = Duration::from_millis(*within_ms);
+                self.lose_response(step, *count, within).await
+            }
+            Action::CompactPastWatches => self.compact_past_watches(step).await,
+            Action::BlackholeMember { for_ms, clients } => {
+                let time = Duration::from_millis(*for_ms);
+                self.blackhole_member(step, time, *clients).await
+            }
+            Action::ExpireLeases { how, max_ttl_ms } => {
+                let max_ttl = Duration::from_millis(*max_ttl_ms);
+                self.expire_leases(step, *how, max_ttl).await
+            }
+            Action::ExpireTokens => self.expire_tokens(step).await,
             Action::MemberAdd { name, learner } => self.member_add(name, *learner).await,
             Action::MemberPromote { .. } => on.each(|member| self.member_promote(member)).await,
             Action::MemberRemove { .. } => on.each(|member| self.member_remove(member)).await,

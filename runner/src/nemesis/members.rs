@@ -76,6 +76,7 @@ impl Nemesis {
 
     /// Undoes every fault, and waits until all members serve and have caught up.
     pub async fn heal(&self) -> anyhow::Result<String> {
+        self.client_faults.interrupt().await;
         self.clear_all_faults().await?;
         wind_down::heal(&self.admin).await?;
         self.clients.open().await;

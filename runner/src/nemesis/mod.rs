@@ -3,12 +3,14 @@
 mod accounts;
 mod act;
 mod armed;
+mod clients;
 mod disk;
 mod events;
 mod inspect;
 mod members;
 mod network;
 mod releases;
+mod requested;
 mod requests;
 mod targets;
 mod verify;
@@ -21,9 +23,11 @@ use std::time::{Duration, Instant};
 use checker::history::FaultPhase;
 use client::recorder::RecorderGone;
 use scenarios::plan::{Act, Action, Plan, Step, StepPhase};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 
+pub use self::clients::{ClientActivity, ClientUsage};
+pub use self::requested::FaultReceipt;
 use crate::workload::admin::Admin;
 pub use crate::workload::setup::account;
 use crate::workload::traffic::Gate;
@@ -48,8 +52,9 @@ pub struct Nemesis {
     /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
     one_round: bool,
     given_up: Arc<AtomicBool>,
-    /// Set to prevent further rounds from starting.
-    last_round: Arc<AtomicBool>,
+    /// Set to prevent further steps from starting.
+    stopped: watch::Sender<bool>,
+    client_faults: clients::ClientFaults,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +76,10 @@ impl std::ops::AddAssign for Tally {
 impl Nemesis {
     /// Creates the nemesis for a plan. `clients` is the gate through which it can pause client requests.
     pub fn new(plan: &Plan, admin: Admin, clients: Gate) -> Self {
+        let client_faults = clients::ClientFaults::default();
+        if plan.steps.iter().any(|step| step.action.is_client_fault()) {
+            client_faults.observe(admin.recorder());
+        }
         Self {
             admin,
             clients,
@@ -82,7 +91,8 @@ impl Nemesis {
             last_join: last_join(plan),
             one_round: plan.rounds.is_empty(),
             given_up: Arc::default(),
-            last_round: Arc::default(),
+            stopped: watch::Sender::default(),
+            client_faults,
         }
     }
 
@@ -92,8 +102,10 @@ impl Nemesis {
         self.given_up.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn end_rounds(&self) {
-        self.last_round.store(true, Ordering::Relaxed);
+    /// Starts no further step, and ends the faults for clients early.
+    pub async fn stop(&self) {
+        self.stopped.send_replace(true);
+        self.client_faults.interrupt().await;
     }
 
     /// Runs the steps of a phase. A failed step is recorded and does not stop the others, and the run is still
@@ -110,21 +122,23 @@ impl Nemesis {
         let steps = plan.steps.iter().enumerate();
         for (index, step) in steps.filter(|(_, step)| step.phase == phase) {
             let next_round = plan.rounds.binary_search(&index).is_ok();
-            let is_over = Instant::now() >= end || self.last_round.load(Ordering::Relaxed);
-            if self.has_given_up() || next_round && is_over {
+            if self.has_given_up() || next_round && Instant::now() >= end {
                 break;
             }
             tally.rounds += u64::from(next_round || tally.rounds == 0);
             on_step(step.action.name());
-            if let Some(when) = &step.when
-                && let Err(why) = self.wait(when).await
-            {
+            let mut stopped = self.stopped.subscribe();
+            let due = tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => break,
+                due = self.wait_until_due(step) => due,
+            };
+            if let Err(why) = due {
                 let failed = (FaultPhase::Failed, format!("{why:#}"));
                 self.record(index, &step.action, &[], failed).await?;
                 count(&mut tally, false);
                 continue;
             }
-            tokio::time::sleep(Duration::from_micros(step.after_us)).await;
             let this = self.clone();
             let owned = step.clone();
             if step.background {
@@ -139,8 +153,20 @@ impl Nemesis {
         Ok(tally)
     }
 
+    /// Waits for a step's event, and then for its delay.
+    async fn wait_until_due(&self, step: &Step) -> anyhow::Result<()> {
+        if let Some(when) = &step.when {
+            self.wait(when).await?;
+        }
+        tokio::time::sleep(Duration::from_micros(step.after_us)).await;
+        Ok(())
+    }
+
     async fn step(&self, index: usize, step: &Step) -> Result<bool, RecorderGone> {
         let action = &step.action;
+        if action.is_client_fault() {
+            return Ok(self.client_step(index, action).await?.is_ok());
+        }
         let failed = |error: anyhow::Error| (FaultPhase::Failed, format!("{error:#}"));
         let targets = match self.targets(action).await {
             Ok(targets) => targets,

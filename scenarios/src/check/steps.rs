@@ -312,6 +312,19 @@ impl<'p> StepValidator<'p> {
 }
 
 impl<'p> StepValidator<'p> {
+    /// Checks that the cluster has the proxies that a fault for clients needs.
+    fn client_fault_links(&self, action: &Action) -> Result<(), String> {
+        let (cluster, name) = (&self.plan.cluster, action.name());
+        let has_peer_links = cluster.peer_proxies || cluster.network == Network::Namespaces;
+        if !cluster.client_proxies {
+            Err(format!("{name} needs client_proxies = true in [cluster]"))
+        } else if matches!(action, Action::BlackholeMember { .. }) && !has_peer_links {
+            Err(format!("{name} needs peer_proxies = true in [cluster]"))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Checks that the cluster has the links and proxies that a network fault needs.
     fn links(&mut self, action: &'p Action, reach: &TargetSet<'p>) -> Result<(), String> {
         let (what, shape, to, clients) = match action {
@@ -323,6 +336,7 @@ impl<'p> StepValidator<'p> {
                 &drop.to,
                 drop.clients,
             ),
+            _ if action.is_client_fault() => return self.client_fault_links(action),
             _ => return Ok(()),
         };
         let needs = |field: &str| Err(format!("{what} needs {field} = true in [cluster]"));

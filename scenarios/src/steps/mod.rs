@@ -12,6 +12,7 @@ mod target;
 
 use std::any::Any;
 
+use failpoints::network::How;
 use serde::{Deserialize, Serialize};
 
 pub use armed::{Arm, Binding, Place};
@@ -56,6 +57,29 @@ actions! { f;
     HealNetwork "heal_network" [after = Some("cuts or slows"), quiet = true] {
         target: Target = f.target()
     }
+    /// Break the connections of the member that clients use most, `count` times, each as soon as they have recovered.
+    FlapConnections "flap_connections" [effect = "lost its clients repeatedly"] {
+        count: u32 = f.count("count", 1..=1_000, 5) as u32
+    }
+    /// Discard the responses to the next applied writes, at most one for each kind of write, and reset the connections.
+    LoseResponse "lose_response" [effect = "lost the response to a write"] {
+        count: u32 = f.count("count", 1..=3, 1) as u32,
+        within_ms: u64 = f.millis("within", MS..=HOUR, 10 * SECOND)
+    }
+    /// Compact the revisions that open watches have not received, and then reset their connections.
+    CompactPastWatches "compact_past_watches" [needs = &[Feature::Compact], effect = "was compacted past its watches"]
+    /// Silently drop the peer traffic of the member that clients use most and, with `clients`, its client traffic too.
+    BlackholeMember "blackhole_member" [effect = "was black-holed"] {
+        for_ms: u64 = f.millis("for", MS..=HOUR, 6 * SECOND),
+        clients: bool = f.boolean("clients", true)
+    }
+    /// Cut all clients off until their leases have expired. Leases with a TTL above `max_ttl` are not waited for.
+    ExpireLeases "expire_leases" [needs = &[Feature::Lease], effect = "was unreachable until leases expired"] {
+        how: How = f.pick("how", "way to cut", &[("blackhole", How::Blackhole), ("reset", How::Reset)]),
+        max_ttl_ms: u64 = f.millis("max_ttl", SECOND..=HOUR, 60 * SECOND)
+    }
+    /// Invalidate every auth token.
+    ExpireTokens "expire_tokens" [effect = "invalidated its auth tokens"]
     /// Add a new member, start it, give it clients.
     MemberAdd "member_add" [needs = &[Feature::Membership, Feature::Clusters], effect = "joined the cluster"] {
         name: String = f.new_member(),
@@ -185,6 +209,20 @@ actions! { f;
 }
 
 impl Action {
+    /// Whether this is a fault for clients. Such a fault selects its members from the clients' traffic, and heals
+    /// itself.
+    pub fn is_client_fault(&self) -> bool {
+        matches!(
+            self,
+            Self::FlapConnections { .. }
+                | Self::LoseResponse { .. }
+                | Self::CompactPastWatches
+                | Self::BlackholeMember { .. }
+                | Self::ExpireLeases { .. }
+                | Self::ExpireTokens
+        )
+    }
+
     pub fn about(&self) -> &'static About {
         about(self.name()).unwrap_or_else(|| unreachable!("one row makes variant and name"))
     }

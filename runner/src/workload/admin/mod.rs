@@ -2,6 +2,7 @@
 //! their responses as observations, not as client traffic.
 
 mod leftovers;
+mod tokens;
 
 use std::collections::HashMap;
 use std::sync::Arc;

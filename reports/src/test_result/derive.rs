@@ -1,0 +1,225 @@
+//! Derives the result of a test from its record and its history.
+
+use checker::history::words::{Detail, answer, count, request};
+use checker::history::{Outcome, Phase, Request};
+use checker::run::Op;
+use checker::verdict::{Exit, Verdict};
+
+use super::{CommandEnd, MetFault, TestOutcome, TestRecord, TestResult, TestRun, is_store_fault};
+use crate::faults::{self, FaultSpan, FaultState, NO_EFFECT};
+use crate::{Report, clip, clock};
+
+/// The maximum number of requests in a list.
+const REQUESTS_MAX: usize = 5;
+
+impl TestResult {
+    /// [`store`](Self::store) stays empty until [`Story::lead_with`](crate::Story::lead_with) sets it.
+    pub fn of(record: &TestRecord, report: &Report<'_>) -> Self {
+        let clients = harm::find(report.run);
+        let run = summarize_run(record, report, clients.findings);
+        let runs: Vec<_> = record.other_runs.iter().chain([&run]).collect();
+        let outcome = decide(record, &runs);
+        let store_faults = runs.iter().map(|run| run.store_exit);
+        let store_faults = store_faults.filter(|exit| is_store_fault(*exit)).map(Exit::of);
+        let exit = match store_faults.reduce(Exit::merge) {
+            Some(exit) => exit,
+            None if outcome.is_failure() => Exit::CommandFailed,
+            None if Exit::of(run.store_exit) == Exit::HarnessFault => Exit::HarnessFault,
+            None => outcome.exit(),
+        };
+        let mut limits = record.omitted.clone();
+        for why in runs.iter().flat_map(|run| &run.ineffective) {
+            if !limits.contains(why) {
+                limits.push(why.clone());
+            }
+        }
+        limits.extend(clients.limits);
+        let was_stopped = matches!(outcome, TestOutcome::TimedOut | TestOutcome::Interrupted);
+        let has_failed = matches!(outcome, TestOutcome::TimedOut | TestOutcome::Failed);
+        Self {
+            outcome,
+            exit: exit.code(),
+            headline: headline(record, outcome, &runs),
+            hint: hint(outcome, &run).into(),
+            command: record.command.clone(),
+            scenario: record.scenario.clone(),
+            again: record.again.clone(),
+            other_runs: record.other_runs.clone(),
+            waiting_for: Vec::from_iter(was_stopped.then(|| waiting_for(record, report)).into_iter().flatten()),
+            failed_requests: Vec::from_iter(has_failed.then(|| failed_requests(record, report)).into_iter().flatten()),
+            limits,
+            store: String::new(),
+            run,
+        }
+    }
+}
+
+fn summarize_run(record: &TestRecord, report: &Report<'_>, findings: Vec<harm::ClientFinding>) -> TestRun {
+    let run = report.run;
+    let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
+    let spans = faults::spans(&run.recorded.faults.list, healed);
+    let exposure = faults::exposure(run, &spans);
+    let describe = |(span, requests): &(&FaultSpan<'_>, usize)| {
+        let step = report.plan.steps.get(span.step);
+        let is_client_fault = step.is_some_and(|step| step.action.is_client_fault());
+        let effect = span.details.last().filter(|_| is_client_fault);
+        MetFault {
+            action: span.action.to_owned(),
+            members: span.targets.to_vec(),
+            at: span.from,
+            requests: *requests as u64,
+            requested: step.is_none(),
+            effect: effect.copied().unwrap_or_default().to_owned(),
+        }
+    };
+    let ineffective = spans.iter().filter_map(|span| {
+        let why = span.details.last()?;
+        match span.state {
+            FaultState::Failed => Some(format!("{} failed: {why}", span.action)),
+            _ if span.action == NO_EFFECT => Some(format!("No effect of {why}")),
+            _ => None,
+        }
+    });
+    TestRun {
+        dir: report.dir.to_owned(),
+        end: record.end.clone(),
+        took_ms: record.ended_at.saturating_sub(record.started_at) / 1_000_000,
+        requests: run.traffic().len() as u64,
+        requests_in_faults: exposure.requests as u64,
+        faults: exposure.faults.iter().map(describe).collect(),
+        findings,
+        ineffective: ineffective.collect(),
+        store_exit: store_exit(report).code(),
+    }
+}
+
+/// The exit code of the store's verdict alone, also if the judgement has been [amended](TestResult::amend).
+fn store_exit(report: &Report<'_>) -> Exit {
+    let judgement = report.judgement;
+    let exit = Exit::of(judgement.exit);
+    let was_amended = judgement.summary.starts_with("inconclusive: Your ")
+        || judgement.summary.starts_with("inconclusive: No ");
+    match judgement.verdict {
+        Verdict::Violated => exit,
+        _ if exit == Exit::HarnessFault => exit,
+        Verdict::Holds => Exit::Holds,
+        _ if was_amended => Exit::Holds,
+        _ => Exit::Inconclusive,
+    }
+}
+
+fn decide(record: &TestRecord, runs: &[&TestRun]) -> TestOutcome {
+    let any = |has: fn(&TestRun) -> bool| runs.iter().any(|run| has(run));
+    match record.end {
+        CommandEnd::TimedOut { .. } => TestOutcome::TimedOut,
+        CommandEnd::Interrupted { .. } => TestOutcome::Interrupted,
+        CommandEnd::Signalled { .. } => TestOutcome::Failed,
+        CommandEnd::Exited { code } if code != 0 => TestOutcome::Failed,
+        _ if record.strict && any(|run| !run.findings.is_empty()) => TestOutcome::ClientFindings,
+        _ if !any(|run| run.requests > 0) => TestOutcome::NoRequests,
+        _ if record.is_baseline || any(|run| !run.faults.is_empty()) => TestOutcome::Passed,
+        _ => TestOutcome::NoFaultMet,
+    }
+}
+
+fn headline(record: &TestRecord, outcome: TestOutcome, runs: &[&TestRun]) -> String {
+    let total = |of: fn(&TestRun) -> usize| runs.iter().map(|run| of(run)).sum::<usize>();
+    let (faults, findings) = (total(|run| run.faults.len()), total(|run| run.findings.len()));
+    let under = |faults: usize| match faults {
+        0 => "without faults".to_owned(),
+        _ => format!("under {}", count(faults, "fault")),
+    };
+    let subject = match record.end {
+        CommandEnd::Unknown => "Your clients",
+        _ => "Your command",
+    };
+    let end = &record.end;
+    match outcome {
+        TestOutcome::NoRequests => format!("{subject} sent no requests to this cluster."),
+        TestOutcome::NoFaultMet => "No request met a fault.".into(),
+        TestOutcome::Interrupted => format!("{subject} {end}."),
+        TestOutcome::Failed | TestOutcome::TimedOut => {
+            let faults = runs.last().map_or(0, |run| run.faults.len());
+            format!("{subject} {end} {}.", under(faults))
+        }
+        TestOutcome::Passed | TestOutcome::ClientFindings if findings > 0 => {
+            let mistakes = count(findings, "mistake");
+            format!("{subject} {end} {}, but made {mistakes}.", under(faults))
+        }
+        TestOutcome::Passed | TestOutcome::ClientFindings => {
+            format!("{subject} {end} {}.", under(faults))
+        }
+    }
+}
+
+fn hint(outcome: TestOutcome, run: &TestRun) -> &'static str {
+    match outcome {
+        TestOutcome::NoFaultMet => {
+            "Nothing was tested. Choose a scenario with faults that apply to your command, lower --after, or request \
+             faults with `gauntlet fault`."
+        }
+        TestOutcome::NoRequests | TestOutcome::Failed if run.requests == 0 => {
+            "No request arrived. Does the command use ETCD_ENDPOINTS? If it starts its own etcd, pass --envtest."
+        }
+        TestOutcome::Passed if !run.findings.is_empty() => "With --strict, mistakes fail the test.",
+        _ => "",
+    }
+}
+
+fn describe_request(op: &Op<'_>) -> String {
+    let (at, text) = (clock::moment(op.call), request(op.request, Detail::SHORT));
+    clip(&format!("{at}  {text} on {}", op.member))
+}
+
+/// The requests that were in flight when the command was told to stop, or else its last request, and its processes.
+fn waiting_for(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
+    let stopped = record.ended_at;
+    let ago = |at: u64| format!("{:.1} s", stopped.saturating_sub(at) as f64 / 1e9);
+    let sent = || report.run.traffic().iter().filter(|op| op.call <= stopped);
+    let in_flight: Vec<_> = sent().filter(|op| op.ret.is_none_or(|at| at >= stopped)).collect();
+    let describe = |op: &&Op<'_>| {
+        let mut watches = report.run.watches.iter();
+        let state = match watches.find(|watch| watch.op.id == op.id) {
+            Some(watch) => {
+                let times = watch.messages.iter().map(|message| message.at);
+                let last = times.filter(|at| *at < stopped).max();
+                format!("open, and silent for {}", ago(last.unwrap_or(op.call)))
+            }
+            None => format!("no response for {}", ago(op.call)),
+        };
+        format!("{}: {state}", describe_request(op))
+    };
+    let mut lines: Vec<_> = in_flight.iter().take(REQUESTS_MAX).map(describe).collect();
+    if in_flight.len() > REQUESTS_MAX {
+        lines.push(format!("and {} more", in_flight.len() - REQUESTS_MAX));
+    }
+    if in_flight.is_empty() {
+        lines.push(match sent().next_back() {
+            Some(last) => format!("No request was in flight. The last was sent {} earlier.", ago(last.call)),
+            None => "No request had been sent.".into(),
+        });
+    }
+    if !record.processes.is_empty() {
+        lines.push(clip(&format!("Processes: {}", record.processes.join(", "))));
+    }
+    lines
+}
+
+/// The last requests that failed while the command ran.
+fn failed_requests(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
+    // A watch that is open when its process exits ends with an error, too.
+    const EXIT_MARGIN_NS: u64 = 100_000_000;
+    let has_failed = |op: &&Op<'_>| {
+        let margin = if matches!(op.request, Request::Watch(_)) { EXIT_MARGIN_NS } else { 0 };
+        matches!(op.outcome, Some(Outcome::Error { .. }))
+            && op.ret.is_some_and(|at| at + margin <= record.ended_at)
+    };
+    let failed: Vec<_> = report.run.traffic().iter().filter(has_failed).collect();
+    let omitted = failed.len().saturating_sub(REQUESTS_MAX);
+    let earlier = (omitted > 0).then(|| count(omitted, "earlier request"));
+    let describe = |op: &&Op<'_>| {
+        let outcome = clip(&answer(op.outcome, Detail::SHORT));
+        format!("{}: {outcome}", describe_request(op))
+    };
+    earlier.into_iter().chain(failed[omitted..].iter().map(describe)).collect()
+}

@@ -1,0 +1,268 @@
+//! The result of `gauntlet test`: how the user's command did, and only then whether the store kept its guarantees.
+//!
+//! A [`TestRecord`] in the run directory holds what the history cannot show. The [`TestResult`] is derived from both,
+//! so that `test`, `check` and `report` agree.
+
+mod derive;
+mod junit;
+pub(crate) mod text;
+
+use std::fmt;
+
+use checker::history::words::count;
+use checker::verdict::{Exit, Judgement, Verdict};
+use harm::ClientFinding;
+use serde::{Deserialize, Serialize};
+
+pub use self::junit::junit;
+use crate::{Story, clock};
+
+/// What `gauntlet test` knows about a run besides its history: `test.json`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TestRecord {
+    /// The command line, with passwords masked. Empty if the clients were not started by gauntlet.
+    pub command: String,
+    /// The scenario, as it was passed.
+    pub scenario: String,
+    /// The command line that repeats the whole test.
+    pub again: String,
+    pub end: CommandEnd,
+    /// When the command started, in nanoseconds since the start of the run.
+    pub started_at: u64,
+    /// When it exited, or was told to stop.
+    pub ended_at: u64,
+    /// Whether this run has no faults on purpose, and a run with faults follows if it passes.
+    pub is_baseline: bool,
+    /// Whether findings about clients fail the test.
+    pub strict: bool,
+    /// The names of the command's processes when it was told to stop.
+    pub processes: Vec<String>,
+    /// Why faults of the scenario were omitted.
+    pub omitted: Vec<String>,
+    /// The other runs of the same test.
+    pub other_runs: Vec<TestRun>,
+}
+
+/// How the command ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "how", rename_all = "snake_case")]
+pub enum CommandEnd {
+    Exited {
+        code: i32,
+    },
+    Signalled {
+        signal: String,
+    },
+    /// It was stopped at the time limit.
+    TimedOut {
+        limit_ms: u64,
+    },
+    /// It was stopped because gauntlet received a signal.
+    Interrupted {
+        signal: String,
+    },
+    /// gauntlet only served the clients.
+    #[default]
+    Unknown,
+}
+
+impl fmt::Display for CommandEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited { code: 0 } => f.write_str("passed"),
+            Self::Exited { code } => write!(f, "failed with exit code {code}"),
+            Self::Signalled { signal } => write!(f, "was killed by {signal}"),
+            Self::TimedOut { limit_ms } => {
+                write!(f, "did not finish within {:.1} s", *limit_ms as f64 / 1e3)
+            }
+            Self::Interrupted { signal } => write!(f, "was interrupted by {signal}"),
+            Self::Unknown => f.write_str("ran"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TestOutcome {
+    Passed,
+    Failed,
+    TimedOut,
+    /// The command passed, but `--strict` is set and there are findings about its clients.
+    ClientFindings,
+    NoFaultMet,
+    NoRequests,
+    Interrupted,
+}
+
+impl TestOutcome {
+    /// The exit code, if the store is not at fault.
+    fn exit(self) -> Exit {
+        match self {
+            Self::Passed => Exit::Holds,
+            Self::Failed | Self::TimedOut | Self::ClientFindings => Exit::CommandFailed,
+            Self::NoFaultMet | Self::Interrupted => Exit::Inconclusive,
+            Self::NoRequests => Exit::NothingRan,
+        }
+    }
+
+    pub fn is_failure(self) -> bool {
+        self.exit() == Exit::CommandFailed
+    }
+
+    pub(crate) fn symbol(self) -> &'static str {
+        match self.exit() {
+            Exit::Holds => "✓",
+            Exit::CommandFailed => "✕",
+            _ => "?",
+        }
+    }
+}
+
+/// A fault during which a request was in flight.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MetFault {
+    pub action: String,
+    pub members: Vec<String>,
+    /// Its start, in nanoseconds since the start of the run.
+    pub at: u64,
+    /// The number of requests that met it.
+    pub requests: u64,
+    /// Whether the command requested it.
+    pub requested: bool,
+    /// The verified effect of a fault for clients.
+    pub effect: String,
+}
+
+impl fmt::Display for MetFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.action.replace('_', " "))?;
+        self.members.iter().try_for_each(|member| write!(f, " {member}"))?;
+        if self.requested {
+            f.write_str(" (requested)")?;
+        }
+        if !self.effect.is_empty() {
+            write!(f, ": {}", self.effect)?;
+        }
+        write!(f, "; met by {}", count(self.requests as usize, "request"))
+    }
+}
+
+/// One execution of the command, on a cluster of its own.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TestRun {
+    /// The run directory.
+    pub dir: String,
+    pub end: CommandEnd,
+    pub took_ms: u64,
+    pub requests: u64,
+    /// The number of requests that met a fault.
+    pub requests_in_faults: u64,
+    pub faults: Vec<MetFault>,
+    pub findings: Vec<ClientFinding>,
+    /// Why faults had no effect.
+    pub ineffective: Vec<String>,
+    /// The exit code of the store's verdict alone.
+    pub store_exit: u8,
+}
+
+impl fmt::Display for TestRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.took_ms as f64 / 1e3;
+        let requests = count(self.requests as usize, "request");
+        write!(f, "{}: {seconds:.1} s, {requests}", self.end)?;
+        if !self.faults.is_empty() {
+            let faults = count(self.faults.len(), "fault");
+            write!(f, ", of which {} met {faults}", self.requests_in_faults)?;
+        }
+        Ok(())
+    }
+}
+
+/// The result of a test, as of one of its runs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TestResult {
+    pub outcome: TestOutcome,
+    /// The exit code of the test.
+    pub exit: u8,
+    pub headline: String,
+    /// What to do next, if the test could not decide anything.
+    pub hint: String,
+    pub command: String,
+    pub scenario: String,
+    /// The command line that repeats the test.
+    pub again: String,
+    /// The run that decided the result.
+    pub run: TestRun,
+    pub other_runs: Vec<TestRun>,
+    /// What a command that had to be stopped was waiting for.
+    pub waiting_for: Vec<String>,
+    /// The last requests of a failed command that were rejected or got no response.
+    pub failed_requests: Vec<String>,
+    /// What was not tested or not checked, and why.
+    pub limits: Vec<String>,
+    /// The verdict on the store, in a sentence.
+    pub store: String,
+}
+
+impl TestResult {
+    /// All runs of the test, ending with this one.
+    pub fn runs(&self) -> impl Iterator<Item = &TestRun> {
+        self.other_runs.iter().chain([&self.run])
+    }
+
+    /// Whether the store violated a guarantee in this run, or did not recover.
+    pub fn is_store_at_fault(&self) -> bool {
+        is_store_fault(self.run.store_exit)
+    }
+
+    /// Makes the judgement carry the test's exit code. Guarantees that no fault has tested do not hold.
+    pub fn amend(&self, judgement: &mut Judgement) {
+        judgement.exit = self.exit;
+        if judgement.verdict == Verdict::Holds && !self.outcome.is_failure() && self.outcome != TestOutcome::Passed {
+            judgement.verdict = Verdict::Inconclusive;
+            judgement.summary = format!("inconclusive: {}", self.headline);
+        } else if !judgement.summary.starts_with("inconclusive: ") && !judgement.summary.starts_with(&self.headline) {
+            judgement.summary = format!("{} The store: {}", self.headline, judgement.summary);
+        }
+    }
+
+    /// The faults of this run, one per line. Long lists keep their last entries, which precede a failure.
+    pub(crate) fn fault_lines(&self, max: usize) -> Vec<String> {
+        let omitted = self.run.faults.len().saturating_sub(max);
+        let earlier = (omitted > 0).then(|| count(omitted, "earlier fault"));
+        let shown = self.run.faults[omitted..].iter();
+        let shown = shown.map(|fault| format!("{}  {fault}", clock::moment(fault.at)));
+        earlier.into_iter().chain(shown).collect()
+    }
+}
+
+fn is_store_fault(exit: u8) -> bool {
+    matches!(Exit::of(exit), Exit::Violated | Exit::Known | Exit::Liveness)
+}
+
+impl Story {
+    /// Puts the result of a test first. The store's headline moves to [`TestResult::store`].
+    pub fn lead_with(&mut self, mut test: TestResult) {
+        let headline = std::mem::replace(&mut self.sentence, test.headline.clone());
+        test.store = match Exit::of(test.run.store_exit) {
+            Exit::Holds if self.store.starts_with("the ") => {
+                format!("{} kept its guarantees.", crate::capital(&self.store))
+            }
+            Exit::Holds => format!("{} kept its guarantees.", self.store),
+            _ => headline,
+        };
+        self.exit = test.exit;
+        self.command = Some(test.again.clone()).filter(|again| !again.is_empty());
+        self.test = Some(test);
+    }
+
+    /// The story of a test's store alone.
+    pub(crate) fn of_store(&self, test: &TestResult) -> Self {
+        Self {
+            sentence: test.store.clone(),
+            test: None,
+            ..self.clone()
+        }
+    }
+}

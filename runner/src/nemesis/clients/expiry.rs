@@ -1,0 +1,121 @@
+//! Faults that make the leases and auth tokens of clients expire.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use checker::history::words::count;
+use checker::history::{Purpose, Request, Response};
+use failpoints::network::How;
+
+use super::{PRECONDITION_LIMIT, nothing_to_act_on};
+use crate::nemesis::{Nemesis, STEP_LIMIT};
+
+/// The maximum number of leases whose expiry is verified.
+const LEASES_MAX: usize = 256;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long requests that were already forwarded may take, once clients are held.
+const DRAIN_TIME: Duration = Duration::from_millis(100);
+
+impl Nemesis {
+    pub(in crate::nemesis) async fn expire_leases(
+        &self,
+        step: usize,
+        how: How,
+        max_ttl: Duration,
+    ) -> anyhow::Result<String> {
+        let (cluster, faults) = (self.admin.cluster(), &self.client_faults);
+        let leases = self.wait_for_leases(max_ttl).await?;
+        let longest = leases.iter().map(|(_, ttl)| *ttl).max().unwrap_or_default();
+        let members = cluster.names().await;
+        self.record_begin(step, "expire_leases", &members).await?;
+        let _outage = cluster.cut_clients(&members, how)?;
+        let start = Instant::now();
+        let describe = |result: &str| {
+            let (seconds, ttl) = (start.elapsed().as_secs_f64(), longest.as_secs());
+            let leases = count(leases.len(), "lease");
+            format!("clients were cut off for {seconds:.1} s, and {leases} with a TTL of up to {ttl} s {result}")
+        };
+        for (id, _) in &leases {
+            while self.granted_ttl(*id).await?.is_some() {
+                // A new leader extends every lease by its TTL.
+                if start.elapsed() > 2 * longest + STEP_LIMIT {
+                    bail!(describe("did not expire"));
+                }
+                if !faults.sleep(POLL_INTERVAL).await {
+                    return Ok(describe("had not expired when the outage was ended early"));
+                }
+            }
+        }
+        Ok(describe("expired"))
+    }
+
+    /// Waits until there are leases with at most this TTL, and returns their IDs and TTLs.
+    async fn wait_for_leases(&self, max_ttl: Duration) -> anyhow::Result<Vec<(i64, Duration)>> {
+        let start = Instant::now();
+        loop {
+            let listed = self.admin.insist(Purpose::Nemesis, Request::LeaseList, STEP_LIMIT);
+            let Response::Leases { leases: ids, .. } = listed.await? else {
+                bail!("unexpected response to LeaseLeases");
+            };
+            let mut leases = Vec::new();
+            for id in ids.iter().take(LEASES_MAX) {
+                let id = id.parse().context("invalid lease ID")?;
+                let ttl = self.granted_ttl(id).await?.filter(|ttl| *ttl <= max_ttl);
+                leases.extend(ttl.map(|ttl| (id, ttl)));
+            }
+            if !leases.is_empty() {
+                return Ok(leases);
+            }
+            if start.elapsed() > PRECONDITION_LIMIT || !self.client_faults.sleep(POLL_INTERVAL).await {
+                let seconds = max_ttl.as_secs();
+                let why = format!("no client held a lease with a TTL of at most {seconds} s");
+                return Err(nothing_to_act_on(why));
+            }
+        }
+    }
+
+    /// The TTL with which a lease was granted. `None` once etcd has revoked it.
+    async fn granted_ttl(&self, id: i64) -> anyhow::Result<Option<Duration>> {
+        let request = Request::LeaseTimeToLive { id };
+        match self.admin.insist(Purpose::Nemesis, request, STEP_LIMIT).await? {
+            Response::LeaseTimeToLive { granted_ttl, .. } => {
+                Ok((granted_ttl > 0).then(|| Duration::from_secs(granted_ttl.unsigned_abs())))
+            }
+            other => bail!("unexpected response to LeaseTimeToLive: {other:?}"),
+        }
+    }
+
+    /// Disabling auth invalidates all tokens. Clients are held until it is enabled again, so they see only that.
+    pub(in crate::nemesis) async fn expire_tokens(&self, step: usize) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        let is_on = || self.admin.auth_is_on();
+        if !self.client_faults.wait_for(PRECONDITION_LIMIT, is_on).await {
+            let why = "auth was off, or gauntlet had not seen root's password";
+            return Err(nothing_to_act_on(why));
+        }
+        let (probe, serving) = (self.admin.apart(), cluster.serving().await);
+        for member in &serving {
+            if !probe.obtain_token(member).await? {
+                bail!("cannot authenticate as root through {member}");
+            }
+        }
+        let members = cluster.names().await;
+        self.record_begin(step, "expire_tokens", &members).await?;
+        let _held = cluster.cut_clients(&members, How::Blackhole)?;
+        tokio::time::sleep(DRAIN_TIME).await;
+        self.auth(false).await?;
+        self.auth(true).await?;
+        let start = Instant::now();
+        for member in &serving {
+            while !probe.rejects_token(member).await? {
+                if start.elapsed() > STEP_LIMIT {
+                    bail!("{member} still accepts a token that was issued before auth was disabled");
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok("members reject the tokens that they had issued".into())
+    }
+}

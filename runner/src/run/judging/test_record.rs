@@ -1,0 +1,93 @@
+//! Adds the result of the user's command to the judgement of a `gauntlet test` run.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::Context as _;
+use checker::history::{FaultPhase, FaultRecord, Folder, ObservationRecord, text_of};
+use checker::run::{About, Recorded, Run};
+use checker::verdict::Judgement;
+use reports::Report;
+use reports::test_result::{TestOutcome, TestRecord, TestResult};
+use scenarios::plan::{Plan, about};
+
+use crate::run::run_dir;
+
+/// The file that stores the [`TestRecord`].
+pub const TEST_RECORD: &str = "test.json";
+
+/// The scenario name in the plans of `gauntlet test`.
+pub const TEST_SCENARIO: &str = "test";
+
+/// How the note starts that every run of `gauntlet test` records first.
+pub(crate) const VALUES_NOTE: &str = "Values are recorded as";
+
+pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> {
+    run_dir::write_whole(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
+}
+
+/// Returns `None` if the run has no such file.
+pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>> {
+    match folder.open(TEST_RECORD) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        file => {
+            let text = file.and_then(text_of).context(TEST_RECORD)?;
+            serde_json::from_str(&text).context(TEST_RECORD)
+        }
+    }
+}
+
+fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
+    let is_values_note = |record: &ObservationRecord| {
+        matches!(record, ObservationRecord::Note { text, .. } if text.starts_with(VALUES_NOTE))
+    };
+    plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(is_values_note)
+}
+
+/// In a test, the steps stop when the command exits, and the command may request others.
+pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorded) -> About {
+    if !is_test(plan, recorded) {
+        return planned;
+    }
+    let mut steps = 0;
+    for record in &recorded.faults.list {
+        if let FaultRecord::Fault { step, action, phase, .. } = record {
+            if *step < plan.steps.len() && *phase != FaultPhase::Begin {
+                steps = steps.max(step + 1);
+            }
+            planned.undisturbed &= about(action).is_none_or(|action| action.quiet);
+        }
+    }
+    planned.steps = steps;
+    planned.rounds.retain(|start| *start < steps);
+    planned
+}
+
+/// Derives the result of a test, and amends the judgement with it. Returns `None` for other runs.
+pub(super) fn conclude(
+    (dir, folder): (&Path, Folder<'_>),
+    plan: &Plan,
+    run: &Run<'_>,
+    judgement: &mut Judgement,
+) -> anyhow::Result<Option<TestResult>> {
+    if !is_test(plan, run.recorded) {
+        return Ok(None);
+    }
+    let report = Report {
+        plan,
+        run,
+        judgement,
+        dir: &dir.display().to_string(),
+    };
+    let result = match read_test_record(folder)? {
+        Some(record) => Some(TestResult::of(&record, &report)),
+        // Earlier releases wrote no record. Their verdicts stand, unless no request met the plan's faults.
+        None if plan.steps.is_empty() || !judgement.complete => None,
+        None => Some(TestResult::of(&TestRecord::default(), &report))
+            .filter(|result| result.outcome == TestOutcome::NoFaultMet),
+    };
+    if let Some(result) = &result {
+        result.amend(judgement);
+    }
+    Ok(result)
+}
