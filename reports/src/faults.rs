@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use checker::history::{FaultPhase, FaultRecord, Phase};
+use checker::history::{FaultPhase, FaultRecord};
 use checker::run::Run;
 use scenarios::plan::{About, Act, Action, Plan, about};
+
+/// The action under which a fault for clients is recorded if the clients did nothing that it could act on.
+pub const NO_EFFECT: &str = "no_effect";
 
 /// A nemesis step, from its start until its effect ends.
 #[derive(Clone, Debug)]
@@ -86,6 +89,9 @@ pub(crate) fn spans(faults: &[FaultRecord], healed: u64) -> Vec<FaultSpan<'_>> {
             spans.len() - 1
         });
         let span = &mut spans[index];
+        if action == NO_EFFECT {
+            span.action = action;
+        }
         if !targets.is_empty() {
             span.targets = targets;
         }
@@ -132,11 +138,12 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
         (Some(undo), FaultState::Done | FaultState::Open) => spans[index + 1..]
             .iter()
             .find(|later| {
-                later.action == undo
-                    && later
-                        .targets
-                        .iter()
-                        .any(|target| span.targets.contains(target))
+                later.action == "heal"
+                    || later.action == undo
+                        && later
+                            .targets
+                            .iter()
+                            .any(|target| span.targets.contains(target))
             })
             .map_or(healed, |later| later.from)
             .max(own.min(healed))
@@ -150,63 +157,60 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
 const AFTERMATH_NS: u64 = 1_000_000_000;
 
 /// The overlap of a run's faults and its clients' requests.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FaultExposure {
-    /// Faults during which a request was in flight.
-    pub faults: usize,
+pub(crate) struct FaultExposure<'s, 'a> {
+    /// The faults during which a request was in flight, each with the number of such requests.
+    pub(crate) faults: Vec<(&'s FaultSpan<'a>, usize)>,
     /// Requests that were in flight during a fault. An open watch is in flight.
-    pub requests: usize,
+    pub(crate) requests: usize,
 }
 
-impl FaultExposure {
-    pub fn of(run: &Run<'_>) -> Self {
-        let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
-        let requests = run.traffic().iter();
-        // A request without a recorded end proves no more than that it was sent.
-        let requests = requests.map(|op| (op.call, op.ret.unwrap_or(op.call)));
-        Self::between(
-            &spans(&run.recorded.faults.list, healed),
-            requests.collect(),
-            AFTERMATH_NS,
-        )
-    }
+pub(crate) fn exposure<'s, 'a>(run: &Run<'_>, spans: &'s [FaultSpan<'a>]) -> FaultExposure<'s, 'a> {
+    // A request without a recorded end proves no more than that it was sent.
+    let requests = run
+        .traffic()
+        .iter()
+        .map(|op| (op.call, op.ret.unwrap_or(op.call)));
+    exposure_between(spans, &Vec::from_iter(requests), AFTERMATH_NS)
+}
 
-    fn between(spans: &[FaultSpan<'_>], requests: Vec<Interval>, aftermath: u64) -> Self {
-        // A step that follows another, such as a restart, ends a fault and is not one itself.
-        let is_fault = |row: &About| !row.quiet && row.after.is_none();
-        let disturbing = spans.iter().filter(|span| {
-            span.state == FaultState::Done && about(span.action).is_some_and(is_fault)
-        });
-        let recovered = |fault: &FaultSpan<'_>| {
-            let next = spans.get(spans.partition_point(|span| span.from < fault.until));
-            let undo = next.filter(|span| span.from == fault.until);
-            let end = undo.and_then(|span| span.ended).unwrap_or(fault.until);
-            end.saturating_add(aftermath)
-        };
-        let faults: Vec<_> = disturbing
-            .map(|span| (span.from, recovered(span)))
-            .collect();
-        Self {
-            faults: count_overlapping(&faults, requests.clone()),
-            requests: count_overlapping(&requests, faults),
-        }
+fn exposure_between<'s, 'a>(
+    spans: &'s [FaultSpan<'a>],
+    requests: &[Interval],
+    aftermath: u64,
+) -> FaultExposure<'s, 'a> {
+    // A step that follows another, such as a restart, ends a fault and is not one itself.
+    let is_fault = |row: &About| !row.quiet && row.after.is_none();
+    let disturbing = spans
+        .iter()
+        .filter(|span| span.state == FaultState::Done && about(span.action).is_some_and(is_fault));
+    let interval = |fault: &FaultSpan<'_>| {
+        let next = spans.get(spans.partition_point(|span| span.from < fault.until));
+        let undo = next.filter(|span| span.from == fault.until);
+        let end = undo.and_then(|span| span.ended).unwrap_or(fault.until);
+        (fault.from, end.saturating_add(aftermath))
+    };
+    let intervals: Vec<_> = disturbing.clone().map(interval).collect();
+    let faults = disturbing.zip(count_overlaps(&intervals, requests));
+    let overlaps = count_overlaps(requests, &intervals);
+    FaultExposure {
+        faults: faults.filter(|(_, requests)| *requests > 0).collect(),
+        requests: overlaps.iter().filter(|faults| **faults > 0).count(),
     }
 }
 
 /// A start and an end, in nanoseconds since the start of the run.
 type Interval = (u64, u64);
 
-fn count_overlapping(intervals: &[Interval], mut others: Vec<Interval>) -> usize {
-    others.sort_unstable();
-    // Each end becomes the latest end so far, so that one look-up decides.
-    for index in 1..others.len() {
-        others[index].1 = others[index].1.max(others[index - 1].1);
-    }
-    let overlaps = |(start, end): &&Interval| {
-        let started = others.partition_point(|other| other.0 <= *end);
-        started > 0 && others[started - 1].1 >= *start
+/// For each of `intervals`, the number of `others` that overlap it.
+fn count_overlaps(intervals: &[Interval], others: &[Interval]) -> Vec<usize> {
+    let (mut starts, mut ends): (Vec<_>, Vec<_>) = others.iter().copied().unzip();
+    starts.sort_unstable();
+    ends.sort_unstable();
+    let count = |(start, end): &Interval| {
+        let started = starts.partition_point(|other| other <= end);
+        started.saturating_sub(ends.partition_point(|other| other < start))
     };
-    intervals.iter().filter(overlaps).count()
+    intervals.iter().map(count).collect()
 }
 
 #[cfg(test)]
@@ -254,8 +258,9 @@ mod tests {
         });
         let records: Vec<_> = records.collect();
         let exposure = |requests: &[Interval]| {
-            let found = FaultExposure::between(&spans(&records, 1_000), requests.to_vec(), 50);
-            (found.faults, found.requests)
+            let spans = spans(&records, 1_000);
+            let found = exposure_between(&spans, requests, 50);
+            (found.faults.len(), found.requests)
         };
         assert_eq!(exposure(&[(90, 150), (400, 800)]), (0, 0));
         assert_eq!(exposure(&[(90, 150), (250, 260), (190, 205)]), (1, 2));

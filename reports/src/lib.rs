@@ -25,13 +25,14 @@ mod page;
 mod recorded;
 mod story;
 pub mod suite;
+pub mod test_result;
 mod text;
 mod witness;
 
 pub use carried::{plan_in, shown_in, verdict_in};
 pub use clock::{grouped, moment};
 pub use commands::{quoted, typed};
-pub use faults::FaultExposure;
+pub use faults::NO_EFFECT;
 pub use page::{PAGE_BYTES_MAX, html};
 pub use story::{Bug, Part, Proof, Request, Story, store_of};
 pub use text::{Text, wrap};

@@ -7,7 +7,7 @@ use scenarios::plan::{Expectation, ExpectedVerdict};
 
 use crate::recorded::{Recorded, asked, who};
 use crate::text::{Text, TextStyle};
-use crate::{Proof, Report, Story, clock, commands, members};
+use crate::{Proof, Report, Story, clock, commands, members, test_result};
 
 const TERMINAL: usize = 80;
 const LOG: usize = 100;
@@ -15,7 +15,7 @@ const LOG: usize = 100;
 /// Renders the terminal summary: headline, fix, proof, report path and command. A passing run takes one line.
 pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s> {
     let mut text = Text::of(story, TERMINAL);
-    if story.verdict == Verdict::Holds {
+    if story.verdict == Verdict::Holds && story.test.is_none() {
         let requests = clock::grouped(story.requests);
         let faults = match story.faults {
             0 => String::new(),
@@ -47,7 +47,10 @@ pub fn terminal_text<'s>(story: &'s Story, report: &str, again: &str) -> Text<'s
     text
 }
 
-fn write_story(text: &mut Text<'_>, story: &Story) {
+pub(crate) fn write_story(text: &mut Text<'_>, story: &Story) {
+    if let Some(test) = &story.test {
+        return test_result::text::write(text, story, test);
+    }
     let sign = match story.verdict {
         Verdict::Holds => (TextStyle::Dim, "✓ "),
         _ if !story.fix.is_empty() => (TextStyle::Wrong, "✕ "),
@@ -202,7 +205,8 @@ pub fn witness_text(report: &Report<'_>, story: &Story) -> String {
     text.end();
     text.line("Run it again");
     text.command("  ", &commands::reproduce(report));
-    if let Some(command) = commands::run_again(report) {
+    let test_again = story.test.as_ref().and(story.command.clone());
+    if let Some(command) = test_again.or_else(|| commands::run_again(report)) {
         text.command("  ", &command);
     }
     text.paragraph("  ", commands::RERUN_CAVEAT);

@@ -67,7 +67,9 @@ pub fn parse_action(
         Some(action)
     });
     match parsed {
-        Ok(Some(action)) if action.about().one && action.target().is_some_and(Target::is_several) => {
+        Ok(Some(action))
+            if action.about().one && action.target().is_some_and(Target::is_several) =>
+        {
             Err(format!("{name}: the target must be one member"))
         }
         Ok(Some(action)) => Ok(action),
@@ -98,7 +100,9 @@ mod tests {
     use crate::{Overrides, plan};
 
     fn parse(name: &str, fields: &[(&str, &str)]) -> Result<Action, String> {
-        let fields = fields.iter().map(|&(name, value)| (name.into(), value.into()));
+        let fields = fields
+            .iter()
+            .map(|&(name, value)| (name.into(), value.into()));
         parse_action(name, &Vec::from_iter(fields), 3, 1)
     }
 

@@ -102,7 +102,11 @@ impl Scenario {
 }
 
 /// Calls `with` on a file's root table, and fails with every problem that it reported.
-pub(crate) fn read<T>(file: &str, text: &str, with: impl FnOnce(&Table<'_>) -> T) -> Result<T, Error> {
+pub(crate) fn read<T>(
+    file: &str,
+    text: &str,
+    with: impl FnOnce(&Table<'_>) -> T,
+) -> Result<T, Error> {
     let refuse = |mut problems: Vec<Problem>| {
         problems.sort();
         problems.dedup();

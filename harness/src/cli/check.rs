@@ -140,6 +140,7 @@ fn in_archives() -> Vec<&'static str> {
     let of_a_run = [
         "plan.toml",
         "verdict.json",
+        judging::TEST_RECORD,
         "history.jsonl",
         "faults.jsonl",
         "observations.jsonl",

@@ -7,7 +7,10 @@ use clap::builder::StyledStr;
 
 /// Headings with their commands, from the most widely used to the maintainers' tools.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Start here", &["run", "ci", "audit", "inspect", "test"]),
+    (
+        "Start here",
+        &["run", "ci", "audit", "inspect", "test", "fault"],
+    ),
     (
         "Find and narrow down bugs",
         &["hunt", "reproduce", "shrink", "bisect"],

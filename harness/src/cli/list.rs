@@ -25,7 +25,10 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
 }
 
 fn list_scenarios() {
-    for scenario in scenarios::library().iter().chain(scenarios::client_scenarios()) {
+    for scenario in scenarios::library()
+        .iter()
+        .chain(scenarios::client_scenarios())
+    {
         outln!("{}", scenario.name);
         outln!("    {}", scenario.title);
         if !scenario.issue.is_empty() {

@@ -11,6 +11,7 @@ mod coverage;
 mod debug_log;
 mod doctor;
 mod etcd;
+mod fault;
 mod help;
 mod history;
 mod hunt;
@@ -65,7 +66,7 @@ Exit codes:
    3  no safety violation, but the cluster did not recover in time
    4  nothing ran
    5  violations, all explained by known bugs of this release
-   6  your command failed, but the store kept its guarantees (gauntlet test)
+   6  your command failed, and the store is not at fault (gauntlet test)
   64  invalid flags, files or names
   70  gauntlet itself failed";
 
@@ -135,6 +136,9 @@ enum Verb {
     /// Run your own tests against a cluster under faults.
     #[command(after_help = test::EXAMPLES)]
     Test(test::Args),
+    /// Inject a fault from within a running test.
+    #[command(after_help = fault::EXAMPLES)]
+    Fault(fault::Args),
     /// List the built-in scenarios and the known bugs.
     List(list::Args),
     /// Install and locate etcd releases.
@@ -247,6 +251,7 @@ fn run_verb(verb: Verb) -> ExitCode {
         Verb::Hunt(args) => hunt::main(&args),
         Verb::Inspect(args) => inspect::main(&args),
         Verb::Test(args) => test::main(&args),
+        Verb::Fault(args) => fault::main(&args),
         Verb::List(args) => list::main(&args),
         Verb::Etcd(verb) => etcd::main(verb),
         Verb::Model(args) => model::main(&args),

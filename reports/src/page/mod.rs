@@ -4,6 +4,7 @@
 //! final state, the checks and the collapsed details follow.
 
 mod checks;
+mod command;
 mod end;
 mod first;
 mod folded;
@@ -36,7 +37,10 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
         .collect();
     let run = drawn::of(&recorded, story, &named);
     let body = html! {
-        (first::section(&recorded, story))
+        @match &story.test {
+            Some(test) => (command::section(&recorded, story, test)),
+            None => (first::section(&recorded, story)),
+        }
         (frame(&recorded, story, &run))
         div.last {
             (end::section(&recorded, story))
@@ -118,6 +122,7 @@ const STYLE: &str = concat!(
     include_str!("../../assets/theme.css"),
     include_str!("../../assets/layout.css"),
     include_str!("../../assets/parts.css"),
+    include_str!("../../assets/command.css"),
 );
 
 /// The page's script: these files in order, in one private scope.
@@ -138,8 +143,12 @@ const SCRIPT: &str = concat!(
 fn around(recorded: &Recorded<'_>, story: &Story, body: &Markup, data: &str) -> String {
     let sentence = printable(story.sentence.trim_end_matches('.'));
     let place = printable(&story.place());
+    let symbol = match &story.test {
+        Some(test) if !test.is_store_at_fault() => test.outcome.symbol(),
+        _ => mark(story.verdict),
+    };
     let document = Document {
-        title: &format!("{} {sentence} · {place}", mark(story.verdict)),
+        title: &format!("{symbol} {sentence} · {place}"),
         build: &recorded.report.judgement.build,
         style: STYLE,
         script: SCRIPT,

@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use proof::{Proof, Request};
 
 use crate::recorded::Recorded;
+use crate::test_result::TestResult;
 use crate::{Report, capital, commands};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -70,6 +71,9 @@ pub struct Story {
     pub faults: u64,
     #[serde(default)]
     pub took: u64,
+    /// The result of the user's command, in a run of `gauntlet test`. It then provides the headline and the exit code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub test: Option<TestResult>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -164,11 +164,11 @@ fn details(run: &Run) -> String {
     text
 }
 
-fn seconds(millis: u64) -> String {
+pub(crate) fn seconds(millis: u64) -> String {
     format!("{}.{:03}", millis / 1000, millis % 1000)
 }
 
-fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     let allowed = |char: char| match char {
         '\n' | '\t' => true,
         '\u{fffe}' | '\u{ffff}' => false,

@@ -3,7 +3,7 @@
 //! [`Suite`] is the content of `results.json`. [`text()`], [`html()`], [`junit()`] and [`github`] render it.
 
 pub mod github;
-mod junit;
+pub(crate) mod junit;
 mod page;
 mod rows;
 mod text;

@@ -3,9 +3,11 @@
 use checker::history::words::{Detail, answer, count, request};
 use checker::history::{Outcome, Phase, Request};
 use checker::run::Op;
-use checker::verdict::{Exit, Verdict};
+use checker::verdict::Exit;
 
-use super::{CommandEnd, MetFault, TestOutcome, TestRecord, TestResult, TestRun, is_store_fault};
+use super::{
+    CommandEnd, MetFault, STORE_EXIT, TestOutcome, TestRecord, TestResult, TestRun, is_store_fault,
+};
 use crate::faults::{self, FaultSpan, FaultState, NO_EFFECT};
 use crate::{Report, clip, clock};
 
@@ -20,7 +22,9 @@ impl TestResult {
         let runs: Vec<_> = record.other_runs.iter().chain([&run]).collect();
         let outcome = decide(record, &runs);
         let store_faults = runs.iter().map(|run| run.store_exit);
-        let store_faults = store_faults.filter(|exit| is_store_fault(*exit)).map(Exit::of);
+        let store_faults = store_faults
+            .filter(|exit| is_store_fault(*exit))
+            .map(Exit::of);
         let exit = match store_faults.reduce(Exit::merge) {
             Some(exit) => exit,
             None if outcome.is_failure() => Exit::CommandFailed,
@@ -45,8 +49,16 @@ impl TestResult {
             scenario: record.scenario.clone(),
             again: record.again.clone(),
             other_runs: record.other_runs.clone(),
-            waiting_for: Vec::from_iter(was_stopped.then(|| waiting_for(record, report)).into_iter().flatten()),
-            failed_requests: Vec::from_iter(has_failed.then(|| failed_requests(record, report)).into_iter().flatten()),
+            waiting_for: if was_stopped {
+                waiting_for(record, report)
+            } else {
+                Vec::new()
+            },
+            failed_requests: if has_failed {
+                failed_requests(record, report)
+            } else {
+                Vec::new()
+            },
             limits,
             store: String::new(),
             run,
@@ -54,7 +66,11 @@ impl TestResult {
     }
 }
 
-fn summarize_run(record: &TestRecord, report: &Report<'_>, findings: Vec<harm::ClientFinding>) -> TestRun {
+fn summarize_run(
+    record: &TestRecord,
+    report: &Report<'_>,
+    findings: Vec<harm::ClientFinding>,
+) -> TestRun {
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
     let spans = faults::spans(&run.recorded.faults.list, healed);
@@ -96,16 +112,14 @@ fn summarize_run(record: &TestRecord, report: &Report<'_>, findings: Vec<harm::C
 /// The exit code of the store's verdict alone, also if the judgement has been [amended](TestResult::amend).
 fn store_exit(report: &Report<'_>) -> Exit {
     let judgement = report.judgement;
-    let exit = Exit::of(judgement.exit);
-    let was_amended = judgement.summary.starts_with("inconclusive: Your ")
-        || judgement.summary.starts_with("inconclusive: No ");
-    match judgement.verdict {
-        Verdict::Violated => exit,
-        _ if exit == Exit::HarnessFault => exit,
-        Verdict::Holds => Exit::Holds,
-        _ if was_amended => Exit::Holds,
-        _ => Exit::Inconclusive,
-    }
+    let kept = judgement
+        .options
+        .iter()
+        .find(|(name, _)| name == STORE_EXIT);
+    Exit::of(
+        kept.and_then(|(_, exit)| exit.parse().ok())
+            .unwrap_or(judgement.exit),
+    )
 }
 
 fn decide(record: &TestRecord, runs: &[&TestRun]) -> TestOutcome {
@@ -124,7 +138,10 @@ fn decide(record: &TestRecord, runs: &[&TestRun]) -> TestOutcome {
 
 fn headline(record: &TestRecord, outcome: TestOutcome, runs: &[&TestRun]) -> String {
     let total = |of: fn(&TestRun) -> usize| runs.iter().map(|run| of(run)).sum::<usize>();
-    let (faults, findings) = (total(|run| run.faults.len()), total(|run| run.findings.len()));
+    let (faults, findings) = (
+        total(|run| run.faults.len()),
+        total(|run| run.findings.len()),
+    );
     let under = |faults: usize| match faults {
         0 => "without faults".to_owned(),
         _ => format!("under {}", count(faults, "fault")),
@@ -176,7 +193,9 @@ fn waiting_for(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     let stopped = record.ended_at;
     let ago = |at: u64| format!("{:.1} s", stopped.saturating_sub(at) as f64 / 1e9);
     let sent = || report.run.traffic().iter().filter(|op| op.call <= stopped);
-    let in_flight: Vec<_> = sent().filter(|op| op.ret.is_none_or(|at| at >= stopped)).collect();
+    let in_flight: Vec<_> = sent()
+        .filter(|op| op.ret.is_none_or(|at| at >= stopped))
+        .collect();
     let describe = |op: &&Op<'_>| {
         let mut watches = report.run.watches.iter();
         let state = match watches.find(|watch| watch.op.id == op.id) {
@@ -195,7 +214,10 @@ fn waiting_for(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     }
     if in_flight.is_empty() {
         lines.push(match sent().next_back() {
-            Some(last) => format!("No request was in flight. The last was sent {} earlier.", ago(last.call)),
+            Some(last) => format!(
+                "No request was in flight. The last was sent {} earlier.",
+                ago(last.call)
+            ),
             None => "No request had been sent.".into(),
         });
     }
@@ -210,7 +232,11 @@ fn failed_requests(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     // A watch that is open when its process exits ends with an error, too.
     const EXIT_MARGIN_NS: u64 = 100_000_000;
     let has_failed = |op: &&Op<'_>| {
-        let margin = if matches!(op.request, Request::Watch(_)) { EXIT_MARGIN_NS } else { 0 };
+        let margin = if matches!(op.request, Request::Watch(_)) {
+            EXIT_MARGIN_NS
+        } else {
+            0
+        };
         matches!(op.outcome, Some(Outcome::Error { .. }))
             && op.ret.is_some_and(|at| at + margin <= record.ended_at)
     };
@@ -221,5 +247,8 @@ fn failed_requests(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
         let outcome = clip(&answer(op.outcome, Detail::SHORT));
         format!("{}: {outcome}", describe_request(op))
     };
-    earlier.into_iter().chain(failed[omitted..].iter().map(describe)).collect()
+    earlier
+        .into_iter()
+        .chain(failed[omitted..].iter().map(describe))
+        .collect()
 }

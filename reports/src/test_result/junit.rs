@@ -19,16 +19,27 @@ pub fn junit(test: &TestResult) -> String {
 
     let has_failed = test.outcome.is_failure();
     let is_inconclusive = !has_failed && test.outcome != TestOutcome::Passed;
-    let violation = test.runs().filter(|run| is_store_fault(run.store_exit)).last();
-    let store_exit = violation.map_or(Exit::of(test.run.store_exit), |run| Exit::of(run.store_exit));
+    let violation = test
+        .runs()
+        .filter(|run| is_store_fault(run.store_exit))
+        .last();
+    let store_exit = violation.map_or(Exit::of(test.run.store_exit), |run| {
+        Exit::of(run.store_exit)
+    });
     let has_harness_failed = store_exit == Exit::HarnessFault;
     let is_store_skipped = store_exit == Exit::Inconclusive;
     let store = match violation {
-        Some(run) if run.dir != test.run.dir => format!("A guarantee was violated: {}/report.html", run.dir),
+        Some(run) if run.dir != test.run.dir => {
+            format!("A guarantee was violated: {}/report.html", run.dir)
+        }
         _ => test.store.clone(),
     };
     let store = sanitize(&store);
-    let name = if test.command.is_empty() { "clients" } else { &test.command };
+    let name = if test.command.is_empty() {
+        "clients"
+    } else {
+        &test.command
+    };
     let document = html! {
         (PreEscaped("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n"))
         testsuites name="gauntlet test" time=(time) {

@@ -15,7 +15,11 @@ use harm::ClientFinding;
 use serde::{Deserialize, Serialize};
 
 pub use self::junit::junit;
+pub use crate::suite::junit::FILE as JUNIT_FILE;
 use crate::{Story, clock};
+
+/// The option of an amended judgement that keeps the exit code of the store's verdict alone.
+const STORE_EXIT: &str = "store_exit";
 
 /// What `gauntlet test` knows about a run besides its history: `test.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -137,7 +141,9 @@ pub struct MetFault {
 impl fmt::Display for MetFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.action.replace('_', " "))?;
-        self.members.iter().try_for_each(|member| write!(f, " {member}"))?;
+        self.members
+            .iter()
+            .try_for_each(|member| write!(f, " {member}"))?;
         if self.requested {
             f.write_str(" (requested)")?;
         }
@@ -219,10 +225,17 @@ impl TestResult {
     /// Makes the judgement carry the test's exit code. Guarantees that no fault has tested do not hold.
     pub fn amend(&self, judgement: &mut Judgement) {
         judgement.exit = self.exit;
-        if judgement.verdict == Verdict::Holds && !self.outcome.is_failure() && self.outcome != TestOutcome::Passed {
+        if judgement.options.iter().any(|(name, _)| name == STORE_EXIT) {
+            return;
+        }
+        judgement
+            .options
+            .push((STORE_EXIT.into(), self.run.store_exit.to_string()));
+        let has_result = self.outcome.is_failure() || self.outcome == TestOutcome::Passed;
+        if judgement.verdict == Verdict::Holds && !has_result {
             judgement.verdict = Verdict::Inconclusive;
             judgement.summary = format!("inconclusive: {}", self.headline);
-        } else if !judgement.summary.starts_with("inconclusive: ") && !judgement.summary.starts_with(&self.headline) {
+        } else {
             judgement.summary = format!("{} The store: {}", self.headline, judgement.summary);
         }
     }
@@ -238,7 +251,10 @@ impl TestResult {
 }
 
 fn is_store_fault(exit: u8) -> bool {
-    matches!(Exit::of(exit), Exit::Violated | Exit::Known | Exit::Liveness)
+    matches!(
+        Exit::of(exit),
+        Exit::Violated | Exit::Known | Exit::Liveness
+    )
 }
 
 impl Story {

@@ -22,7 +22,11 @@ pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult) {
 }
 
 pub(super) fn write_command(text: &mut Text<'_>, test: &TestResult) {
-    let style = if test.outcome.is_failure() { TextStyle::Wrong } else { TextStyle::Dim };
+    let style = if test.outcome.is_failure() {
+        TextStyle::Wrong
+    } else {
+        TextStyle::Dim
+    };
     let symbol = format!("{} ", test.outcome.symbol());
     text.styled((style, &symbol), &test.headline, &TextStyle::Bold);
     if !test.hint.is_empty() {

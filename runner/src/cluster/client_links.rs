@@ -66,7 +66,9 @@ impl Cluster {
 
     /// Relays a client connection to a member as its client proxy does, until the connection closes.
     pub async fn relay_client(&self, member: &str, client: TcpStream) -> anyhow::Result<()> {
-        let port = find(&*self.inner.members.lock().await, member)?.client.port();
+        let port = find(&*self.inner.members.lock().await, member)?
+            .client
+            .port();
         self.proxies()?.relay_client(member, port, client).await;
         Ok(())
     }

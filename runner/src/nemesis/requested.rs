@@ -32,7 +32,11 @@ impl Nemesis {
         })
     }
 
-    async fn inject_action(&self, step: usize, action: &Action) -> anyhow::Result<(Vec<String>, String)> {
+    async fn inject_action(
+        &self,
+        step: usize,
+        action: &Action,
+    ) -> anyhow::Result<(Vec<String>, String)> {
         let members = self.targets(action).await?;
         let begin = (FaultPhase::Begin, String::new());
         self.record(step, action, &members, begin).await?;
@@ -45,7 +49,11 @@ impl Nemesis {
         Ok((members, result?))
     }
 
-    async fn inject_client_fault(&self, step: usize, action: Action) -> anyhow::Result<(Vec<String>, String)> {
+    async fn inject_client_fault(
+        &self,
+        step: usize,
+        action: Action,
+    ) -> anyhow::Result<(Vec<String>, String)> {
         let mut in_effect = self.client_faults.in_effect.subscribe();
         let members = async {
             let steps = in_effect.wait_for(|steps| steps.contains_key(&step)).await;

@@ -22,17 +22,19 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 13] = [
+const CONTENTS: [&str; 15] = [
     "evidence.json",
     "faults.jsonl",
     "history.jsonl",
     "history.jsonl.gz",
+    "junit_gauntlet.xml",
     "members",
     "observations.jsonl",
     "plan.toml",
     "report.html",
     "requests.jsonl",
     "story.json",
+    "test.json",
     "tls",
     "verdict.json",
     "witness.txt",

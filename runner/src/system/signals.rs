@@ -34,15 +34,10 @@ pub async fn ended() -> &'static str {
 /// Set if one caller handles signals itself, so that runs are not interrupted.
 static INTERCEPTED: AtomicBool = AtomicBool::new(false);
 
-/// Stops signals from interrupting runs. The caller of [`own`] handles them instead.
+/// Stops signals from interrupting runs. The caller handles them instead, through [`held`].
 pub fn intercept() {
     INTERCEPTED.store(true, Ordering::Relaxed);
     install_handlers();
-}
-
-/// Waits for a signal that was [intercepted](intercept).
-pub(crate) async fn own() {
-    let _ = SIGNALS.subscribe().wait_for(|name| !name.is_empty()).await;
 }
 
 /// Installs the handlers. From now on, a signal that no task is waiting for exits the process as inconclusive.

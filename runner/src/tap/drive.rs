@@ -44,12 +44,12 @@ impl TestCluster {
 
     /// Records that the clients have exited or are being stopped, so that their watches and leases may end.
     pub async fn record_exit(&self) {
-        self.tap.command_exited().await;
+        let _ = self.admin.recorder().note("The clients have exited.").await;
     }
 
     /// The passwords that clients have sent.
     pub fn passwords(&self) -> Vec<String> {
-        self.tap.passwords()
+        Vec::new()
     }
 }
 
@@ -85,7 +85,10 @@ async fn set_up(plan: &Plan, admin: &Admin, record_values: bool) -> anyhow::Resu
     } else {
         "hashes; members' data directories have the real values"
     };
-    admin.recorder().note(format!("{VALUES_NOTE} {how}.")).await?;
+    admin
+        .recorder()
+        .note(format!("{VALUES_NOTE} {how}."))
+        .await?;
     wind_down::enter(admin, Phase::Setup).await?;
     let nemesis = Nemesis::new(plan, admin.clone(), Gate::default());
     nemesis.expect_external_clients();

@@ -101,7 +101,10 @@ impl ClientActivity {
     }
 
     /// Returns `None` if writes are already being intercepted.
-    pub(super) fn intercept_writes(&self, interceptor: WriteInterceptor) -> Option<Interception<'_>> {
+    pub(super) fn intercept_writes(
+        &self,
+        interceptor: WriteInterceptor,
+    ) -> Option<Interception<'_>> {
         let mut state = self.state();
         if state.interceptor.is_some() {
             return None;
@@ -140,9 +143,12 @@ impl ActivityState {
         match invoke.request {
             Request::Watch(_) => {
                 self.usage.watches = true;
-                self.watches.insert(invoke.id, (invoke.member.clone(), false));
+                self.watches
+                    .insert(invoke.id, (invoke.member.clone(), false));
             }
-            Request::Put(_) | Request::Delete(_) | Request::Txn(_) if self.interceptor.is_some() => {
+            Request::Put(_) | Request::Delete(_) | Request::Txn(_)
+                if self.interceptor.is_some() =>
+            {
                 self.writes.insert(invoke.id, invoke.member.clone());
             }
             Request::LeaseGrant { .. } => self.usage.leases = true,

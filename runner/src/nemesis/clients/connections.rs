@@ -70,7 +70,10 @@ impl Nemesis {
             return Err(nothing_to_act_on("no client was connected"));
         }
         let resets = count(resets as usize, "connection");
-        Ok(format!("reset {resets} in {}", count(done as usize, "round")))
+        Ok(format!(
+            "reset {resets} in {}",
+            count(done as usize, "round")
+        ))
     }
 
     pub(in crate::nemesis) async fn lose_response(
@@ -91,12 +94,19 @@ impl Nemesis {
             let silence = proxied.discard_responses(member);
             silence.is_ok_and(|silence| sender.try_send((member.to_owned(), kind, silence)).is_ok())
         };
-        let interception = self.client_activity().intercept_writes(Box::new(interceptor));
-        let mut interception = Some(interception.context("a response is already about to be lost")?);
+        let interception = self
+            .client_activity()
+            .intercept_writes(Box::new(interceptor));
+        let mut interception =
+            Some(interception.context("a response is already about to be lost")?);
         faults.announce_effect(step, Vec::new());
         let mut lost = Vec::new();
         while lost.len() < wanted as usize {
-            let limit = if lost.is_empty() { within } else { NEXT_WRITE_LIMIT };
+            let limit = if lost.is_empty() {
+                within
+            } else {
+                NEXT_WRITE_LIMIT
+            };
             let write = tokio::select! {
                 biased;
                 write = intercepted.recv() => write,
@@ -123,11 +133,18 @@ impl Nemesis {
         Ok(format!("lost the response to {}", and(lost)))
     }
 
-    pub(in crate::nemesis) async fn compact_past_watches(&self, step: usize) -> anyhow::Result<String> {
+    pub(in crate::nemesis) async fn compact_past_watches(
+        &self,
+        step: usize,
+    ) -> anyhow::Result<String> {
         let (cluster, faults) = (self.admin.cluster(), &self.client_faults);
         let activity = self.client_activity();
         let serving = cluster.serving().await;
-        let is_watched = || serving.iter().any(|member| activity.open_watches(member) > 0);
+        let is_watched = || {
+            serving
+                .iter()
+                .any(|member| activity.open_watches(member) > 0)
+        };
         if !faults.wait_for(PRECONDITION_LIMIT, is_watched).await {
             return Err(nothing_to_act_on("no watch was open"));
         }
@@ -135,7 +152,8 @@ impl Nemesis {
         let watches = activity.open_watches(&member);
         let silence = cluster.discard_responses(&member)?;
         let members = std::slice::from_ref(&member);
-        self.record_begin(step, "compact_past_watches", members).await?;
+        self.record_begin(step, "compact_past_watches", members)
+            .await?;
         // A watch resumes at `next` at the latest.
         let next = self.revision_of(&member).await? + 1;
         faults.sleep(WATCH_ABSENCE).await;
@@ -166,7 +184,9 @@ impl Nemesis {
             ..Default::default()
         });
         for request in [put, delete] {
-            self.admin.insist(Purpose::Nemesis, request, STEP_LIMIT).await?;
+            self.admin
+                .insist(Purpose::Nemesis, request, STEP_LIMIT)
+                .await?;
         }
         Ok(())
     }
@@ -198,7 +218,8 @@ impl Nemesis {
         if links.is_empty() && !with_clients {
             return Err(nothing_to_act_on(format!("{member} has no peers")));
         }
-        self.record_begin(step, "blackhole_member", &members).await?;
+        self.record_begin(step, "blackhole_member", &members)
+            .await?;
         let start = Instant::now();
         let clients = with_clients.then(|| cluster.cut_clients(&members, How::Blackhole));
         let clients = clients.transpose()?;
@@ -215,7 +236,11 @@ impl Nemesis {
         self.client_faults.sleep(time).await;
         cluster.heal_network(member).await?;
         drop(clients);
-        let others = if with_clients { "peers and clients" } else { "peers" };
+        let others = if with_clients {
+            "peers and clients"
+        } else {
+            "peers"
+        };
         let seconds = start.elapsed().as_secs_f64();
         Ok(format!("cut off from its {others} for {seconds:.1} s"))
     }

@@ -35,7 +35,9 @@ impl Nemesis {
         let describe = |result: &str| {
             let (seconds, ttl) = (start.elapsed().as_secs_f64(), longest.as_secs());
             let leases = count(leases.len(), "lease");
-            format!("clients were cut off for {seconds:.1} s, and {leases} with a TTL of up to {ttl} s {result}")
+            format!(
+                "clients were cut off for {seconds:.1} s, and {leases} with a TTL of up to {ttl} s {result}"
+            )
         };
         for (id, _) in &leases {
             while self.granted_ttl(*id).await?.is_some() {
@@ -55,20 +57,25 @@ impl Nemesis {
     async fn wait_for_leases(&self, max_ttl: Duration) -> anyhow::Result<Vec<(i64, Duration)>> {
         let start = Instant::now();
         loop {
-            let listed = self.admin.insist(Purpose::Nemesis, Request::LeaseList, STEP_LIMIT);
+            let listed = self
+                .admin
+                .insist(Purpose::Nemesis, Request::LeaseList, STEP_LIMIT);
             let Response::Leases { leases: ids, .. } = listed.await? else {
                 bail!("unexpected response to LeaseLeases");
             };
             let mut leases = Vec::new();
             for id in ids.iter().take(LEASES_MAX) {
-                let id = id.parse().context("invalid lease ID")?;
+                let id = u64::from_str_radix(id, 16).context("invalid lease ID")?;
+                let id = id.cast_signed();
                 let ttl = self.granted_ttl(id).await?.filter(|ttl| *ttl <= max_ttl);
                 leases.extend(ttl.map(|ttl| (id, ttl)));
             }
             if !leases.is_empty() {
                 return Ok(leases);
             }
-            if start.elapsed() > PRECONDITION_LIMIT || !self.client_faults.sleep(POLL_INTERVAL).await {
+            if start.elapsed() > PRECONDITION_LIMIT
+                || !self.client_faults.sleep(POLL_INTERVAL).await
+            {
                 let seconds = max_ttl.as_secs();
                 let why = format!("no client held a lease with a TTL of at most {seconds} s");
                 return Err(nothing_to_act_on(why));
@@ -79,7 +86,11 @@ impl Nemesis {
     /// The TTL with which a lease was granted. `None` once etcd has revoked it.
     async fn granted_ttl(&self, id: i64) -> anyhow::Result<Option<Duration>> {
         let request = Request::LeaseTimeToLive { id };
-        match self.admin.insist(Purpose::Nemesis, request, STEP_LIMIT).await? {
+        match self
+            .admin
+            .insist(Purpose::Nemesis, request, STEP_LIMIT)
+            .await?
+        {
             Response::LeaseTimeToLive { granted_ttl, .. } => {
                 Ok((granted_ttl > 0).then(|| Duration::from_secs(granted_ttl.unsigned_abs())))
             }
@@ -111,7 +122,9 @@ impl Nemesis {
         for member in &serving {
             while !probe.rejects_token(member).await? {
                 if start.elapsed() > STEP_LIMIT {
-                    bail!("{member} still accepts a token that was issued before auth was disabled");
+                    bail!(
+                        "{member} still accepts a token that was issued before auth was disabled"
+                    );
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

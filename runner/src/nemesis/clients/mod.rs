@@ -89,7 +89,9 @@ impl ClientFaults {
     }
 
     fn completed(&self) -> MutexGuard<'_, BTreeMap<usize, Instant>> {
-        self.completed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.completed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -123,7 +125,9 @@ impl Nemesis {
         } else {
             self.act(step, action, &[]).await
         };
-        faults.in_effect.send_modify(|steps| drop(steps.remove(&step)));
+        faults
+            .in_effect
+            .send_modify(|steps| drop(steps.remove(&step)));
         if !faults.is_interrupted() {
             faults.completed().insert(step, Instant::now());
         }
@@ -148,15 +152,23 @@ impl Nemesis {
         Ok(result)
     }
 
-    async fn record_begin(&self, step: usize, action: &str, members: &[String]) -> anyhow::Result<()> {
+    async fn record_begin(
+        &self,
+        step: usize,
+        action: &str,
+        members: &[String],
+    ) -> anyhow::Result<()> {
         let recorder = self.admin.recorder();
-        Ok(recorder.fault(step, action, members, FaultPhase::Begin, "").await?)
+        Ok(recorder
+            .fault(step, action, members, FaultPhase::Begin, "")
+            .await?)
     }
 
     /// The serving member that clients use most.
     async fn busiest_member(&self) -> anyhow::Result<String> {
         let serving = self.admin.cluster().serving().await;
         let busiest = self.client_activity().busiest(&serving);
-        busiest.ok_or_else(|| anyhow!("every member is down, paused or partitioned: heal one first"))
+        busiest
+            .ok_or_else(|| anyhow!("every member is down, paused or partitioned: heal one first"))
     }
 }

@@ -4,6 +4,7 @@ mod dialect;
 pub(crate) mod excerpt;
 pub mod expiry;
 mod known_bugs;
+mod test_record;
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -17,12 +18,16 @@ use failpoints::disk::Effect;
 use failpoints::trace::Act;
 use inspect;
 use reports::inspection::{self, Inspection};
+use reports::test_result::{self, TestResult};
 use reports::{Report, Story};
 use scenarios::bugs;
 use scenarios::plan::{Action, Plan};
 use scenarios::stores::{Feature, lacks};
 
+pub(crate) use self::test_record::VALUES_NOTE;
+pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
 use crate::BUILD;
+use crate::run::run_dir;
 use crate::system::output;
 use crate::system::output::OutputKind;
 use crate::workload::free_space::quota;
@@ -37,18 +42,21 @@ pub fn judge(dir: &Path) -> anyhow::Result<(Judgement, Story)> {
 pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
-    let mut run = Run::of(&recorded, about(&plan));
-    Ok(judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?))
+    let mut run = Run::of(&recorded, about(&plan, &recorded));
+    let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
+    test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
+    Ok(judgement)
 }
 
 /// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
 pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
     let (plan, recorded) = read(dir, folder)?;
     recorded.judgeable()?;
-    let mut run = Run::of(&recorded, about(&plan));
-    let judgement = judge_run(&plan, &mut run, seen_in(folder)?);
+    let mut run = Run::of(&recorded, about(&plan, &recorded));
+    let mut judgement = judge_run(&plan, &mut run, seen_in(folder)?);
+    let test = test_record::conclude((dir, folder), &plan, &run, &mut judgement)?;
     let dir_shown = dir.display().to_string();
-    let story = story_of(
+    let mut story = story_of(
         dir,
         &Report {
             plan: &plan,
@@ -57,16 +65,10 @@ pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, St
             dir: &dir_shown,
         },
     );
+    if let Some(test) = test {
+        story.lead_with(test);
+    }
     Ok((judgement, story))
-}
-
-/// Counts the faults of a run that overlapped with client requests.
-pub fn fault_exposure(dir: &Path) -> anyhow::Result<reports::FaultExposure> {
-    let (plan, recorded) = read(dir, Folder::Dir(dir))?;
-    Ok(reports::FaultExposure::of(&Run::of(
-        &recorded,
-        about(&plan),
-    )))
 }
 
 /// The step limit of the linearizability search for a hunt session.
@@ -132,8 +134,8 @@ fn read(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Plan, Recorded)> {
     Ok((plan, recorded))
 }
 
-fn about(plan: &Plan) -> About {
-    About {
+fn about(plan: &Plan, recorded: &Recorded) -> About {
+    let planned = About {
         foreign_compactions: compacts_by_itself(plan),
         quota: quota(plan),
         election_seconds: plan.cluster.election_ms.div_ceil(1000),
@@ -147,7 +149,8 @@ fn about(plan: &Plan) -> About {
         partial: lacks(plan, Feature::Details),
         tls: plan.cluster.tls,
         releases: Vec::new(),
-    }
+    };
+    test_record::fit_to_command(planned, plan, recorded)
 }
 
 /// Whether the plan enables auto-compaction, which the history does not record.
@@ -184,10 +187,11 @@ pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, St
     recorded.judgeable()?;
     output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
     output::check_in(dir, &PAGES)?;
-    let mut run = Run::of(&recorded, about(&plan));
-    let judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
+    let mut run = Run::of(&recorded, about(&plan, &recorded));
+    let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
+    let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
     write_verdict(dir, &judgement)?;
-    let story = write_pages(dir, &plan, &run, &judgement, typed)?;
+    let story = write_pages(dir, &plan, &run, &judgement, test, typed)?;
     Ok((judgement, story))
 }
 
@@ -215,13 +219,12 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     output::check_in(dir, &PAGES)?;
-    write_pages(
-        dir,
-        &plan,
-        &Run::of(&recorded, about(&plan)),
-        judgement,
-        false,
-    )
+    let (run, mut judgement) = (
+        Run::of(&recorded, about(&plan, &recorded)),
+        judgement.clone(),
+    );
+    let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
+    write_pages(dir, &plan, &run, &judgement, test, false)
 }
 
 /// Builds a run's summary, with an excerpt of the faulty member's log from the time of the violation.
@@ -303,6 +306,7 @@ fn write_pages(
     plan: &Plan,
     run: &Run<'_>,
     judgement: &Judgement,
+    test: Option<TestResult>,
     typed: bool,
 ) -> anyhow::Result<Story> {
     let report = Report {
@@ -314,6 +318,13 @@ fn write_pages(
     let mut story = story_of(dir, &report);
     if typed {
         story.command = Some(reports::typed(plan));
+    }
+    if let Some(test) = test {
+        story.lead_with(test);
+    }
+    if let Some(test) = &story.test {
+        let junit = test_result::junit(test);
+        run_dir::write_whole(&dir.join(test_result::JUNIT_FILE), junit.as_bytes())?;
     }
     let contents = [
         serde_json::to_string_pretty(&story)?,

@@ -38,9 +38,7 @@ pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>
 }
 
 fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
-    let is_values_note = |record: &ObservationRecord| {
-        matches!(record, ObservationRecord::Note { text, .. } if text.starts_with(VALUES_NOTE))
-    };
+    let is_values_note = |record: &ObservationRecord| matches!(record, ObservationRecord::Note { text, .. } if text.starts_with(VALUES_NOTE));
     plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(is_values_note)
 }
 
@@ -51,7 +49,13 @@ pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorde
     }
     let mut steps = 0;
     for record in &recorded.faults.list {
-        if let FaultRecord::Fault { step, action, phase, .. } = record {
+        if let FaultRecord::Fault {
+            step,
+            action,
+            phase,
+            ..
+        } = record
+        {
             if *step < plan.steps.len() && *phase != FaultPhase::Begin {
                 steps = steps.max(step + 1);
             }

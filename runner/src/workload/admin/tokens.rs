@@ -16,7 +16,14 @@ impl Admin {
     pub(crate) async fn rejects_token(&self, member: &str) -> anyhow::Result<bool> {
         let session = self.session(member, "root").await?;
         let mut session = session.lock().await;
-        let sent = self.send(&mut session, Purpose::Watchdog, 0, member, Some("root"), probe());
+        let sent = self.send(
+            &mut session,
+            Purpose::Watchdog,
+            0,
+            member,
+            Some("root"),
+            probe(),
+        );
         Ok(match sent.await? {
             Outcome::Error { code, message, .. } => {
                 is_invalid_auth_token(code, &message) || is_auth_old_revision(code, &message)

@@ -1,0 +1,99 @@
+//! Lets a running command request faults over HTTP.
+//!
+//! [`VARIABLE`] holds `http://127.0.0.1:PORT/SECRET`. A `POST` to `…/ACTION` or `…/ACTION/TARGET`, with the action's
+//! other fields in the query or as a form, responds with a [`FaultReceipt`] in JSON once the fault has taken effect.
+
+mod server;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+pub use runner::nemesis::FaultReceipt;
+use runner::system::usage::usage;
+
+pub(crate) use self::server::ControlServer;
+
+/// The environment variable with the control URL.
+pub const VARIABLE: &str = "GAUNTLET_CONTROL";
+
+/// Longer than any action takes, since each has time limits of its own.
+const REQUEST_LIMIT: Duration = Duration::from_secs(3 * 3_600);
+
+/// Requests a fault at a control URL. The inner error says why a valid action had no effect.
+pub fn request_fault(
+    url: &str,
+    action: &str,
+    fields: &[(String, String)],
+) -> anyhow::Result<Result<FaultReceipt, String>> {
+    if !is_control_url(url) {
+        return Err(usage(format!(
+            "{VARIABLE} is not of the form http://127.0.0.1:PORT/SECRET: pass on the value that `gauntlet test` sets"
+        )));
+    }
+    let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+    let query = fields
+        .iter()
+        .map(|(name, value)| format!("{}={}", encode(name), encode(value)));
+    let url = format!(
+        "{url}/{}?{}",
+        encode(action),
+        Vec::from_iter(query).join("&")
+    );
+    let config = ureq::Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(REQUEST_LIMIT));
+    let response = config.build().new_agent().post(url).send_empty();
+    let mut response = response.map_err(|error| {
+        usage(format!(
+            "the test in {VARIABLE} does not respond; has it ended? {error}"
+        ))
+    })?;
+    let body = response.body_mut().read_to_string()?;
+    if response.status().is_success() {
+        return Ok(Ok(serde_json::from_str(&body).context("invalid response")?));
+    }
+    let error: serde_json::Value = serde_json::from_str(&body).context("invalid response")?;
+    let error = error["error"].as_str().unwrap_or(&body).to_owned();
+    if response.status() == server::NO_EFFECT {
+        Ok(Err(error))
+    } else {
+        Err(usage(error))
+    }
+}
+
+fn is_control_url(url: &str) -> bool {
+    let parts = url
+        .strip_prefix("http://")
+        .and_then(|rest| rest.split_once('/'));
+    parts.is_some_and(|(address, secret)| {
+        address
+            .parse::<SocketAddr>()
+            .is_ok_and(|address| address.ip().is_loopback())
+            && !secret.is_empty()
+            && secret
+                .chars()
+                .all(|character| character.is_ascii_hexdigit())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_urls_with_a_secret_are_accepted() {
+        assert!(is_control_url("http://127.0.0.1:4000/00ff"));
+        for url in [
+            "",
+            "http://127.0.0.1:4000/",
+            "http://192.0.2.1:4000/00ff",
+            "http://127.0.0.1:1@a/00ff",
+        ] {
+            assert!(!is_control_url(url), "{url}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Runs the user's own tests against a cluster under faults: the engine of `gauntlet test`.
+//!
+//! [`run_command`] runs a command without faults, and then with them. Every execution gets a new cluster and a run
+//! directory of its own, so that it never sees the keys of an earlier one. A running command can request faults through
+//! [`control`]. For tests that start etcd themselves, [`envtest`] presents a cluster as one `etcd` process.
+#![forbid(unsafe_code)]
+// These macros panic on a closed pipe: use `runner::system::console`.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+mod command;
+pub mod control;
+pub mod envtest;
+mod execution;
+mod options;
+mod passwords;
+mod schedule;
+mod supervisor;
+
+use std::time::Duration;
+
+use checker::verdict::Exit;
+use reports::test_result::{TestOutcome, TestRecord, TestRun};
+use runner::system::signals;
+
+use crate::execution::Execution;
+pub use crate::execution::JudgedRun;
+pub use crate::options::{DEFAULT_SCENARIO, TestOptions};
+use crate::schedule::Schedule;
+pub use crate::supervisor::supervisor_main;
+
+/// The default time limit of a command whose duration is not known yet.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Under faults, a command may by default take this many times as long as without, plus the margin.
+const TIMEOUT_FACTOR: u32 = 10;
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(180);
+
+/// Runs the command until the test has a result, and returns the last run, which holds that result. `on_run` is called
+/// after each run, with whether the scenario's faults were enabled in it.
+pub fn run_command(
+    options: &TestOptions,
+    mut on_run: impl FnMut(&TestRun, bool),
+) -> anyhow::Result<JudgedRun> {
+    signals::intercept();
+    let _held = signals::held();
+    let prepared = options.prepare()?;
+    let mut execution = Execution {
+        options,
+        run_options: &prepared.options,
+        timeout: options.timeout.unwrap_or(FIRST_TIMEOUT),
+    };
+
+    let baseline = execution.run(&schedule::without_faults(&prepared.plan), None)?;
+    let mut schedule = Schedule::new(&prepared.plan, &baseline.usage);
+    let steers_itself = baseline.has_requested_faults && options.scenario.is_none();
+    let is_baseline = schedule.has_faults() && !steers_itself;
+    let mut record = TestRecord {
+        is_baseline,
+        omitted: schedule.omitted().to_vec(),
+        ..baseline.record.clone()
+    };
+    let mut judged = execution::judge(&baseline.dir, &record, &prepared.options)?;
+    on_run(&judged.result.run, false);
+    if !is_baseline {
+        return Ok(judged);
+    }
+
+    let default_timeout = TIMEOUT_FACTOR * baseline.took() + TIMEOUT_MARGIN;
+    execution.timeout = options.timeout.unwrap_or(default_timeout);
+    while can_continue(&judged) {
+        let finished = execution.run(&schedule.plan(), schedule.first_request_after())?;
+        record = TestRecord {
+            omitted: record.omitted,
+            other_runs: judged.result.runs().cloned().collect(),
+            ..finished.record.clone()
+        };
+        judged = execution::judge(&finished.dir, &record, &prepared.options)?;
+        on_run(&judged.result.run, true);
+        let has_met_fault = !judged.result.run.faults.is_empty();
+        if finished.took() <= options.after || !schedule.advance(&finished.progress(has_met_fault))
+        {
+            break;
+        }
+    }
+    Ok(judged)
+}
+
+/// Whether another run could change the result. A known bug of the store does not end the test.
+fn can_continue(judged: &JudgedRun) -> bool {
+    let result = &judged.result;
+    let is_open = matches!(
+        result.outcome,
+        TestOutcome::Passed | TestOutcome::NoFaultMet
+    );
+    is_open
+        && matches!(
+            Exit::of(result.exit),
+            Exit::Holds | Exit::Inconclusive | Exit::Known
+        )
+}

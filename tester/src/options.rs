@@ -1,0 +1,103 @@
+//! The settings of a test, and the plan and command line that follow from them.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use reports::quoted;
+use reports::test_result::TestRecord;
+use runner::campaign::{Cell, PreparedRun, create_output_dir, resolve};
+use runner::run::judging::TEST_SCENARIO;
+use runner::system::usage::usage;
+use scenarios::plan::{Network, StoreKind};
+
+use crate::passwords;
+
+pub const DEFAULT_SCENARIO: &str = "random-kills";
+
+#[derive(Clone, Debug)]
+pub struct TestOptions {
+    /// `None` selects [`DEFAULT_SCENARIO`], unless the command requests faults itself.
+    pub scenario: Option<String>,
+    pub store: String,
+    pub seed: u64,
+    /// The time after which no round of faults starts.
+    pub time: Duration,
+    /// The minimum time from the command's start to the first step.
+    pub after: Duration,
+    /// The time limit of each execution of the command. `None` selects a default.
+    pub timeout: Option<Duration>,
+    /// Record values instead of their hashes.
+    pub values: bool,
+    /// Fail on findings about clients.
+    pub strict: bool,
+    pub out: PathBuf,
+    /// Send the command's standard output to standard error.
+    pub reserve_stdout: bool,
+    /// The arguments that select the settings above, except for the seed, when passed to `gauntlet test`.
+    pub arguments: Vec<String>,
+    pub command: Vec<String>,
+}
+
+impl TestOptions {
+    pub fn scenario_name(&self) -> &str {
+        self.scenario.as_deref().unwrap_or(DEFAULT_SCENARIO)
+    }
+
+    /// The scenario's plan, without its own clients.
+    pub(crate) fn prepare(&self) -> anyhow::Result<PreparedRun> {
+        let name = self.scenario_name();
+        let scenario = scenarios::find(name)?;
+        let subject = resolve(&self.store, &[])?;
+        let out = create_output_dir(&self.out)?;
+        let mut cell = Cell::new(&scenario, &subject, self.seed, &out);
+        cell.overrides.time_ms = Some(u64::try_from(self.time.as_millis())?);
+        let mut prepared = cell.prepare()?;
+        if !prepared.missing.is_empty() {
+            let missing = prepared.missing.join("; ");
+            return Err(usage(format!("{name} cannot run: {missing}")));
+        }
+        prepared.options.private = true;
+        let plan = &mut prepared.plan;
+        if plan.cluster.tls {
+            return Err(usage(format!(
+                "{name} uses TLS, which cannot be recorded: choose another scenario"
+            )));
+        }
+        TEST_SCENARIO.clone_into(&mut plan.scenario);
+        // The plan is written before the command has revealed its passwords, so it does not name the command.
+        plan.title = format!("External clients, with the faults of {}", scenario.name);
+        // One client stands for the command, so that a run without any response is inconclusive.
+        plan.traffic.clients.truncate(1);
+        plan.traffic.watchers.clear();
+        plan.traffic.preload_keys = 0;
+        plan.tests.clear();
+        plan.expect.clear();
+        // The command may request network faults. A store that a command starts may not support peer proxies.
+        plan.cluster.client_proxies = true;
+        plan.cluster.peer_proxies |=
+            plan.cluster.network == Network::Proxies && plan.store.kind != StoreKind::Command;
+        Ok(prepared)
+    }
+
+    /// Starts the record of a run. `known_passwords` are masked, and so is whatever looks like a password.
+    pub(crate) fn record(&self, known_passwords: &[String]) -> TestRecord {
+        let command = join(&passwords::mask(&self.command, known_passwords));
+        let mut again = format!("gauntlet test {}", join(&self.arguments));
+        again = format!("{} --seed {}", again.trim_end(), self.seed);
+        if !command.is_empty() {
+            again = format!("{again} -- {command}");
+        }
+        TestRecord {
+            command,
+            scenario: self.scenario_name().to_owned(),
+            again,
+            strict: self.strict,
+            ..TestRecord::default()
+        }
+    }
+}
+
+/// Joins words into a shell command.
+pub(crate) fn join(words: &[String]) -> String {
+    Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ")
+}
