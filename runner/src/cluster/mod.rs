@@ -45,7 +45,6 @@ use failpoints::trace::ReleasedBy;
 use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
-pub(crate) use self::client_links::ClientLinkFault;
 pub use self::functions::{Unfit, check_faults};
 pub use self::logs::LogTail;
 pub use self::member::Life;
