@@ -34,6 +34,8 @@ pub struct Options<'a> {
     pub tests: Vec<Guarantee>,
     /// Violations whose evidence is outside the records.
     pub seen: Vec<(Guarantee, Finding)>,
+    /// The check of [`Guarantee::Limits`], if the scenario states limits. The `measure` crate computes it.
+    pub limits: Option<CheckReport>,
     /// The store's known bugs that can occur in this run.
     pub bugs: Vec<KnownBug>,
     /// Limits of the linearizability check. Its `foreign_compactions` and `partial` are taken from the run.
@@ -62,6 +64,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     let mut checks = vec![report];
     checks.extend(checks::all(run));
     unmodelled::limit_reports(run, &mut checks);
+    checks.extend(options.limits.clone());
     for check in &mut checks {
         if check.verdict == Verdict::NotRun && options.tests.contains(&check.guarantee) {
             check.verdict = Verdict::Inconclusive;

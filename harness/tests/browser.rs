@@ -111,7 +111,11 @@ fn every_kind_of_verdict_can_be_read() {
         std::fs::copy(dir.path().join("report.html"), &page).expect("a copy");
         look(&mut browser, &page);
     }
-    let all = Guarantee::ALL.iter().map(|one| one.name());
+    // Only scenarios with limits have that check.
+    let all = Guarantee::ALL
+        .iter()
+        .filter(|guarantee| **guarantee != Guarantee::Limits);
+    let all = all.map(|guarantee| guarantee.name());
     let unseen: Vec<_> = all.filter(|name| !broken.contains(name)).collect();
     assert_eq!(unseen, [""; 0], "no recorded run breaks these");
 }

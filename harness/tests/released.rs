@@ -215,6 +215,9 @@ fn a_run_is_reported_in_the_fields_of_both_mains() {
     has(&line, &fields);
     let summary = std::fs::read(dir.path().join("runs/summary.json")).unwrap();
     let summary: Value = serde_json::from_slice(&summary).unwrap();
+    let mut line = line;
+    let measurements = line.as_object_mut().unwrap().remove("measurements");
+    assert!(measurements.is_some_and(|list| list[0]["name"] == "write_pause"));
     assert_eq!(summary, Value::Array(vec![line]));
 }
 

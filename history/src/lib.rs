@@ -22,6 +22,7 @@ mod plain;
 mod reader;
 mod request;
 mod response;
+mod samples;
 pub mod words;
 
 pub use bytes::Bytes;
@@ -44,6 +45,9 @@ pub use response::{
     DeleteResponse, Event, EventKind, HashKvResponse, KeyValue, Meanwhile, Member, PutResponse,
     RangeResponse, Response, ResponseHeader, StatusResponse, TxnOpResponse, TxnResponse,
     WatchResponse,
+};
+pub use samples::{
+    Expectation, Hang, HangStage, HealthProbe, LogMatches, ResourceSample, SchedulerSample,
 };
 
 use serde::{Deserialize, Serialize};

@@ -6,6 +6,7 @@ use super::bytes::id_string;
 use super::clients::ClientEvent;
 use super::ended::{NoExit, ProcessEvent};
 use super::machine::Exhaustion;
+use super::samples::{Expectation, Hang, HealthProbe, LogMatches, ResourceSample, SchedulerSample};
 use super::{Footer, Header, Outcome, Request};
 
 /// One line of `faults.jsonl`.
@@ -70,6 +71,12 @@ pub enum ObservationRecord {
     Exhausted(Exhaustion),
     /// An event that concerns the external clients of `gauntlet test`.
     Client(ClientEvent),
+    Resources(ResourceSample),
+    Health(HealthProbe),
+    Scheduler(SchedulerSample),
+    LogMatches(LogMatches),
+    Expectation(Expectation),
+    Hang(Hang),
     /// A remark by the harness, for example why something could not be judged.
     Note {
         at: u64,

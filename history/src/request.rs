@@ -391,6 +391,9 @@ pub struct WatchRequest {
     /// The ID of the watch whose gRPC stream this watch shares; `None` if it opened its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stream: Option<u64>,
+    /// Whether the stream asks to be closed if the member has no leader.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub require_leader: bool,
 }
 
 impl WatchRequest {

@@ -60,6 +60,7 @@ mod expect;
 mod field;
 mod fields;
 mod library;
+mod limits;
 #[cfg(feature = "models")]
 pub mod models;
 mod names;

@@ -8,6 +8,7 @@ use checker::verdict::Guarantee;
 use serde::{Deserialize, Serialize};
 
 pub use failpoints::trace::{Act, Edge, Returns};
+pub use measure::limits::Limit;
 
 pub use crate::cluster::{AuthPlan, ClusterPlan, UserPlan};
 pub use crate::steps::{
@@ -75,6 +76,9 @@ pub struct Plan {
     pub under_test: Option<String>,
     #[serde(default)]
     pub steps: Vec<Step>,
+    /// Limits on measurements and log lines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<Limit>,
     #[serde(default)]
     pub expect: Vec<Expectation>,
 }

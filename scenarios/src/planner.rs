@@ -182,10 +182,11 @@ impl GeneratedPlan {
                 Problem::at(field.source.text, field.place(), why)
             });
         }
+        let limits = f.take("limit");
         f.finish();
         let shadows_built_in = library::shadows_built_in(&name, root.source.text);
         let expect = bugs::expectations_of(&name, shadows_built_in);
-        let plan = Plan {
+        let mut plan = Plan {
             typed: Vec::new(),
             major: PLAN_MAJOR,
             minor: PLAN_MINOR,
@@ -197,7 +198,7 @@ impl GeneratedPlan {
             seed: seed.to_string(),
             seed_scheme: SEED_SCHEME.into(),
             store: StorePin::default(),
-            drawn: std::mem::take(&mut draft.drawn),
+            drawn: std::mem::take(&mut f.draft.drawn),
             rounds,
             tests: tests.unwrap_or_default(),
             cluster,
@@ -207,8 +208,12 @@ impl GeneratedPlan {
             swaps: Vec::new(),
             under_test: None,
             steps,
+            limits: Vec::new(),
             expect,
         };
+        if let Some(field) = limits {
+            plan.limits = crate::limits::read(&mut f, &field, &plan);
+        }
         Self { plan, about, draft }
     }
 

@@ -34,6 +34,7 @@ impl Plan {
             swaps,
             under_test,
             steps,
+            limits,
             expect,
         } = self;
         let mut text = String::from(
@@ -75,6 +76,9 @@ impl Plan {
             line(&mut text, "rounds", rounds);
         }
         list(&mut text, "steps", steps);
+        if !limits.is_empty() {
+            list(&mut text, "limits", limits);
+        }
         list(&mut text, "expect", expect);
 
         let StorePin {

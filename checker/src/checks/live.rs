@@ -16,8 +16,8 @@ use super::at_rest::{CatchUp, catch_up};
 use super::findings::{CheckResult, Findings};
 use crate::history::words::{and, count, ms};
 use crate::history::{
-    Asked, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind, Purpose,
-    Request, Response,
+    Asked, HangStage, MaintenanceRequest, ObservationRecord, Outcome, Phase, ProcessEventKind,
+    Purpose, Request, Response,
 };
 use crate::run::{Class, Run, class_of, error_text};
 use crate::verdict::{Finding, FindingKind};
@@ -31,6 +31,7 @@ const SLACK_NS: u64 = 2_000_000_000;
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut findings = Findings::default();
     let roster = run.roster();
+    add_hangs(run, &mut findings);
     let Some(began) = run.phase_at(Phase::Liveness) else {
         findings.inconclusive(Finding::new(
             "the run ended before liveness was judged: its faults were never all healed, or no request was sent after that",
@@ -82,6 +83,30 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         ms(slowest),
     );
     findings.finish(holds, &figures)
+}
+
+/// Reports the members that hung at startup or after SIGTERM.
+fn add_hangs(run: &Run<'_>, findings: &mut Findings) {
+    for record in &run.recorded.observations.list {
+        let ObservationRecord::Hang(hang) = record else {
+            continue;
+        };
+        let member = &hang.member;
+        let seconds = hang.at.saturating_sub(hang.since) / 1_000_000_000;
+        let (kind, title) = match hang.during {
+            HangStage::Startup => (
+                FindingKind::StartupHang,
+                format!("{member} of the new cluster did not serve for {seconds} s"),
+            ),
+            HangStage::Shutdown => (
+                FindingKind::ShutdownHang,
+                format!("{member} did not exit within {seconds} s of SIGTERM"),
+            ),
+        };
+        let why = "No fault was active, and the member was not waiting for a CPU or a disk.";
+        let finding = Finding::new(title, vec![why.into()]);
+        findings.add_violation(kind, finding.accusing(&[member]).seen(hang.at));
+    }
 }
 
 fn is_serializable(asked: &Asked) -> bool {

@@ -66,7 +66,7 @@ impl Check {
     }
 }
 
-/// Runs all checks except linearizability, in the order of [`Guarantee::ALL`].
+/// Runs all checks except those of linearizability and limits, in the order of [`Guarantee::ALL`].
 pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
     let recorded = run.recorded.whole_part();
     let whole_part = recorded.as_ref().map(|recorded| {
@@ -81,7 +81,7 @@ pub fn all(run: &Run<'_>) -> Vec<CheckReport> {
     CHECKS.iter().map(report).collect()
 }
 
-/// Runs the check of one guarantee. Returns `None` for [`Guarantee::Linearizable`].
+/// Runs the check of one guarantee. Returns `None` for [`Guarantee::Linearizable`] and [`Guarantee::Limits`].
 pub fn one(run: &Run<'_>, guarantee: Guarantee) -> Option<CheckReport> {
     let check = CHECKS.iter().find(|check| check.guarantee == guarantee)?;
     Some(check.report(run))

@@ -11,7 +11,7 @@ const SIGKILL: i32 = 9;
 impl Run<'_> {
     /// The machine problems that the records show, earliest first. Errors that a planned fault injected, such as
     /// `enospc`, are not among them.
-    pub(crate) fn exhaustion(&self) -> Vec<Exhaustion> {
+    pub fn exhaustion(&self) -> Vec<Exhaustion> {
         let observations = self.recorded.observations.list.iter();
         let observed = observations.filter_map(|record| match record {
             ObservationRecord::Exhausted(exhaustion) => Some(exhaustion.clone()),

@@ -35,7 +35,7 @@ impl Coverage {
     }
 
     /// The verdict and summary of a check that found nothing wrong. It holds only if it judged something.
-    pub(crate) fn verdict(&self, holds: String) -> (Verdict, String) {
+    pub fn verdict(&self, holds: String) -> (Verdict, String) {
         if self.judged.is_empty() {
             let summary = "the run has nothing that this check can judge".to_owned();
             return (Verdict::NotRun, self.qualify(summary));

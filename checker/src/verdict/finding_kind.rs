@@ -175,6 +175,13 @@ finding_kinds! {
     Unserved "unserved" "a member does not serve requests after all faults are healed";
     Late "late" "a member caught up too late after all faults were healed";
     Behind "behind" "a member did not catch up after all faults were healed";
+    StartupHang "startup-hang" "a new cluster did not start to serve";
+    ShutdownHang "shutdown-hang" "a member did not exit after SIGTERM, and no fault explains it";
+
+    // Limits.
+    Limit "limit" "a measurement is outside a limit (the field is its name)";
+    LogLine "log-line" "a log line appears more or less often than a limit allows";
+    Expectation "expectation" "the store did not do what a step expects, such as rejecting a request";
 
     // Hunts only.
     Hangs "hangs" "a request gets no response although the members serve other requests";

@@ -59,6 +59,8 @@ guarantees! {
     ProcessStaysUp "process-stays-up";
     /// after healing, every voter serves again and every member catches up
     Live "live";
+    /// measurements, logs and responses stay within the limits that the scenario states
+    Limits "limits";
 }
 
 impl fmt::Display for Guarantee {

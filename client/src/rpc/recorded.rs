@@ -255,6 +255,7 @@ fn watch(r: pb::WatchRequest) -> Option<WatchRequest> {
         filter_delete,
         fragment: r.fragment,
         stream: None,
+        require_leader: false,
     })
 }
 

@@ -10,6 +10,7 @@ use foreign::import::{OF_JEPSEN, etcd_report, of_jepsen};
 use reports::quoted;
 use runner::run::archive::{Archive, TruncatedArchive};
 use runner::run::judging;
+use runner::run::measurements;
 use runner::system::console::{out, out_painted, outln};
 use runner::system::usage::usage;
 use triage::rerun::run_directory;
@@ -109,14 +110,25 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         .and_then(text_of)
         .ok()
         .and_then(|text| Judgement::read(text.as_bytes()).ok());
-    let (judgement, story) = if args.write {
-        judging::judge_and_write(&dir, false)?
+    let judgement = if args.json {
+        let (judgement, measured) = if args.write {
+            (
+                judging::judge_and_write(&dir, false)?.0,
+                measurements::read(&dir)?,
+            )
+        } else {
+            judging::judge_and_measure(&dir, folder)?
+        };
+        let mut object = serde_json::to_value(&judgement)?;
+        object["measurements"] = measurements::to_json(&measured);
+        outln!("{object}");
+        judgement
     } else {
-        judging::judge_in(&dir, folder)?
-    };
-    if args.json {
-        outln!("{}", serde_json::to_string(&judgement)?);
-    } else {
+        let (judgement, story) = if args.write {
+            judging::judge_and_write(&dir, false)?
+        } else {
+            judging::judge_in(&dir, folder)?
+        };
         let report = args.path.join("report.html").display().to_string();
         let path = quoted(&args.path.display().to_string());
         let again = format!("gauntlet reproduce {path}");
@@ -126,7 +138,8 @@ pub(super) fn check(args: &CheckArgs) -> anyhow::Result<Conclusion> {
         for line in difference(before.as_ref(), &judgement) {
             outln!("{line}");
         }
-    }
+        judgement
+    };
     let checks = &judgement.checks;
     let judged = checks
         .iter()

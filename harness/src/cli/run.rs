@@ -9,6 +9,7 @@ use clap::Args as ClapArgs;
 use runner::campaign::{
     Cell, Jobs, Outcome, create_output_dir, median, random_seed, resolve, run, typed_time,
 };
+use runner::run::measurements;
 use runner::run::progress::Progress;
 use runner::run::run_dir::{SUMMARY, summarize};
 use runner::run::{Interrupted, judging};
@@ -293,7 +294,12 @@ impl Args {
             }
         }
         if self.json {
-            outln!("{}", line(outcome));
+            let mut line = line(outcome);
+            let judged_dir = outcome.dir.as_ref().filter(|_| outcome.verdict.is_some());
+            if let Some(Ok(measured)) = judged_dir.map(|dir| measurements::read(dir)) {
+                line["measurements"] = measurements::to_json(&measured);
+            }
+            outln!("{line}");
             return;
         }
         let (Some(story), Some(dir)) = (&outcome.story, &outcome.dir) else {

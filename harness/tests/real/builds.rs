@@ -75,8 +75,11 @@ fn the_cause_of_a_failed_start_is_shown_for_any_member() {
     );
     wrapper(&gauntlet, "3.5.16", "--gauntlet-*", &body);
     let (code, printed) = call(&gauntlet, "run steady --store ./etcd");
-    assert_eq!(code, 70, "{printed}");
-    assert!(printed.contains("panic: no entropy"), "{printed}");
+    assert_eq!(code, 1, "{printed}");
+    assert!(
+        printed.contains("crashed") && printed.contains("no entropy"),
+        "{printed}"
+    );
     assert!(!printed.contains("main.frame"), "{printed}");
 }
 

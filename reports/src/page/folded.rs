@@ -21,6 +21,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story) -> Markup {
         section.more aria-label="More" {
             (exit_logs(recorded))
             (fold("Faults and other steps", &done(recorded)))
+            (fold("Measurements", &super::measurements::table(recorded)))
             (fold("Cluster, clients and seed", &settings(recorded, story)))
             (fold("Request outcomes and latency", &request_stats(recorded)))
             (fold("Signs of a problem in the harness", &evidence(recorded)))

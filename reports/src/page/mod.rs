@@ -8,6 +8,8 @@ mod command;
 mod end;
 mod first;
 mod folded;
+mod measurements;
+mod plots;
 
 use checker::history::words::printable;
 use checker::verdict::Verdict;
@@ -46,6 +48,7 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
             (end::section(&recorded, story))
             (checks::section(&recorded))
         }
+        (plots::section(&recorded))
         (folded::section(&recorded, story))
     };
     around(&recorded, story, &body, &run.packed())
@@ -123,6 +126,7 @@ const STYLE: &str = concat!(
     include_str!("../../assets/layout.css"),
     include_str!("../../assets/parts.css"),
     include_str!("../../assets/command.css"),
+    include_str!("../../assets/plots.css"),
 );
 
 /// The page's script: these files in order, in one private scope.

@@ -26,6 +26,7 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Serializable,
     Guarantee::Membership,
     Guarantee::Quota,
+    Guarantee::Limits,
 ];
 
 /// Selects the finding for the headline: violations before inconclusive results, and new ones before known ones.
@@ -70,6 +71,9 @@ fn of_kind(
     match check.guarantee {
         Guarantee::ProcessStaysUp if kind == FindingKind::NoExit => None,
         Guarantee::ProcessStaysUp => ended(recorded, finding),
+        Guarantee::Live if matches!(kind, FindingKind::StartupHang | FindingKind::ShutdownHang) => {
+            None
+        }
         Guarantee::Live => not_recovered(recorded, check),
         Guarantee::AuthConsistent => auth(recorded, finding),
         Guarantee::Converges => differ(recorded, check, finding),
@@ -98,7 +102,9 @@ fn of_kind(
             }
             .into(),
         ),
-        Guarantee::Permitted | Guarantee::Membership => None,
+        // These titles start with the name of a measurement or an action, which is not capitalized.
+        Guarantee::Limits if kind != FindingKind::LogLine => Some(printable(&finding.title) + "."),
+        Guarantee::Permitted | Guarantee::Membership | Guarantee::Limits => None,
     }
 }
 

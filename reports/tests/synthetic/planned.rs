@@ -41,6 +41,7 @@ pub fn plan(shape: Shape) -> Plan {
         title: "a member killed while it defragments comes back with entries applied twice".into(),
         issue: "https://github.com/etcd-io/etcd/issues/14685".into(),
         tests: Vec::new(),
+        limits: Vec::new(),
         seed: "4711".into(),
         seed_scheme: SEED_SCHEME.into(),
         store: StorePin {

@@ -155,7 +155,7 @@ impl Cluster {
     }
 
     /// Whether a link has a fault, or a member is paused.
-    pub(super) async fn has_unreachable_member(&self) -> anyhow::Result<bool> {
+    pub(crate) async fn has_unreachable_member(&self) -> anyhow::Result<bool> {
         let is_unreachable = |member: &Member| member.is_present() && (member.cut || member.paused);
         Ok(!self.names_where(is_unreachable).await.is_empty() || !self.broken_links()?.is_empty())
     }

@@ -26,6 +26,7 @@ mod starved;
 mod template;
 pub(crate) mod tls;
 mod tracing;
+pub(crate) mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -50,6 +51,8 @@ pub use self::logs::LogTail;
 pub use self::member::Life;
 use self::member::Member;
 pub use self::processes::MemberEnded;
+pub(crate) use self::processes::ShutdownHang;
+pub(crate) use self::starved::Waits;
 pub use self::template::{Program, Template, TemplateError};
 pub use self::tracing::{Armed, Happenings, tracer_killed};
 

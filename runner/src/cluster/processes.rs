@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use checker::history::{How, ObservationRecord, ProcessEvent, ProcessEventKind};
+use checker::history::{Hang, HangStage, How, ObservationRecord, ProcessEvent, ProcessEventKind};
 use failpoints::process::{Handle, SpawnSpec};
-use scenarios::plan::{Planted, PlantedBy};
+use scenarios::plan::{Planted, PlantedBy, StoreKind};
 
 use super::ends::InjectedFaults;
 use super::flags::Flags;
@@ -41,6 +41,11 @@ pub enum MemberEnded {
         lines: String,
     },
 }
+
+/// A member did not exit after SIGTERM, and neither a fault nor the machine explains it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct ShutdownHang(String);
 
 /// The flag that enables a planted bug, if it uses one.
 fn flag_of(planted: &Planted) -> Option<&str> {
@@ -188,7 +193,7 @@ impl Cluster {
     }
 
     /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
-    /// Fails if the member does not exit in time; it is then killed.
+    /// Fails if the member does not exit in time; it is then killed, and recorded as hanging if nothing explains it.
     pub async fn terminate(&self, name: &str) -> anyhow::Result<i32> {
         let handle = self.plan_end(name, How::Stopped, "terminate").await?;
         handle.terminate()?;
@@ -197,19 +202,50 @@ impl Cluster {
         }
         let election = Duration::from_millis(self.inner.options.plan.election_ms);
         let (start, limit) = (Instant::now(), TERMINATE_LIMIT + 4 * election);
-        for _ in 0..STARVED_LIMITS_MAX {
+        let mut is_excused = self.may_delay_shutdown(name).await?;
+        for attempt in 1..=STARVED_LIMITS_MAX {
             let waits = self.waits().await;
             if tokio::time::timeout(limit, handle.exit()).await.is_ok() {
                 return Ok(handle.pid());
             }
-            if !waits.starved().iter().any(|starved| starved == name) {
+            if attempt == STARVED_LIMITS_MAX
+                || !waits.starved().iter().any(|starved| starved == name)
+            {
+                is_excused |= waits.blames_machine() || self.may_delay_shutdown(name).await?;
                 break;
             }
         }
-        let seconds = start.elapsed().as_secs();
+        let (seconds, clock) = (start.elapsed().as_secs(), self.inner.recorder.clock());
+        let hang = ObservationRecord::Hang(Hang {
+            since: clock.at(start),
+            at: clock.now(),
+            member: name.to_owned(),
+            during: HangStage::Shutdown,
+        });
         handle.kill()?;
         handle.exit().await;
-        bail!("{name} did not exit within {seconds} s of SIGTERM, and was killed")
+        let message = format!("{name} did not exit within {seconds} s of SIGTERM, and was killed");
+        if is_excused {
+            bail!(message);
+        }
+        self.inner.recorder.observe(hang).await?;
+        Err(ShutdownHang(message).into())
+    }
+
+    /// Whether a member may take arbitrarily long to shut down: a fault is or was active, or the store is not etcd and
+    /// may wait for its clients to leave.
+    async fn may_delay_shutdown(&self, name: &str) -> anyhow::Result<bool> {
+        let has_fault = |member: &Member| {
+            let running = member.running.as_ref();
+            running.is_some_and(|running| running.injected.has_armed_fault())
+                || !member.slow_fsyncs.is_empty()
+                || !member.failing.is_empty()
+        };
+        let options = &self.inner.options;
+        Ok(options.store.kind == StoreKind::Command
+            || options.failpoints
+            || self.of(name, has_fault).await != Some(false)
+            || self.has_unreachable_member().await?)
     }
 
     /// Records that the plan is about to stop a running member.

@@ -4,16 +4,43 @@ use std::time::{Duration, Instant};
 
 use failpoints::process::Handle;
 
-use super::Cluster;
+use super::{Cluster, usage};
 
 /// A member is starved if its threads, in total, wait for a CPU for more than this fraction of the time. With ten
 /// runnable threads per core, the fraction is 0.35 to 0.6 for an idle etcd and above 0.9 for a busy one.
 const STARVED: f64 = 0.75;
 
-/// A snapshot of each member's total time spent waiting for a CPU.
+/// A member that runs for this fraction of the time is not starved, however long it also waits. A wedged member that
+/// spins waits for a CPU on any busy machine.
+const SUFFICIENT: f64 = 0.125;
+
+/// A snapshot of each member's total time spent running and waiting for a CPU.
 pub struct Waits {
     at: Instant,
-    members: Vec<(String, Handle, Duration)>,
+    members: Vec<(String, Handle, CpuTimes)>,
+}
+
+#[derive(Clone, Copy)]
+struct CpuTimes {
+    running: Duration,
+    waiting: Duration,
+}
+
+impl CpuTimes {
+    fn of(process: &Handle) -> Self {
+        let mut threads = usage::threads(process.pid());
+        // If the process has exited, its pid may have been reused.
+        threads.retain(|_, _| process.is_running());
+        Self {
+            running: Duration::from_nanos(threads.values().map(|times| times.running).sum()),
+            waiting: Duration::from_nanos(threads.values().map(|times| times.waiting).sum()),
+        }
+    }
+
+    fn is_starved_since(self, before: Self, elapsed: Duration) -> bool {
+        self.waiting.saturating_sub(before.waiting) > elapsed.mul_f64(STARVED)
+            && self.running.saturating_sub(before.running) < elapsed.mul_f64(SUFFICIENT)
+    }
 }
 
 impl Cluster {
@@ -21,8 +48,8 @@ impl Cluster {
         let mut members = Vec::new();
         for name in self.names().await {
             if let Some(process) = self.process(&name).await {
-                let waited = process.waited_for_processor();
-                members.push((name, process, waited));
+                let times = CpuTimes::of(&process);
+                members.push((name, process, times));
             }
         }
         Waits {
@@ -35,10 +62,35 @@ impl Cluster {
 impl Waits {
     /// The members that have been starved since this snapshot.
     pub fn starved(&self) -> Vec<String> {
-        let most = self.at.elapsed().mul_f64(STARVED);
+        let elapsed = self.at.elapsed();
         let starved = self.members.iter().filter(|(_, process, before)| {
-            process.waited_for_processor().saturating_sub(*before) > most
+            CpuTimes::of(process).is_starved_since(*before, elapsed)
         });
         starved.map(|(name, ..)| name.clone()).collect()
+    }
+
+    /// Whether the machine can explain a lack of progress: a member has been starved since this snapshot, or is
+    /// waiting for its disk now.
+    pub(crate) fn blames_machine(&self) -> bool {
+        let mut members = self.members.iter();
+        members.any(|(_, process, _)| process.waits_for_io()) || !self.starved().is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_spins_is_not_starved() {
+        let times = |running, waiting| CpuTimes {
+            running: Duration::from_secs(running),
+            waiting: Duration::from_secs(waiting),
+        };
+        let is_starved =
+            |now: CpuTimes| now.is_starved_since(times(10, 100), Duration::from_secs(32));
+        assert!(is_starved(times(11, 130)));
+        assert!(!is_starved(times(18, 130)), "it had a quarter of a CPU");
+        assert!(!is_starved(times(10, 105)), "it was idle");
     }
 }

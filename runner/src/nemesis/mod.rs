@@ -28,6 +28,7 @@ use tokio::task::JoinSet;
 
 pub use self::clients::{ClientActivity, ClientUsage};
 pub use self::requested::FaultReceipt;
+use crate::cluster::ShutdownHang;
 use crate::workload::admin::Admin;
 pub use crate::workload::setup::account;
 use crate::workload::traffic::Gate;
@@ -37,6 +38,10 @@ const STEP_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long a restarted member may take to serve.
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
+
+/// The rest of a round is skipped once its failed steps have taken this long. On a store that hangs, each of them
+/// would wait for its own limit.
+const FAILED_STEPS_LIMIT: Duration = Duration::from_secs(19);
 
 #[derive(Clone)]
 pub struct Nemesis {
@@ -96,7 +101,7 @@ impl Nemesis {
         }
     }
 
-    /// Whether a fault that the plan requires could not be armed. If so, the remaining steps are skipped and no
+    /// Whether a fault that the plan requires could not be armed, or the store hangs. If so, the remaining steps are skipped and no
     /// guarantee can be reported as holding.
     pub fn has_given_up(&self) -> bool {
         self.given_up.load(Ordering::Relaxed)
@@ -108,8 +113,8 @@ impl Nemesis {
         self.client_faults.interrupt().await;
     }
 
-    /// Runs the steps of a phase. A failed step is recorded and does not stop the others, and the run is still
-    /// checked. No new round starts after `end`.
+    /// Runs the steps of a phase. A failed step is recorded, and the run is still checked. Steps that fail slowly end
+    /// their round, and all rounds if the next cannot heal the cluster. No new round starts after `end`.
     pub async fn walk(
         &self,
         plan: &Plan,
@@ -119,14 +124,21 @@ impl Nemesis {
     ) -> anyhow::Result<Tally> {
         let mut background = JoinSet::new();
         let mut tally = Tally::default();
+        let mut time_failing = Duration::ZERO;
         let steps = plan.steps.iter().enumerate();
         for (index, step) in steps.filter(|(_, step)| step.phase == phase) {
             let next_round = plan.rounds.binary_search(&index).is_ok();
             if self.has_given_up() || next_round && Instant::now() >= end {
                 break;
             }
+            if next_round {
+                time_failing = Duration::ZERO;
+            } else if time_failing >= FAILED_STEPS_LIMIT {
+                continue;
+            }
             tally.rounds += u64::from(next_round || tally.rounds == 0);
             on_step(step.action.name());
+            let began = Instant::now();
             let mut stopped = self.stopped.subscribe();
             let due = tokio::select! {
                 biased;
@@ -137,6 +149,7 @@ impl Nemesis {
                 let failed = (FaultPhase::Failed, format!("{why:#}"));
                 self.record(index, &step.action, &[], failed).await?;
                 count(&mut tally, false);
+                time_failing += began.elapsed();
                 continue;
             }
             let this = self.clone();
@@ -144,7 +157,15 @@ impl Nemesis {
             if step.background {
                 background.spawn(async move { this.step(index, &owned).await });
             } else {
-                count(&mut tally, this.step(index, &owned).await?);
+                let began = Instant::now();
+                let is_done = this.step(index, &owned).await?;
+                count(&mut tally, is_done);
+                if !is_done {
+                    time_failing += began.elapsed();
+                }
+                if time_failing >= FAILED_STEPS_LIMIT && (next_round || self.one_round) {
+                    self.given_up.store(true, Ordering::Relaxed);
+                }
             }
         }
         while let Some(done) = background.join_next().await {
@@ -178,7 +199,8 @@ impl Nemesis {
         let begin = (FaultPhase::Begin, String::new());
         self.record(index, action, &targets, begin).await?;
         let done = self.act(index, action, &targets).await;
-        if done.is_err() && self.one_round && is_required(action) {
+        let has_hung = done.as_ref().is_err_and(anyhow::Error::is::<ShutdownHang>);
+        if has_hung || done.is_err() && self.one_round && is_required(action) {
             self.given_up.store(true, Ordering::Relaxed);
         }
         let is_done = done.is_ok();

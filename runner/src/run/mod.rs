@@ -4,6 +4,7 @@
 pub mod archive;
 pub mod capabilities;
 pub mod judging;
+pub mod measurements;
 pub mod progress;
 pub mod run_dir;
 
@@ -32,8 +33,9 @@ use crate::nemesis::{Nemesis, Tally};
 use crate::run::progress::Progress;
 use crate::system::signals;
 use crate::workload::admin::Admin;
+use crate::workload::sampler::Sampler;
 use crate::workload::traffic::{Client, Gate, Shared, Watcher};
-use crate::workload::{setup, status_poller, wind_down};
+use crate::workload::{hangs, setup, status_poller, wind_down};
 
 /// How long clients may take to finish after traffic stops: a request timeout plus a margin.
 const CLIENTS_END_LIMIT: Duration = Duration::from_secs(30);
@@ -247,11 +249,20 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     wind_down::enter(admin, Phase::Setup).await?;
     let gate = Gate::default();
     let nemesis = Nemesis::new(plan, admin.clone(), gate.clone());
-    let (mut faults, ()) = tokio::try_join!(
+    let waits = admin.cluster().waits().await;
+    let prepared = tokio::try_join!(
         nemesis.walk(plan, StepPhase::Setup, Instant::now(), |step| progress
             .now(step)),
         setup::set_up(admin, plan)
-    )?;
+    );
+    let mut faults = match prepared {
+        Ok((faults, ())) => faults,
+        Err(error) => {
+            hangs::record_failed_start(admin, plan, &waits, error).await?;
+            return Ok(Tally::default());
+        }
+    };
+    let sampler = Sampler::start(admin, plan).await?;
 
     progress.now("traffic");
     wind_down::enter(admin, Phase::Traffic).await?;
@@ -276,7 +287,8 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         walked
     };
     let walked = tokio::select! {
-        walked = traffic => walked,
+        walked = sampler.during(&shared.gate, traffic) => walked.and_then(|walked| walked),
+        hung = hangs::wait_for_hang(admin, plan) => hung.map(|()| Tally::default()),
         never = status_poller::watch(admin, Duration::from_millis(plan.traffic.time_ms)) => match never {},
     };
     stop.send_replace(true);
@@ -287,6 +299,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
     let leases = shared.leases.lock();
     let leases = leases.map(|leases| leases.clone()).unwrap_or_default();
     come_to_rest(plan, admin, progress, &leases).await?;
+    sampler.finish().await?;
     Ok(faults)
 }
 

@@ -22,12 +22,13 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 15] = [
+const CONTENTS: [&str; 16] = [
     "evidence.json",
     "faults.jsonl",
     "history.jsonl",
     "history.jsonl.gz",
     "junit_gauntlet.xml",
+    "measurements.json",
     "members",
     "observations.jsonl",
     "plan.toml",

@@ -1,6 +1,6 @@
 //! Prepares a cluster for traffic.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use checker::history::{
     Access, AuthRequest, Bytes, Outcome, Purpose, PutRequest, RangeRequest, Request,
@@ -14,17 +14,47 @@ use crate::workload::admin::Admin;
 
 const PRELOADED_AT_ONCE: usize = 64;
 
-/// How long members may take to serve for the first time.
-const START_LIMIT: Duration = Duration::from_secs(60);
+/// How long the setup may go without progress, for example until all members serve for the first time.
+const START_LIMIT: Duration = Duration::from_secs(50);
+
+/// The limit of retries, which never applies because [`START_LIMIT`] is shorter.
+const RETRY_LIMIT: Duration = START_LIMIT.saturating_mul(2);
+
+/// The member that is asked first for a request that any voter can serve.
+const FIRST_MEMBER: &str = "m1";
 
 const EXIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A member of the new cluster did not serve in time.
+#[derive(Debug, thiserror::Error)]
+#[error("{member} did not serve within {} s; see members/{member}/log", START_LIMIT.as_secs())]
+pub(crate) struct Unresponsive {
+    pub(crate) member: String,
+    pub(crate) since: Instant,
+}
+
+/// Runs a part of the setup. Fails with [`Unresponsive`] if it is not done [`START_LIMIT`] after `since`.
+async fn in_time<T>(
+    member: &str,
+    since: Instant,
+    part: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let done = tokio::time::timeout_at((since + START_LIMIT).into(), part).await;
+    let member = member.to_owned();
+    done.map_err(|_| Unresponsive { member, since })?
+}
 
 /// Waits for every member, then creates the plan's keys, users, roles and permissions. Fails if the cluster does not
 /// start or rejects a request.
 pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     wait_for_members(admin).await?;
     if !lacks(plan, Feature::Membership) {
-        admin.learn_members(START_LIMIT).await?;
+        in_time(
+            FIRST_MEMBER,
+            Instant::now(),
+            admin.learn_members(RETRY_LIMIT),
+        )
+        .await?;
     }
     // Learn the leader now, in case the plan's first step takes away the quorum.
     for member in admin.cluster().names().await.iter().take(1) {
@@ -40,7 +70,10 @@ pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let Some(auth) = &plan.auth else {
         return Ok(());
     };
-    let change = async |change| admin.change_auth(Purpose::Setup, change, START_LIMIT).await;
+    let change = async |change| {
+        let changed = admin.change_auth(Purpose::Setup, change, RETRY_LIMIT);
+        in_time(FIRST_MEMBER, Instant::now(), changed).await
+    };
     let add = |user: &str| AuthRequest::UserAdd {
         user: user.to_owned(),
         password: Credentials::of(user).password_name(),
@@ -75,8 +108,9 @@ pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
 async fn wait_for_members(admin: &Admin) -> anyhow::Result<()> {
     let members = admin.cluster().names().await;
     let all_ready = async {
+        let start = Instant::now();
         for member in &members {
-            admin.wait_ready(member, START_LIMIT).await?;
+            in_time(member, start, admin.wait_ready(member, RETRY_LIMIT)).await?;
         }
         Ok(())
     };
@@ -111,17 +145,27 @@ pub fn grant(role: &str, prefix: &str, access: Access) -> AuthRequest {
 async fn preload(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let voters = admin.cluster().voters().await;
     let numbers: Vec<u32> = (0..plan.traffic.preload_keys).collect();
+    let mut last_progress = Instant::now();
     for some in numbers.chunks(PRELOADED_AT_ONCE) {
         let puts = some
             .iter()
             .zip(voters.iter().cycle())
             .map(|(number, member)| preload_one(admin, plan, member, *number));
-        try_join_all(puts).await?;
+        let responses = in_time(FIRST_MEMBER, last_progress, try_join_all(puts)).await?;
+        if responses.contains(&true) {
+            last_progress = Instant::now();
+        }
     }
     Ok(())
 }
 
-async fn preload_one(admin: &Admin, plan: &Plan, member: &str, number: u32) -> anyhow::Result<()> {
+/// Writes one initial key, and returns whether the put was acknowledged.
+async fn preload_one(
+    admin: &Admin,
+    plan: &Plan,
+    member: &str,
+    number: u32,
+) -> anyhow::Result<bool> {
     let traffic = &plan.traffic;
     let bytes = traffic.preload_bytes.unwrap_or(traffic.value_bytes);
     let padding = "x".repeat(bytes as usize);
@@ -135,8 +179,9 @@ async fn preload_one(admin: &Admin, plan: &Plan, member: &str, number: u32) -> a
     if let Outcome::Error { code, message, .. } = put.await? {
         let note = format!("preload {number}: code {code}: {message}");
         admin.recorder().note(note).await?;
+        return Ok(false);
     }
-    Ok(())
+    Ok(true)
 }
 
 /// A read of all keys or, if the store does not support that, of the range that spans the traffic's prefixes.

@@ -65,6 +65,7 @@ fn fatal_flaws(plan: &Plan) -> Vec<Flaw> {
     flaws.extend(all(At::Cluster, plan.cluster.flaws()));
     let flags = plan.flags().filter_map(|flag| flags::given(flag).err());
     flaws.extend(all(At::Cluster, flags.collect()));
+    flaws.extend(all(At::Head, crate::limits::flaws(plan)));
     flaws.extend(all(At::Auth, auth(plan)));
     flaws.extend(all(At::Traffic, traffic(plan)));
     for (index, row) in plan.expect.iter().enumerate() {

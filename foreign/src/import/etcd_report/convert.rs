@@ -177,6 +177,7 @@ impl Converter {
             filter_delete: false,
             fragment: false,
             stream: None,
+            require_leader: false,
         });
         self.history.record(Record::Invoke(Invoke {
             id,

@@ -17,6 +17,7 @@ use checker::verdict::{Finding, Guarantee, Judgement, Verdict};
 use failpoints::disk::Effect;
 use failpoints::trace::Act;
 use inspect;
+use measure::Measurements;
 use reports::inspection::{self, Inspection};
 use reports::test_result::{self, TestResult};
 use reports::{Report, Story};
@@ -27,7 +28,7 @@ use scenarios::stores::{Feature, lacks};
 pub(crate) use self::test_record::VALUES_NOTE;
 pub use self::test_record::{TEST_RECORD, TEST_SCENARIO, read_test_record, write_test_record};
 use crate::BUILD;
-use crate::run::run_dir;
+use crate::run::{measurements, run_dir};
 use crate::system::output;
 use crate::system::output::OutputKind;
 use crate::workload::free_space::quota;
@@ -50,21 +51,49 @@ pub fn judgement(dir: &Path) -> anyhow::Result<Judgement> {
 
 /// Like [`judge`], but reads the files from `folder`, which may be an archive. `dir` is the name to display.
 pub fn judge_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Judgement, Story)> {
+    with_run(dir, folder, |plan, run| {
+        judge_with_story(dir, folder, plan, run)
+    })
+}
+
+/// Like [`judge_in`], and also computes the run's measurements.
+pub fn judge_and_measure(
+    dir: &Path,
+    folder: Folder<'_>,
+) -> anyhow::Result<(Judgement, Measurements)> {
+    with_run(dir, folder, |plan, run| {
+        let mut judgement = judge_run(plan, run, seen_in(folder)?);
+        test_record::conclude((dir, folder), plan, run, &mut judgement)?;
+        Ok((judgement, measure::measure(run)))
+    })
+}
+
+/// Reads a run directory, and passes its plan and records to `evaluate`.
+pub(super) fn with_run<T>(
+    dir: &Path,
+    folder: Folder<'_>,
+    evaluate: impl FnOnce(&Plan, &mut Run<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let (plan, recorded) = read(dir, folder)?;
     recorded.judgeable()?;
-    let mut run = Run::of(&recorded, about(&plan, &recorded));
-    let mut judgement = judge_run(&plan, &mut run, seen_in(folder)?);
-    let test = test_record::conclude((dir, folder), &plan, &run, &mut judgement)?;
-    let dir_shown = dir.display().to_string();
-    let mut story = story_of(
-        dir,
-        &Report {
-            plan: &plan,
-            run: &run,
-            judgement: &judgement,
-            dir: &dir_shown,
-        },
-    );
+    evaluate(&plan, &mut Run::of(&recorded, about(&plan, &recorded)))
+}
+
+fn judge_with_story(
+    dir: &Path,
+    folder: Folder<'_>,
+    plan: &Plan,
+    run: &mut Run<'_>,
+) -> anyhow::Result<(Judgement, Story)> {
+    let mut judgement = judge_run(plan, run, seen_in(folder)?);
+    let test = test_record::conclude((dir, folder), plan, run, &mut judgement)?;
+    let report = Report {
+        plan,
+        run,
+        judgement: &judgement,
+        dir: &dir.display().to_string(),
+    };
+    let mut story = story_of(dir, &report);
     if let Some(test) = test {
         story.lead_with(test);
     }
@@ -105,6 +134,7 @@ fn judge_run(plan: &Plan, run: &mut Run<'_>, seen: Evidence) -> Judgement {
     let options = checker::judge::Options {
         linearizable,
         seen,
+        limits: measurements::check_limits(plan, run),
         tests: plan.tests.clone(),
         build: BUILD.to_owned(),
         planted: plan.planted.iter().map(bugs::describe).collect(),
@@ -179,17 +209,19 @@ fn flips(plan: &Plan) -> Vec<usize> {
     flipping.map(|(index, _)| index).collect()
 }
 
-/// Checks a run, and writes `verdict.json`, `story.json`, `witness.txt` and `report.html`. If `typed`, the plan came
+/// Checks a run, and writes `verdict.json`, `measurements.json`, `story.json`, `witness.txt` and `report.html`. If `typed`, the plan came
 /// from this user's own input, so the report may show a command to rerun it. Fails like [`judge`], or if a file
 /// cannot be written.
 pub fn judge_and_write(dir: &Path, typed: bool) -> anyhow::Result<(Judgement, Story)> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     recorded.judgeable()?;
     output::check(&dir.join("verdict.json"), OutputKind::RunVerdict)?;
+    output::check_in(dir, &[(measurements::FILE, OutputKind::RunMeasurements)])?;
     output::check_in(dir, &PAGES)?;
     let mut run = Run::of(&recorded, about(&plan, &recorded));
     let mut judgement = judge_run(&plan, &mut run, seen_in(Folder::Dir(dir))?);
     let test = test_record::conclude((dir, Folder::Dir(dir)), &plan, &run, &mut judgement)?;
+    measurements::write(dir, &run)?;
     write_verdict(dir, &judgement)?;
     let story = write_pages(dir, &plan, &run, &judgement, test, typed)?;
     Ok((judgement, story))

@@ -24,6 +24,8 @@ pub enum OutputKind {
     RunVerdict,
     /// `story.json` in a run directory.
     RunStory,
+    /// `measurements.json` in a run directory.
+    RunMeasurements,
     /// `witness.txt` in a run directory.
     RunWitness,
     /// `report.html` in a run directory.
@@ -70,6 +72,7 @@ impl OutputKind {
             Self::ManPage => start.starts_with(".ie ") && start.contains("\n.TH gauntlet"),
             Self::RunVerdict => json_with("{", &["major", "minor", "build"]),
             Self::RunStory => json_with("{", &["verdict", "scenario", "sentence"]),
+            Self::RunMeasurements => json_with(r#"{"starved":"#, &["measurements"]),
             Self::RunWitness => ["\n  gauntlet reproduce ", "\n  gauntlet hunt --replay "]
                 .iter()
                 .any(|command| start.contains(command)),
@@ -91,7 +94,11 @@ impl OutputKind {
     pub(super) fn is_in_run_directory(self) -> bool {
         matches!(
             self,
-            Self::RunVerdict | Self::RunStory | Self::RunWitness | Self::RunReport
+            Self::RunVerdict
+                | Self::RunStory
+                | Self::RunMeasurements
+                | Self::RunWitness
+                | Self::RunReport
         )
     }
 

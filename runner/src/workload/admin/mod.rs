@@ -2,11 +2,12 @@
 //! their responses as observations, not as client traffic.
 
 mod leftovers;
+mod responsiveness;
 mod tokens;
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
@@ -20,6 +21,7 @@ use client::rpc::{Credentials, Session};
 use tokio::sync::Mutex;
 
 use self::leftovers::Leftovers;
+pub(crate) use self::responsiveness::Responsiveness;
 use crate::cluster::Cluster;
 
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
@@ -42,6 +44,8 @@ pub struct Admin {
     left: Leftovers,
     /// The ID of the leader that a member last reported.
     last_leader: Arc<AtomicU64>,
+    /// The running voters that failed the liveness probes, if any did.
+    failed_liveness: Arc<OnceLock<BTreeMap<String, Responsiveness>>>,
 }
 
 impl Admin {
@@ -53,6 +57,7 @@ impl Admin {
             sessions: Arc::default(),
             left: Leftovers::default(),
             last_leader: Arc::default(),
+            failed_liveness: Arc::default(),
         }
     }
 
@@ -232,6 +237,7 @@ impl Admin {
             }
             _ => ASK_LIMIT,
         };
+        let limit = self.shortened_limit(member, &request).unwrap_or(limit);
         let changed = (purpose == Purpose::Nemesis).then(|| request.clone());
         let outcome = self
             .recorder

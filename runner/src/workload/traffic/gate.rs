@@ -17,6 +17,10 @@ impl Gate {
         self.sending.clone().read_owned().await
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        self.sending.try_read().is_ok()
+    }
+
     /// Blocks new requests, and waits until those in flight have completed or timed out.
     pub async fn shut(&self) {
         let mut shut = self.shut.lock().await;

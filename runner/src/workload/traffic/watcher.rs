@@ -213,6 +213,7 @@ pub(super) async fn watch(
     };
     for mut request in requests {
         request.stream = watches.all.first().map(|first| first.id);
+        request.require_leader = options.needs_leader;
         let (create, next) = (watch_create(&request), request.start_revision);
         let invoked = watches.recorder.invoke(
             who.client,

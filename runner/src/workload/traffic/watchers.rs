@@ -245,6 +245,7 @@ impl Watcher {
             filter_delete: filter == 1,
             fragment: self.rng.random_bool(0.5),
             stream: None,
+            require_leader: false,
         };
         (start, request)
     }

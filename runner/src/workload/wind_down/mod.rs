@@ -2,13 +2,11 @@
 //! member's state. This module only records; the checker evaluates the records.
 
 mod leases;
+mod liveness;
 
 use std::time::{Duration, Instant};
 
-use api::errors::{
-    is_auth_failed, is_corrupt, is_invalid_auth_token, is_no_space, is_permission_denied,
-    is_user_empty,
-};
+use api::errors::{is_auth_failed, is_invalid_auth_token, is_permission_denied, is_user_empty};
 use checker::history::{
     AccountsRequest, AuthRequest, Bytes, ClusterRequest, Compare, CompareResult, CompareTarget,
     MaintenanceRequest, ObservationRecord, Outcome, Phase, Purpose, PutRequest, RangeRequest,
@@ -18,21 +16,21 @@ use futures_util::future::try_join_all;
 use scenarios::plan::{Action, Plan, Step, StoreKind, UserPlan};
 use scenarios::stores::{Feature, lacks};
 
+pub use self::liveness::ask_liveness;
 use crate::workload::admin::Admin;
-use crate::workload::free_space::{is_over_quota, make_room};
 use crate::workload::setup::{account, content};
 
 /// Time after healing within which every voter must serve and every member must catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
-
-/// How long a store may keep rejecting writes with NOSPACE after space was freed.
-const FULL_LIMIT: Duration = Duration::from_secs(3);
 
 /// Time limit of the final administrative changes.
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long to poll Status until two consecutive rounds are equal.
 const REST_LIMIT: Duration = Duration::from_secs(20);
+
+/// Replaces both of these limits if a voter has failed the liveness probes.
+const FAILED_LIMIT: Duration = Duration::from_millis(500);
 
 const LOCK_LEASE: i64 = 0x6761_756e_746c_6574;
 
@@ -72,103 +70,15 @@ pub async fn heal(admin: &Admin) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Probes each voter with a write and a linearizable read, and waits for each member to catch up, for at most
-/// [`LIVENESS_LIMIT`].
-pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
-    let start = Instant::now();
-    let waits = admin.cluster().waits().await;
-    let mut voters = admin.cluster().voters().await;
-    let mut room: Option<Instant> = None;
-    for round in 0.. {
-        let mut left = Vec::new();
-        for voter in voters {
-            let put = Request::Put(PutRequest {
-                key: Bytes::from(format!("gauntlet/live/{voter}")),
-                value: Bytes::from(format!("live-{voter}-{round}")),
-                ..Default::default()
-            });
-            let get = Request::Range(RangeRequest {
-                key: Bytes::from(format!("gauntlet/live/{voter}")),
-                ..Default::default()
-            });
-            let wrote = admin
-                .ask(Purpose::LivenessWrite, round, &voter, put)
-                .await?;
-            let read = admin.ask(Purpose::LivenessRead, round, &voter, get).await?;
-            let (full, corrupt) = (
-                is_refusal(&wrote, is_no_space),
-                is_refusal(&wrote, is_corrupt),
-            );
-            if full || corrupt {
-                // An alarm request that timed out earlier may have taken effect by now.
-                admin.take_back_alarms().await?;
-            }
-            if full && room.is_none() {
-                make_room(admin, &voter).await?;
-                room = Some(Instant::now());
-            }
-            let stays_full = full
-                && room.is_some_and(|made| made.elapsed() > FULL_LIMIT)
-                && is_over_quota(admin, plan, &voter).await?;
-            let served = serves(&wrote) && serves(&read);
-            // A member that crashed is not restarted, so there is no point in waiting for it.
-            if !served && !stays_full && admin.cluster().is_running(&voter).await {
-                left.push(voter);
-            }
-        }
-        voters = left;
-        let over = voters.is_empty() || start.elapsed() > LIVENESS_LIMIT;
-        if over || !admin.cluster().has_quorum().await {
-            break;
-        }
-        tokio::time::sleep(ROUND).await;
-    }
-    for member in admin.cluster().names().await {
-        let left = if admin.cluster().is_running(&member).await {
-            LIVENESS_LIMIT.saturating_sub(start.elapsed())
-        } else {
-            Duration::ZERO
-        };
-        admin
-            .wait_caught_up(Purpose::LivenessCatchUp, &member, left)
-            .await?;
-    }
-    // Starvation is only meaningful over a long interval, since any member waits briefly.
-    if start.elapsed() > LIVENESS_LIMIT / 2 {
-        if start.elapsed() > LIVENESS_LIMIT {
-            admin.cluster().record_exhaustion().await?;
-        }
-        let (at, members) = (admin.recorder().clock().now(), waits.starved());
-        if !members.is_empty() {
-            let starved = ObservationRecord::Starved { at, members };
-            admin.recorder().observe(starved).await?;
-        }
-    }
-    Ok(())
-}
-
-fn is_refusal(outcome: &Outcome, known: fn(i32, &str) -> bool) -> bool {
-    matches!(outcome, Outcome::Error { code, message, .. } if known(*code, message))
-}
-
-/// Whether a request succeeded or failed with an auth error. Auth errors are checked as auth, not as liveness.
-fn serves(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Ok { .. } => true,
-        Outcome::Error { code, message, .. } => {
-            api::errors::is_invalid_auth_token(*code, message)
-                || api::errors::is_permission_denied(*code, message)
-        }
-    }
-}
-
 /// On every voter, authenticates as each user, tries a permitted and a forbidden request, and lists all users and
 /// roles. Does nothing if auth is disabled.
 pub async fn ask_auth(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     let Some(auth) = plan.auth.as_ref().filter(|_| admin.auth_is_on()) else {
         return Ok(());
     };
-    for voter in admin.cluster().voters().await {
+    let mut voters = admin.cluster().voters().await;
+    voters.retain(|voter| !admin.is_stuck(voter));
+    for voter in voters {
         let log_in = async |purpose, user: &str, owner: &str| {
             for round in 0..AUTH_ROUNDS_MAX {
                 let who = (user, owner);
@@ -333,9 +243,15 @@ fn prefixes_at_the_end(plan: &Plan, user: &str) -> Vec<String> {
 /// final put, waits for two equal rounds of Status, and then reads hashes and contents. A step that fails is recorded
 /// as a note, and the checks that need it are inconclusive. Fails if the recorder has stopped.
 pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> anyhow::Result<()> {
+    // Without a quorum, retrying is pointless.
+    let limit = if admin.cluster().has_quorum().await {
+        retry_limit(admin, CHANGE_LIMIT)
+    } else {
+        Duration::ZERO
+    };
     if admin.auth_is_on() {
         let off = admin
-            .change_auth(Purpose::WindDown, AuthRequest::Disable, CHANGE_LIMIT)
+            .change_auth(Purpose::WindDown, AuthRequest::Disable, limit)
             .await;
         if let Err(error) = off {
             admin
@@ -351,12 +267,6 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         value: Bytes::from("last"),
         ..Default::default()
     });
-    // Without a quorum, retrying is pointless.
-    let limit = if admin.cluster().has_quorum().await {
-        CHANGE_LIMIT
-    } else {
-        Duration::ZERO
-    };
     if let Err(error) = admin.insist(Purpose::WindDown, put, limit).await {
         admin
             .recorder()
@@ -400,6 +310,14 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
     Ok(())
 }
 
+fn retry_limit(admin: &Admin, usual: Duration) -> Duration {
+    if admin.has_failed_liveness() {
+        FAILED_LIMIT
+    } else {
+        usual
+    }
+}
+
 /// Reads members' hashes, and reads them again a second later if they differ. A compaction in progress on one member
 /// makes them differ briefly.
 async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow::Result<()> {
@@ -428,7 +346,7 @@ async fn read_hashes(admin: &Admin, members: &[String], revision: i64) -> anyhow
 /// Revokes the traffic's leases, so that none expires between the reads of two members.
 async fn revoke(admin: &Admin, leases: &[i64]) -> anyhow::Result<()> {
     let serving = admin.cluster().serving().await;
-    let Some(member) = serving.first() else {
+    let Some(member) = serving.iter().find(|member| !admin.is_stuck(member)) else {
         return Ok(());
     };
     let revoke = async |id: &i64| {
@@ -483,7 +401,7 @@ async fn wait_at_rest(
         indexes.dedup();
         let at_rest = all && indexes.len() <= 1 && figures(&before) == figures(&now);
         before = now;
-        if at_rest || start.elapsed() > REST_LIMIT {
+        if at_rest || start.elapsed() > retry_limit(admin, REST_LIMIT) {
             break;
         }
         tokio::time::sleep(ROUND).await;

@@ -1,0 +1,108 @@
+//! Raw observations from which measurements are computed and limits are checked.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+
+/// The resources that a member uses. A field is absent if it could not be read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResourceSample {
+    pub at: u64,
+    pub member: String,
+    /// Whether it was taken at the end of the run. Otherwise it was taken before traffic started.
+    pub at_rest: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub open_files: Option<u64>,
+    /// Resident anonymous memory, in bytes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory: Option<u64>,
+    /// The database size in bytes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub db_size: Option<u64>,
+    /// The number of files in the data directory, by extension.
+    #[serde(skip_serializing_if = "is_default")]
+    pub files: Option<BTreeMap<String, u64>>,
+    /// The values of `/metrics` by family, summed over labels.
+    #[serde(skip_serializing_if = "is_default")]
+    pub metrics: BTreeMap<String, f64>,
+    /// HTTP status codes by path.
+    #[serde(skip_serializing_if = "is_default")]
+    pub http: BTreeMap<String, u16>,
+}
+
+/// A request to a health endpoint during traffic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthProbe {
+    pub at: u64,
+    /// When the response arrived or the harness gave up.
+    pub until: u64,
+    pub member: String,
+    pub path: String,
+    /// The HTTP status code; absent if there was no response.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: Option<u16>,
+}
+
+/// How the machine scheduled the members from `since` to `at`. All times are in nanoseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SchedulerSample {
+    pub since: u64,
+    pub at: u64,
+    /// The CPU time of all members.
+    pub cpu: u64,
+    /// The time that the threads of one member together waited for a CPU or a stalled disk, or by which the harness
+    /// itself was late, whichever is greatest.
+    pub waited: u64,
+    /// Like `waited`, for a single thread.
+    pub stalled: u64,
+}
+
+/// The lines of a member's log that contain the text of a limit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogMatches {
+    pub at: u64,
+    pub member: String,
+    pub text: String,
+    pub count: u64,
+    /// The first such line.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub first: String,
+}
+
+/// The result of a step that states what the store must do, such as rejecting a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expectation {
+    pub at: u64,
+    /// Index of the step in the plan.
+    pub step: usize,
+    pub member: String,
+    /// The request or page, such as `member_add as alice`.
+    pub subject: String,
+    pub expected: String,
+    pub observed: String,
+    pub met: bool,
+}
+
+/// A member that made no progress although no fault and no problem of the machine explains it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hang {
+    /// When the harness began to wait.
+    pub since: u64,
+    /// When it stopped waiting.
+    pub at: u64,
+    pub member: String,
+    pub during: HangStage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HangStage {
+    /// The new cluster did not serve the requests that prepare it for traffic.
+    Startup,
+    /// The member did not exit after SIGTERM.
+    Shutdown,
+}

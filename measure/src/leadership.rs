@@ -1,0 +1,146 @@
+//! Measures elections, and how require-leader watches ended.
+
+use std::collections::BTreeMap;
+
+use checker::history::{Outcome, Response};
+use checker::run::Run;
+
+use crate::machine::MachineDelays;
+use crate::readings::Readings;
+use crate::windows::{Interval, Window, Windows};
+
+pub(crate) fn read(
+    run: &Run<'_>,
+    windows: &Windows<'_>,
+    delays: &MachineDelays,
+    readings: &mut Readings,
+) {
+    let (terms, leader_changes) = (terms(run), leader_changes(run));
+    let watches = leader_watches(run);
+    for window in windows.all() {
+        for (name, counter) in [("elections", &terms), ("leader_changes", &leader_changes)] {
+            if let Some(growth) = growth(counter, window.interval) {
+                readings.add(name, window, None, growth as f64);
+            }
+        }
+        for (member, watches) in &watches {
+            read_watches(member, watches, window, delays, readings);
+        }
+    }
+}
+
+/// The times at which a counter rose, with its new values.
+type Counter = Vec<(u64, u64)>;
+
+fn growth(counter: &Counter, interval: Interval) -> Option<u64> {
+    let value_at = |time| {
+        let earlier = &counter[..counter.partition_point(|(at, _)| *at <= time)];
+        earlier.last().map(|(_, value)| *value)
+    };
+    Some(value_at(interval.until)? - value_at(interval.from)?)
+}
+
+/// The highest raft term in any response so far. Empty for a store that reports no terms.
+fn terms(run: &Run<'_>) -> Counter {
+    let responses = run.ops.iter();
+    let mut terms: Counter = responses
+        .filter_map(|op| Some((op.ret?, op.response()?.header()?.raft_term)))
+        .collect();
+    terms.sort_unstable();
+    let mut highest = 0;
+    terms.retain(|(_, term)| {
+        let is_new = *term > highest;
+        highest = highest.max(*term);
+        is_new
+    });
+    terms
+}
+
+/// The number of leader changes so far. Only the first Status of each new term counts, since members that lag behind
+/// still name an earlier leader.
+fn leader_changes(run: &Run<'_>) -> Counter {
+    let statuses = run
+        .asked()
+        .filter_map(|asked| match asked.outcome.response()? {
+            Response::Status(status) if status.leader != 0 => {
+                Some((asked.until, status.header.raft_term, status.leader))
+            }
+            _ => None,
+        });
+    let mut statuses: Vec<_> = statuses.collect();
+    statuses.sort_unstable();
+    let (mut last_term, mut last_leader) = (0, 0);
+    let mut changes = Counter::new();
+    for (at, term, leader) in statuses {
+        if term > last_term {
+            if leader != last_leader {
+                changes.push((at, changes.len() as u64));
+            }
+            (last_term, last_leader) = (term, leader);
+        }
+    }
+    changes
+}
+
+struct LeaderWatch {
+    /// From the confirmation of its creation to its end. A watch that lasts until traffic stops never ends.
+    open: Interval,
+    lost_leader: bool,
+}
+
+fn leader_watches<'a>(run: &Run<'a>) -> BTreeMap<&'a str, Vec<LeaderWatch>> {
+    let mut by_member: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let writes = run.traffic().iter().filter(|op| op.request.writes());
+    let last_write = writes.map(|op| op.call).max().unwrap_or(0);
+    for watch in run
+        .watches
+        .iter()
+        .filter(|watch| watch.request.require_leader)
+    {
+        if let Some((created, ended)) = watch.messages.first().zip(watch.op.ret) {
+            let lasted = watch.op.response().is_some() && ended >= last_write;
+            let ended = if lasted { u64::MAX } else { ended };
+            by_member
+                .entry(watch.op.member)
+                .or_default()
+                .push(LeaderWatch {
+                    open: Interval::new(created.at, ended),
+                    lost_leader: matches!(watch.op.outcome, Some(Outcome::Error { message, .. })
+                    if message.contains("no leader")),
+                });
+        }
+    }
+    by_member
+}
+
+fn read_watches(
+    member: &str,
+    watches: &[LeaderWatch],
+    window: &Window<'_>,
+    delays: &MachineDelays,
+    readings: &mut Readings,
+) {
+    let Interval { from, until } = window.interval;
+    let overlapping = watches
+        .iter()
+        .filter(|watch| watch.open.from < until && watch.open.until > from);
+    if overlapping.clone().next().is_none() {
+        return;
+    }
+    let is_ended = |watch: &&LeaderWatch| watch.lost_leader && watch.open.until <= until;
+    let ended = overlapping.clone().filter(is_ended).count();
+    readings.add("leader_watches_ended", window, Some(member), ended as f64);
+    if window.step.is_none() {
+        return;
+    }
+    let stayed_open = |watch: &&LeaderWatch| watch.open.from <= from && watch.open.until > until;
+    let open = overlapping.clone().filter(stayed_open).count();
+    readings.add("leader_watches_open", window, Some(member), open as f64);
+    // On a target that keeps a watch open, the time is at least the window's length.
+    let is_target = window.targets.iter().any(|target| target == member);
+    let times = overlapping
+        .filter(|watch| watch.open.from <= from)
+        .filter(|watch| is_ended(watch) || is_target && stayed_open(watch))
+        .map(|watch| watch.open.intersect(window.interval));
+    readings.add_longest("leader_watch_end_time", window, Some(member), times, delays);
+}

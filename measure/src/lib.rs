@@ -1,0 +1,63 @@
+//! Measures the availability and resource use of a recorded run, and checks a scenario's limits.
+//!
+//! Everything here is a pure function of the records, so `gauntlet check` can repeat it. docs/measurements.md defines
+//! each measurement.
+#![forbid(unsafe_code)]
+
+mod catalog;
+mod exits;
+mod health;
+mod leadership;
+pub mod limits;
+mod machine;
+mod measurement;
+mod readings;
+mod resources;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod traffic;
+mod windows;
+
+pub use catalog::{describe, names};
+pub use health::HEALTH_PATHS;
+pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
+pub use resources::{HTTP_PATHS, is_settled, parse_metrics};
+pub use timeline::{Bucket, Latency, Timeline};
+pub use windows::is_wait;
+
+use checker::run::Run;
+
+use crate::machine::MachineDelays;
+use crate::readings::Readings;
+use crate::windows::Windows;
+
+/// Only this many steps are listed, since a long run has thousands. Limits apply to all steps.
+const LISTED_STEPS_MAX: usize = 200;
+
+/// Computes all measurements that the records allow.
+pub fn measure(run: &Run<'_>) -> Measurements {
+    let mut windows = Windows::of(run);
+    windows.steps.truncate(LISTED_STEPS_MAX);
+    let delays = MachineDelays::of(run);
+    let readings = read_all(run, &windows, &delays).into_list();
+    Measurements {
+        list: Vec::from_iter(readings.into_iter().map(|reading| reading.measurement)),
+        starved: delays.is_mostly_stalled(),
+    }
+}
+
+fn read_all(run: &Run<'_>, windows: &Windows<'_>, delays: &MachineDelays) -> Readings {
+    let mut readings = Readings::default();
+    traffic::read(run, windows, delays, &mut readings);
+    leadership::read(run, windows, delays, &mut readings);
+    exits::read(run, windows, delays, &mut readings);
+    health::read(run, windows, &mut readings);
+    resources::read(&resources::samples(run), &mut readings);
+    readings
+}
+
+/// Converts nanoseconds to seconds.
+fn seconds(ns: u64) -> f64 {
+    ns as f64 / 1e9
+}

@@ -1,0 +1,344 @@
+//! Checks limits and the expectations of steps.
+
+use checker::history::words::count;
+use checker::history::{
+    Expectation, FaultPhase, FaultRecord, LogMatches, ObservationRecord, ResourceSample,
+};
+use checker::run::Run;
+use checker::verdict::{
+    CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict,
+};
+use semver::Version;
+
+use super::cases::{Case, Evidence, Observed};
+use super::{Bound, Limit};
+use crate::machine::MachineDelays;
+use crate::measurement::Unit;
+use crate::readings::Readings;
+use crate::windows::{Interval, Windows};
+use crate::{catalog, read_all, resources, seconds};
+
+const ENGINE: &str = "stated-limits 1";
+
+/// Measurements that cannot exceed the length of a step's window.
+const CLIPPED: [&str; 3] = ["write_pause", "read_pause", "leader_watch_end_time"];
+
+/// The parts of a plan that limits depend on.
+#[derive(Clone, Debug, Default)]
+pub struct Settings<'a> {
+    pub limits: &'a [Limit],
+    pub election_ms: u64,
+    /// The etcd releases that members run; empty for another store.
+    pub versions: Vec<Version>,
+}
+
+impl Settings<'_> {
+    /// The limits that apply to the store.
+    pub fn applicable(&self) -> impl Iterator<Item = &Limit> {
+        let limits = self.limits.iter();
+        limits.filter(|limit| limit.applies_to(&self.versions))
+    }
+}
+
+/// The side on which a value breaks a limit.
+#[derive(Clone, Copy)]
+enum Breach {
+    Below(Bound),
+    Above(Bound),
+}
+
+fn breach(limit: &Limit, value: f64, election_ms: u64) -> Option<Breach> {
+    let below = limit.min.filter(|min| value < min.value(election_ms));
+    let above = limit.max.filter(|max| value > max.value(election_ms));
+    below.map(Breach::Below).or(above.map(Breach::Above))
+}
+
+/// Whether these samples break none of the limits on resources and logs that waiting could still satisfy.
+pub fn are_met_at_rest(
+    settings: &Settings<'_>,
+    samples: &[&ResourceSample],
+    logs: &[&LogMatches],
+) -> bool {
+    let mut readings = Readings::default();
+    resources::read(samples, &mut readings);
+    let readings = readings.into_list();
+    let evidence = Evidence::new(&readings, &[], samples, logs);
+    let mut limits = settings.applicable().filter(|limit| limit.is_at_rest());
+    limits.all(|limit| {
+        let cases = evidence.cases(limit);
+        let mut values = cases.iter().filter_map(|case| case.observed.as_ref());
+        values.all(
+            |observed| match breach(limit, observed.value, settings.election_ms) {
+                None => true,
+                // Lines never disappear from a log.
+                Some(Breach::Above(_)) => limit.log.is_some(),
+                Some(Breach::Below(_)) => false,
+            },
+        )
+    })
+}
+
+/// Checks the guarantee `limits`. If there is nothing to check, the verdict is [`Verdict::NotRun`].
+pub fn check(run: &Run<'_>, settings: &Settings<'_>) -> CheckReport {
+    let (windows, delays) = (Windows::of(run), MachineDelays::of(run));
+    let mut checker = LimitChecker {
+        election_ms: settings.election_ms,
+        delays: &delays,
+        is_complete: is_complete(run),
+        has_machine_problem: !run.exhaustion().is_empty(),
+        violations: Vec::new(),
+        doubts: Vec::new(),
+        coverage: Coverage::default(),
+    };
+    let mut logs = Vec::new();
+    for record in &run.recorded.observations.list {
+        match record {
+            ObservationRecord::LogMatches(log) => logs.push(log),
+            ObservationRecord::Expectation(expectation) => checker.check_expectation(expectation),
+            _ => {}
+        }
+    }
+    let readings = read_all(run, &windows, &delays).into_list();
+    let samples = resources::samples(run);
+    let evidence = Evidence::new(&readings, &windows.steps, &samples, &logs);
+    for limit in settings.applicable() {
+        checker.check_limit(limit, &evidence.cases(limit));
+    }
+    let skipped = settings.limits.len() - settings.applicable().count();
+    let why = "only for other releases or stores";
+    checker.coverage.add_not_judged(skipped, "limit", why);
+    checker.report()
+}
+
+/// Whether the records are complete and no step failed.
+fn is_complete(run: &Run<'_>) -> bool {
+    let has_failed = |record: &FaultRecord| {
+        matches!(
+            record,
+            FaultRecord::Fault {
+                phase: FaultPhase::Failed | FaultPhase::Skipped,
+                ..
+            }
+        )
+    };
+    run.recorded.is_whole() && !run.recorded.faults.list.iter().any(has_failed)
+}
+
+struct LimitChecker<'a> {
+    election_ms: u64,
+    delays: &'a MachineDelays,
+    is_complete: bool,
+    has_machine_problem: bool,
+    violations: Vec<Finding>,
+    /// Reasons for an inconclusive verdict.
+    doubts: Vec<Finding>,
+    coverage: Coverage,
+}
+
+impl LimitChecker<'_> {
+    fn check_expectation(&mut self, expectation: &Expectation) {
+        let Expectation {
+            member,
+            subject,
+            expected,
+            observed,
+            ..
+        } = expectation;
+        self.coverage.add_judged(1, "expectation");
+        if expectation.met {
+            return;
+        }
+        let finding = Finding {
+            members: vec![member.clone()],
+            at: Some(expectation.at),
+            ..Finding::new(
+                format!("{subject} on {member}: expected {expected}, observed {observed}"),
+                vec![format!(
+                    "Step {} of the plan states this.",
+                    expectation.step + 1
+                )],
+            )
+        };
+        let says = finding.title.clone();
+        self.add_violation(Kind::new(FindingKind::Expectation), says, finding);
+    }
+
+    fn check_limit(&mut self, limit: &Limit, cases: &[Case<'_>]) {
+        let doubts = self.doubts.len();
+        for case in cases {
+            match &case.observed {
+                Some(observed) => self.check_value(limit, case, observed),
+                None => {
+                    let title = format!("{} was not measured, but has a limit", case.label);
+                    let why = "The store does not report it, or what it measures did not happen in this run.";
+                    self.doubts.push(Finding::new(title, vec![why.into()]));
+                }
+            }
+        }
+        if self.doubts.len() == doubts {
+            self.coverage.add_judged(1, "limit");
+        } else {
+            self.coverage.add_not_judged(1, "limit", "inconclusive");
+        }
+    }
+
+    fn check_value(&mut self, limit: &Limit, case: &Case<'_>, observed: &Observed<'_>) {
+        let Some(breach) = breach(limit, observed.value, self.election_ms) else {
+            return self.check_window(limit, case);
+        };
+        let mut finding = self.describe(limit, case, observed, breach);
+        if let Some(excuse) = self.excuse(limit, observed, breach) {
+            finding.title = format!("{excuse}: {}", finding.title);
+            return self.doubts.push(finding);
+        }
+        let kind = match &limit.measure {
+            Some(name) => Kind {
+                field: name.clone(),
+                ..Kind::new(FindingKind::Limit)
+            },
+            None => Kind::new(FindingKind::LogLine),
+        };
+        // The value differs from run to run, so it is not part of what identifies the failure.
+        let says = [Some(case.label.as_str()), limit.why.as_deref()];
+        let says = Vec::from_iter(says.into_iter().flatten()).join(": ");
+        self.add_violation(kind, says, finding);
+    }
+
+    /// A maximum proves nothing if the step's window was too short to exceed it.
+    fn check_window(&mut self, limit: &Limit, case: &Case<'_>) {
+        if let (Some(name), Some(max), Some(window)) = (&limit.measure, limit.max, case.window)
+            && CLIPPED.contains(&name.as_str())
+            && seconds(window) <= max.value(self.election_ms)
+        {
+            let title = format!(
+                "{} could not exceed its limit of {}, since the step's window lasted only {}",
+                case.label,
+                max.describe(self.election_ms),
+                Unit::Seconds.format(seconds(window))
+            );
+            let remedy = "Delay the next step with `after`.";
+            self.doubts.push(Finding::new(title, vec![remedy.into()]));
+        }
+    }
+
+    fn describe(
+        &self,
+        limit: &Limit,
+        case: &Case<'_>,
+        observed: &Observed<'_>,
+        breach: Breach,
+    ) -> Finding {
+        let definition = limit.measure.as_deref().and_then(catalog::find);
+        let unit = definition.map_or(Unit::Count, |(_, definition)| definition.unit);
+        let bound = match breach {
+            Breach::Below(min) | Breach::Above(min) if limit.min == limit.max => {
+                format!("but must be {}", min.describe(self.election_ms))
+            }
+            Breach::Below(min) => {
+                format!("below the minimum of {}", min.describe(self.election_ms))
+            }
+            Breach::Above(max) => format!("above the limit of {}", max.describe(self.election_ms)),
+        };
+        let mut title = format!(
+            "{} was {}, {bound}",
+            case.label,
+            unit.format(observed.value)
+        );
+        if let Some(why) = &limit.why {
+            title = format!("{title}: {}", why.trim_end_matches('.'));
+        }
+        let mut explanation = Vec::new();
+        if let Some((_, definition)) = definition {
+            let name = definition.name.trim_end_matches(':');
+            explanation.push(format!("{name}: {}.", definition.description));
+        }
+        let Interval { from, until } = observed.interval;
+        if !limit.is_at_rest() {
+            let [from, until] = [from, until].map(seconds);
+            explanation.push(format!("It was observed from {from:.2} s to {until:.2} s."));
+        }
+        if let Some(log) = observed.line {
+            explanation.push(format!("{} logged: {}", log.member, log.first));
+        }
+        let member = case.member.or(observed.line.map(|log| log.member.as_str()));
+        Finding {
+            members: Vec::from_iter(member.map(str::to_owned)),
+            at: Some(until),
+            ..Finding::new(title, explanation)
+        }
+    }
+
+    /// The reason why a breach may not be the store's fault.
+    fn excuse(&self, limit: &Limit, observed: &Observed<'_>, side: Breach) -> Option<&'static str> {
+        let election = self.election_ms.saturating_mul(1_000_000);
+        // A member that stalls for a good part of an election timeout can cause an election soon afterwards.
+        let Interval { from, until } = observed.interval;
+        let lead_up = Interval::new(from.saturating_sub(election), until);
+        let is_delayed = match side {
+            Breach::Below(min) => observed.undelayed >= min.value(self.election_ms),
+            Breach::Above(max) => observed.undelayed <= max.value(self.election_ms),
+        };
+        let has_stalled = !limit.is_at_rest() && self.delays.has_stall(lead_up, election / 2);
+        if self.has_machine_problem {
+            Some("the machine ran out of a resource, so this is not held against the store")
+        } else if is_delayed || has_stalled {
+            Some("the machine was too busy to judge a limit")
+        } else if matches!(side, Breach::Below(_)) && !self.is_complete {
+            Some("the plan was not completed, so a minimum cannot be judged")
+        } else {
+            None
+        }
+    }
+
+    /// `says` is the text by which known bugs and other runs are matched.
+    fn add_violation(&mut self, kind: Kind, says: String, finding: Finding) {
+        self.violations.push(Finding {
+            kind: Some(kind),
+            says,
+            ..finding
+        });
+    }
+
+    fn report(self) -> CheckReport {
+        let rest = if self.doubts.is_empty() {
+            Verdict::Holds
+        } else {
+            Verdict::Inconclusive
+        };
+        let (verdict, summary) = match (self.violations.as_slice(), self.doubts.as_slice()) {
+            ([], []) => {
+                let judged = self.coverage.judged.iter();
+                let met = judged.map(|cases| count(cases.count as usize, &cases.what));
+                let met = Vec::from_iter(met).join(" and ");
+                self.coverage.verdict(format!("the store met {met}"))
+            }
+            ([], doubts) => (Verdict::Inconclusive, summarize(doubts)),
+            (violations, _) => (Verdict::Violated, summarize(violations)),
+        };
+        let mut findings = [self.violations, self.doubts].concat();
+        if verdict == Verdict::NotRun {
+            findings.push(Finding::new(&summary, Vec::new()));
+        }
+        let findings_omitted = findings.len().saturating_sub(FINDINGS_MAX) as u64;
+        findings.truncate(FINDINGS_MAX);
+        CheckReport {
+            guarantee: Guarantee::Limits,
+            verdict,
+            engine: ENGINE.to_owned(),
+            summary,
+            rest: (verdict == Verdict::Violated).then_some(rest),
+            findings,
+            findings_omitted,
+            coverage: self.coverage,
+            figures: Vec::new(),
+        }
+    }
+}
+
+fn summarize(findings: &[Finding]) -> String {
+    match findings {
+        [] => String::new(),
+        [only] => only.title.clone(),
+        [first, more @ ..] => format!("{} (and {} more)", first.title, more.len()),
+    }
+}

@@ -1,0 +1,109 @@
+//! Collects measured values, and derives the cluster's value from those of its members.
+
+use std::collections::BTreeMap;
+
+use crate::catalog::{self, Members};
+use crate::machine::MachineDelays;
+use crate::measurement::Measurement;
+use crate::seconds;
+use crate::windows::{Interval, Window};
+
+/// A measurement with the evidence that a limit needs.
+#[derive(Clone, Debug)]
+pub(crate) struct Reading {
+    pub(crate) measurement: Measurement,
+    /// The best value that an idle machine could have given.
+    pub(crate) undelayed: f64,
+    /// When it was observed.
+    pub(crate) interval: Interval,
+}
+
+#[derive(Default)]
+pub(crate) struct Readings(Vec<Reading>);
+
+impl Readings {
+    /// Adds a value. The name must be in the catalog.
+    pub(crate) fn add(
+        &mut self,
+        name: &str,
+        window: &Window<'_>,
+        member: Option<&str>,
+        value: f64,
+    ) -> &mut Reading {
+        let Some((_, definition)) = catalog::find(name) else {
+            unreachable!("{name} is not in the catalog")
+        };
+        let index = self.0.len();
+        self.0.push(Reading {
+            measurement: Measurement {
+                name: name.to_owned(),
+                member: member.map(str::to_owned),
+                step: window.step.map(|(step, _)| step),
+                action: window.step.map(|(_, action)| action.to_owned()),
+                value,
+                unit: definition.unit,
+                worse: definition.worse,
+                tolerance: definition.tolerance,
+            },
+            undelayed: value,
+            interval: window.interval,
+        });
+        &mut self.0[index]
+    }
+
+    /// Adds the length of the longest interval, if there is one.
+    pub(crate) fn add_longest(
+        &mut self,
+        name: &str,
+        window: &Window<'_>,
+        member: Option<&str>,
+        intervals: impl Iterator<Item = Interval> + Clone,
+        delays: &MachineDelays,
+    ) {
+        let Some(longest) = intervals.clone().max_by_key(|interval| interval.length()) else {
+            return;
+        };
+        let mut undelayed = delays.undelayed(longest);
+        for interval in intervals {
+            if interval.length() > undelayed {
+                undelayed = undelayed.max(delays.undelayed(interval));
+            }
+        }
+        let reading = self.add(name, window, member, seconds(longest.length()));
+        (reading.undelayed, reading.interval) = (seconds(undelayed), longest);
+    }
+
+    /// All readings with the derived values of the cluster, ordered by step, catalog, name and member.
+    pub(crate) fn into_list(self) -> Vec<Reading> {
+        let mut groups: BTreeMap<_, Vec<Reading>> = BTreeMap::new();
+        for reading in self.0 {
+            let Measurement { name, step, .. } = &reading.measurement;
+            let position = catalog::find(name).map(|(position, _)| position);
+            let group = groups.entry((*step, position, name.clone()));
+            group.or_default().push(reading);
+        }
+        let mut list = Vec::new();
+        for ((_, _, name), mut group) in groups {
+            group.sort_by(|a, b| a.measurement.member.cmp(&b.measurement.member));
+            let members = catalog::find(&name).map(|(_, definition)| definition.members);
+            list.extend(members.and_then(|members| combine(&group, members)));
+            list.append(&mut group);
+        }
+        list
+    }
+}
+
+fn combine(group: &[Reading], members: Members) -> Option<Reading> {
+    let by_value = |a: &&Reading, b: &&Reading| a.measurement.value.total_cmp(&b.measurement.value);
+    let mut cluster = match members {
+        Members::None | Members::Separate => return None,
+        Members::Max | Members::Sum => group.iter().max_by(by_value)?.clone(),
+        Members::Min => group.iter().min_by(by_value)?.clone(),
+    };
+    if members == Members::Sum {
+        cluster.measurement.value = group.iter().map(|reading| reading.measurement.value).sum();
+        cluster.undelayed = cluster.measurement.value;
+    }
+    cluster.measurement.member = None;
+    Some(cluster)
+}

@@ -1,0 +1,159 @@
+//! Measures the resources that members hold at rest, and their growth since the start of traffic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use checker::history::{ObservationRecord, ResourceSample};
+use checker::run::Run;
+
+use crate::catalog::GROWTH;
+use crate::readings::Readings;
+use crate::windows::{Interval, Window};
+
+/// The paths whose status code is recorded at rest. A GET on a `/v3` path shows whether the gRPC gateway routes it.
+pub const HTTP_PATHS: [&str; 15] = [
+    "/version",
+    "/livez",
+    "/livez/serializable_read",
+    "/health?serializable=true",
+    "/debug/vars",
+    "/debug/pprof/",
+    "/v3/kv/range",
+    "/v3/lease/grant",
+    "/v3/lock/lock",
+    "/v3/election/campaign",
+    "/readyz/data_corruption",
+    "/readyz/serializable_read",
+    "/readyz/linearizable_read",
+    "/readyz",
+    "/health",
+];
+
+const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
+const WATCH_STREAMS: &str = "etcd_debugging_mvcc_watch_stream_total";
+
+/// Resources that are read from `/metrics`, with their families.
+const FROM_METRICS: [(&str, &str); 4] = [
+    ("watchers", WATCHERS),
+    ("watch_streams", WATCH_STREAMS),
+    ("goroutines", "go_goroutines"),
+    ("db_size_in_use", "etcd_mvcc_db_total_size_in_use_in_bytes"),
+];
+
+/// The maximum number of metric families that are kept from one response.
+const FAMILIES_MAX: usize = 1_000;
+
+/// Parses Prometheus's text format into one value per family: the sum over all labels, or for a histogram or summary
+/// the number of observations.
+pub fn parse_metrics(text: &str) -> BTreeMap<String, f64> {
+    let mut distributions = BTreeSet::new();
+    let mut families = BTreeMap::new();
+    for line in text.lines() {
+        if let Some(comment) = line.strip_prefix('#') {
+            if let ["TYPE", name, "histogram" | "summary"] =
+                Vec::from_iter(comment.split_whitespace().take(3))[..]
+            {
+                distributions.insert(name);
+            }
+            continue;
+        }
+        let Some((name, value)) = parse_sample(line) else {
+            continue;
+        };
+        let family = match name.rsplit_once('_') {
+            _ if distributions.contains(name) => continue,
+            Some((family, "count")) if distributions.contains(family) => family,
+            Some((family, "bucket" | "sum")) if distributions.contains(family) => continue,
+            _ => name,
+        };
+        if families.len() < FAMILIES_MAX || families.contains_key(family) {
+            *families.entry(family.to_owned()).or_insert(0.0) += value;
+        }
+    }
+    // JSON has no NaN or infinity.
+    families.retain(|_, value: &mut f64| value.is_finite());
+    families
+}
+
+/// Splits `name{labels} value [timestamp]` into name and value.
+fn parse_sample(line: &str) -> Option<(&str, f64)> {
+    let (name, rest) = line.split_at(line.find(['{', ' '])?);
+    let after_labels = rest.rsplit('}').next()?;
+    let value = after_labels.split_whitespace().next()?.parse().ok()?;
+    Some((name, value))
+}
+
+/// Whether a member has noticed that all watch clients have left.
+pub fn is_settled(sample: &ResourceSample) -> bool {
+    let is_zero = |family: &&str| {
+        sample
+            .metrics
+            .get(*family)
+            .is_none_or(|count| *count == 0.0)
+    };
+    [WATCHERS, WATCH_STREAMS].iter().all(is_zero)
+}
+
+pub(crate) fn samples<'a>(run: &Run<'a>) -> Vec<&'a ResourceSample> {
+    let records = run.recorded.observations.list.iter();
+    let samples = records.filter_map(|record| match record {
+        ObservationRecord::Resources(sample) => Some(sample),
+        _ => None,
+    });
+    samples.collect()
+}
+
+/// A member's sample from before traffic.
+pub(crate) fn at_start<'a>(
+    samples: &[&'a ResourceSample],
+    member: &str,
+) -> Option<&'a ResourceSample> {
+    let mut samples = samples.iter().copied();
+    samples.find(|sample| !sample.at_rest && sample.member == member)
+}
+
+pub(crate) fn read(samples: &[&ResourceSample], readings: &mut Readings) {
+    for rest in samples.iter().filter(|sample| sample.at_rest) {
+        let window = Window {
+            interval: Interval::new(rest.at, rest.at),
+            ..Window::default()
+        };
+        let mut add = |name: &str, value| {
+            readings.add(name, &window, Some(&rest.member), value);
+        };
+        let start = at_start(samples, &rest.member).map(resources_of);
+        for (name, value) in resources_of(rest) {
+            add(name, value);
+            if let Some(before) = start.as_ref().and_then(|start| start.get(name)) {
+                add(&format!("{name}{GROWTH}"), value - before);
+            }
+        }
+        for (path, status) in rest.http.iter().filter(|(path, _)| !path.is_empty()) {
+            add(&format!("http_status:{path}"), f64::from(*status));
+        }
+        for (family, value) in rest.metrics.iter().filter(|(family, _)| !family.is_empty()) {
+            add(&format!("metric:{family}"), *value);
+            add(&format!("metric_family:{family}"), 1.0);
+        }
+    }
+}
+
+fn resources_of(sample: &ResourceSample) -> BTreeMap<&'static str, f64> {
+    let files = sample.files.as_ref();
+    // Without a WAL in etcd's layout, a count of 0 would only mean that the store names its files differently.
+    let etcd_files = files.filter(|files| files.contains_key("wal"));
+    let count = |extension| etcd_files.map(|files| files.get(extension).copied().unwrap_or(0));
+    let all_files = files.map(|files| files.values().copied().fold(0, u64::saturating_add));
+    let counted = [
+        ("open_files", sample.open_files),
+        ("memory", sample.memory),
+        ("db_size", sample.db_size),
+        ("wal_files", count("wal")),
+        ("snapshot_files", count("snap")),
+        ("data_files", all_files),
+    ];
+    let counted = counted.map(|(name, value)| (name, value.map(|value| value as f64)));
+    let reported = FROM_METRICS.map(|(name, family)| (name, sample.metrics.get(family).copied()));
+    let all = counted.into_iter().chain(reported);
+    all.filter_map(|(name, value)| Some((name, value?)))
+        .collect()
+}

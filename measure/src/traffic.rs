@@ -1,0 +1,196 @@
+//! Measures what clients saw: pauses, latency, throughput and errors.
+
+use std::collections::BTreeMap;
+
+use checker::history::{ErrorOrigin, Outcome, Request};
+use checker::run::{Class, Op, Run};
+
+use crate::machine::MachineDelays;
+use crate::readings::Readings;
+use crate::seconds;
+use crate::windows::{Interval, Window, Windows};
+
+/// The gRPC codes with which a store declines to serve: ResourceExhausted, Unavailable and DataLoss.
+const NOT_SERVING_CODES: [i32; 3] = [8, 14, 15];
+
+/// The kinds of request that need a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    Write,
+    LinearizableRead,
+}
+
+/// A completed client request other than a watch.
+#[derive(Clone, Copy)]
+pub(crate) struct Call<'a> {
+    member: &'a str,
+    pub(crate) kind: Option<RequestKind>,
+    pub(crate) interval: Interval,
+    pub(crate) succeeded: bool,
+    /// Whether it timed out or found the store unavailable. An invalid or unauthorized request is not such a failure.
+    pub(crate) unserved: bool,
+}
+
+/// The completed client requests, in the order of their responses.
+pub(crate) fn calls<'a>(run: &Run<'a>) -> Vec<Call<'a>> {
+    let mut calls: Vec<_> = run.traffic().iter().filter_map(call_of).collect();
+    calls.sort_by_key(|call| call.interval.until);
+    calls
+}
+
+fn call_of<'a>(op: &Op<'a>) -> Option<Call<'a>> {
+    let kind = match op.request {
+        Request::Watch(_) => return None,
+        Request::Range(range) if !range.serializable => Some(RequestKind::LinearizableRead),
+        request => request.writes().then_some(RequestKind::Write),
+    };
+    let unserved = match op.outcome? {
+        Outcome::Ok { .. } => false,
+        Outcome::Error { code, origin, .. } => {
+            op.class == Class::Unknown
+                || *origin != ErrorOrigin::Server
+                || NOT_SERVING_CODES.contains(code)
+        }
+    };
+    Some(Call {
+        member: op.member,
+        kind,
+        interval: Interval::new(op.call, op.ret?),
+        succeeded: op.class == Class::Ok,
+        unserved,
+    })
+}
+
+pub(crate) fn read(
+    run: &Run<'_>,
+    windows: &Windows<'_>,
+    delays: &MachineDelays,
+    readings: &mut Readings,
+) {
+    for window in &windows.steps {
+        let step = window
+            .done
+            .map(|at| Interval::new(window.interval.from, at));
+        readings.add_longest("step_time", window, None, step.into_iter(), delays);
+    }
+    let calls = calls(run);
+    let Some(traffic) = windows.traffic.as_ref().filter(|_| !calls.is_empty()) else {
+        return;
+    };
+    read_rates(&calls, traffic, delays, readings);
+    let mut by_member: BTreeMap<Option<&str>, Vec<Call<'_>>> = BTreeMap::new();
+    for call in &calls {
+        by_member.entry(Some(call.member)).or_default().push(*call);
+    }
+    let suspensions = client_suspensions(run);
+    for (kind, prefix) in [
+        (RequestKind::Write, "write"),
+        (RequestKind::LinearizableRead, "read"),
+    ] {
+        read_latency(&calls, (kind, prefix), traffic, delays, readings);
+        let name = format!("{prefix}_pause");
+        for (member, calls) in [(&None, &calls)].into_iter().chain(&by_member) {
+            let pauses = pauses(calls, kind, &suspensions);
+            for window in windows.all() {
+                let within = clip(&pauses, window.interval);
+                readings.add_longest(&name, window, *member, within, delays);
+            }
+        }
+    }
+}
+
+fn read_rates(
+    calls: &[Call<'_>],
+    traffic: &Window<'_>,
+    delays: &MachineDelays,
+    readings: &mut Readings,
+) {
+    let succeeded = calls.iter().filter(|call| call.succeeded).count() as f64;
+    let unserved = calls.iter().filter(|call| call.unserved).count() as f64;
+    let rate = |ns: u64| succeeded / seconds(ns.max(1));
+    let throughput = readings.add("throughput", traffic, None, rate(traffic.interval.length()));
+    throughput.undelayed = rate(delays.undelayed(traffic.interval));
+    readings.add("error_ratio", traffic, None, unserved / calls.len() as f64);
+    if let Some(cpu) = delays.cpu_time().filter(|_| succeeded > 0.0) {
+        readings.add("cpu_per_request", traffic, None, seconds(cpu) / succeeded);
+    }
+}
+
+fn read_latency(
+    calls: &[Call<'_>],
+    (kind, prefix): (RequestKind, &str),
+    traffic: &Window<'_>,
+    delays: &MachineDelays,
+    readings: &mut Readings,
+) {
+    let served = calls
+        .iter()
+        .filter(|call| call.succeeded && call.kind == Some(kind));
+    let (mut latencies, mut undelayed): (Vec<_>, Vec<_>) = served
+        .map(|call| (call.interval.length(), delays.undelayed(call.interval)))
+        .unzip();
+    for percent in [50, 99] {
+        let value = percentile(&mut latencies, percent);
+        if let Some((value, undelayed)) = value.zip(percentile(&mut undelayed, percent)) {
+            let name = format!("{prefix}_latency_p{percent}");
+            readings.add(&name, traffic, None, seconds(value)).undelayed = seconds(undelayed);
+        }
+    }
+}
+
+/// The nearest-rank percentile. Reorders the values.
+pub(crate) fn percentile(values: &mut [u64], percent: usize) -> Option<u64> {
+    let rank = (values.len() * percent).div_ceil(100).checked_sub(1)?;
+    Some(*values.select_nth_unstable(rank).1)
+}
+
+/// The times from which the plan kept the clients from sending.
+fn client_suspensions(run: &Run<'_>) -> Vec<u64> {
+    let steps = Windows::of(run).steps.into_iter();
+    let is_pause = |window: &Window<'_>| matches!(window.step, Some((_, "clients_pause")));
+    Vec::from_iter(steps.filter(is_pause).filter_map(|window| window.done))
+}
+
+/// The intervals in which a client was waiting and no request of this kind succeeded, in order and disjoint.
+///
+/// A pause starts when a request of this kind is sent, or any request that needs a quorum and fails. Time in which
+/// clients ask for nothing is therefore not a pause. Failed reads count for writes, because a client only reads after a
+/// timeout.
+fn pauses(calls: &[Call<'_>], kind: RequestKind, suspensions: &[u64]) -> Vec<Interval> {
+    let is_success = |call: &Call<'_>| call.succeeded && call.kind == Some(kind);
+    let is_failure = |call: &Call<'_>| {
+        call.unserved
+            && (call.kind == Some(kind) || call.kind == Some(RequestKind::LinearizableRead))
+    };
+    let waits: Vec<_> = calls
+        .iter()
+        .filter(|call| is_success(call) || is_failure(call))
+        .collect();
+    // Walks backwards, to know the earliest start among the requests that have not returned yet.
+    let mut pauses = Vec::new();
+    let mut earliest = u64::MAX;
+    let mut end = None;
+    for call in waits.into_iter().rev() {
+        let returned = call.interval.until;
+        let next_suspension = suspensions.get(suspensions.partition_point(|at| *at < returned));
+        let is_suspended = next_suspension.is_some_and(|at| end.is_some_and(|end| *at < end));
+        if is_success(call) || is_suspended {
+            pauses.extend(end.map(|end| Interval::new(earliest.max(returned), end)));
+            end = None;
+        }
+        end.get_or_insert(returned);
+        earliest = earliest.min(call.interval.from);
+    }
+    pauses.extend(end.map(|end| Interval::new(earliest, end)));
+    pauses.reverse();
+    pauses
+}
+
+/// The parts of ordered, disjoint intervals that lie in a window.
+fn clip(intervals: &[Interval], window: Interval) -> impl Iterator<Item = Interval> + Clone {
+    let first = intervals.partition_point(|interval| interval.until <= window.from);
+    intervals[first..]
+        .iter()
+        .take_while(move |interval| interval.from < window.until)
+        .map(move |interval| interval.intersect(window))
+}

@@ -1,0 +1,121 @@
+//! Divides the traffic phase into the periods for which measurements are taken.
+
+use std::collections::BTreeMap;
+
+use checker::history::{FaultPhase, FaultRecord, Phase};
+use checker::run::Run;
+
+/// A period of time, in nanoseconds since the run's start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Interval {
+    pub(crate) from: u64,
+    pub(crate) until: u64,
+}
+
+impl Interval {
+    pub(crate) fn new(from: u64, until: u64) -> Self {
+        let until = until.max(from);
+        Self { from, until }
+    }
+
+    pub(crate) fn length(self) -> u64 {
+        self.until - self.from
+    }
+
+    pub(crate) fn contains(self, at: u64) -> bool {
+        (self.from..self.until).contains(&at)
+    }
+
+    /// The common part, which may have length 0.
+    pub(crate) fn intersect(self, other: Self) -> Self {
+        Self::new(self.from.max(other.from), self.until.min(other.until))
+    }
+}
+
+/// The whole traffic phase, or the time from the start of a step to the start of the next step that is not a wait.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Window<'a> {
+    /// The step's index and action; `None` for the whole traffic phase.
+    pub(crate) step: Option<(usize, &'a str)>,
+    pub(crate) targets: &'a [String],
+    pub(crate) interval: Interval,
+    /// When the step succeeded.
+    pub(crate) done: Option<u64>,
+}
+
+pub(crate) struct Windows<'a> {
+    /// `None` if traffic never started.
+    pub(crate) traffic: Option<Window<'a>>,
+    pub(crate) steps: Vec<Window<'a>>,
+}
+
+impl<'a> Windows<'a> {
+    pub(crate) fn of(run: &Run<'a>) -> Self {
+        let traffic = traffic_interval(run);
+        Self {
+            traffic: traffic.map(|interval| Window {
+                interval,
+                ..Window::default()
+            }),
+            steps: traffic.map_or_else(Vec::new, |traffic| step_windows(run, traffic)),
+        }
+    }
+
+    /// The traffic phase, then the steps.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Window<'a>> {
+        self.traffic.iter().chain(&self.steps)
+    }
+}
+
+/// Whether steps with this action only wait. They belong to the window of the step before them.
+pub fn is_wait(action: &str) -> bool {
+    action == "sleep" || action.starts_with("wait_")
+}
+
+pub(crate) fn traffic_interval(run: &Run<'_>) -> Option<Interval> {
+    let from = run.phase_at(Phase::Traffic)?;
+    let last_response = || run.traffic().iter().filter_map(|op| op.ret).max();
+    let until = run.phase_at(Phase::Heal).or_else(last_response)?;
+    Some(Interval::new(from, until))
+}
+
+fn step_windows<'a>(run: &Run<'a>, traffic: Interval) -> Vec<Window<'a>> {
+    let mut windows: Vec<Window<'a>> = Vec::new();
+    let mut running = BTreeMap::new();
+    for record in &run.recorded.faults.list {
+        let FaultRecord::Fault {
+            step,
+            at,
+            action,
+            targets,
+            phase,
+            ..
+        } = record
+        else {
+            continue;
+        };
+        // The triggers of an armed fault are recorded under the index of its step.
+        if is_wait(action) || action == "hit" || *at < traffic.from {
+            continue;
+        }
+        let key = (*step, action.as_str());
+        if *phase == FaultPhase::Begin {
+            if let Some(previous) = windows.last_mut() {
+                previous.interval = Interval::new(previous.interval.from, *at);
+            }
+            running.insert(key, windows.len());
+            windows.push(Window {
+                step: Some(key),
+                targets,
+                interval: Interval::new(*at, traffic.until),
+                done: None,
+            });
+        } else if let Some(index) = running.remove(&key) {
+            let window = &mut windows[index];
+            window.done = (*phase == FaultPhase::End).then_some(*at);
+            // A background step can outlast the start of the next step.
+            window.interval.until = window.interval.until.max(*at);
+        }
+    }
+    windows
+}

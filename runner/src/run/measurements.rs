@@ -1,0 +1,65 @@
+//! Stores and loads a run's measurements, and checks its limits.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::Context as _;
+use checker::history::{Folder, ObservationRecord, read_text};
+use checker::run::Run;
+use checker::verdict::{CheckReport, Guarantee};
+use measure::Measurements;
+use measure::limits::Settings;
+use scenarios::plan::{Plan, StoreKind, StorePin};
+
+use super::judging;
+use crate::system::output::{self, OutputKind};
+
+pub(crate) const FILE: &str = "measurements.json";
+
+/// Reads a run's `measurements.json`, or computes the measurements from its records if there is no such file.
+pub fn read(dir: &Path) -> anyhow::Result<Measurements> {
+    let path = dir.join(FILE);
+    match read_text(&path) {
+        Ok(text) => {
+            serde_json::from_str(&text).with_context(|| format!("{} is malformed", path.display()))
+        }
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            judging::with_run(dir, Folder::Dir(dir), |_, run| Ok(measure::measure(run)))
+        }
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// The value of the field `measurements` in `--json` output.
+pub fn to_json(measurements: &Measurements) -> serde_json::Value {
+    serde_json::json!(Vec::from_iter(measurements.without_metrics()))
+}
+
+pub(super) fn write(dir: &Path, run: &Run<'_>) -> anyhow::Result<()> {
+    let json = serde_json::to_vec(&measure::measure(run))?;
+    output::write(&dir.join(FILE), OutputKind::RunMeasurements, &json)
+}
+
+pub(crate) fn limit_settings(plan: &Plan) -> Settings<'_> {
+    let etcd_version = |pin: &StorePin| {
+        let version = pin.version.parse::<semver::Version>().ok();
+        version.filter(|_| pin.kind == StoreKind::Etcd)
+    };
+    let versions = std::iter::once(&plan.store)
+        .chain(&plan.swaps)
+        .map(etcd_version);
+    Settings {
+        limits: &plan.limits,
+        election_ms: plan.cluster.election_ms,
+        versions: versions.collect::<Option<_>>().unwrap_or_default(),
+    }
+}
+
+/// Checks the guarantee `limits`. `None` if the scenario does not refer to it in any way.
+pub(super) fn check_limits(plan: &Plan, run: &Run<'_>) -> Option<CheckReport> {
+    let mut records = run.recorded.observations.list.iter();
+    let applies = !plan.limits.is_empty()
+        || plan.tests.contains(&Guarantee::Limits)
+        || records.any(|record| matches!(record, ObservationRecord::Expectation(_)));
+    applies.then(|| measure::limits::check(run, &limit_settings(plan)))
+}

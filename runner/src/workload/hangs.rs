@@ -1,0 +1,133 @@
+//! Notices a store that hangs or fails to start, so that its run ends soon and with a verdict.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use checker::history::{
+    Bytes, FaultPhase, Hang, HangStage, ObservationRecord, Purpose, RangeRequest, Request,
+};
+use futures_util::future::try_join_all;
+use scenarios::plan::{Act, Action, Plan, StepPhase, StoreKind};
+
+use crate::cluster::{MemberEnded, Waits};
+use crate::workload::admin::Admin;
+use crate::workload::setup::Unresponsive;
+
+/// Traffic is first probed after this time, so that short runs are not probed at all.
+const FIRST_PROBE: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A member hangs if this many linearizable reads in a row time out, each after 5 s.
+const TIMEOUTS_MAX: u32 = 3;
+
+/// Above this number of keys, a defragmentation can block a member for as long as a hang does.
+const QUICK_DEFRAGMENT_KEYS: u32 = 100_000;
+
+/// Text with which the Go and Rust runtimes report a crash.
+const CRASH_MESSAGES: [&str; 3] = ["panic", "fatal error:", "SIGSEGV"];
+
+/// Whether a read that was sent at `sent` and failed had been waiting, as opposed to being rejected.
+pub(crate) fn has_timed_out(sent: Instant) -> bool {
+    sent.elapsed() > Duration::from_secs(2)
+}
+
+/// Returns if a member stops serving although no fault is active, and records that traffic ends early. The liveness
+/// check then decides whether it recovers.
+pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    if may_block_members(plan) {
+        return std::future::pending().await;
+    }
+    let (admin, cluster) = (admin.apart(), admin.cluster());
+    let mut timeouts: BTreeMap<String, u32> = BTreeMap::new();
+    tokio::time::sleep(FIRST_PROBE).await;
+    loop {
+        let waits = cluster.waits().await;
+        let mut members = cluster.serving().await;
+        if 2 * members.len() <= cluster.voters().await.len()
+            || cluster.has_unreachable_member().await?
+        {
+            members.clear();
+        }
+        let probes = members.iter().map(|member| times_out(&admin, member));
+        let results = try_join_all(probes).await?;
+        let stuck = members
+            .into_iter()
+            .zip(results)
+            .filter(|(_, timed_out)| *timed_out);
+        let counted = stuck.map(|(member, _)| {
+            let count = timeouts.get(&member).map_or(1, |count| count + 1);
+            (member, count)
+        });
+        timeouts = counted.collect();
+        if timeouts.is_empty() || waits.blames_machine() {
+            timeouts.clear();
+            tokio::time::sleep(PROBE_INTERVAL).await;
+        } else if let Some((member, _)) = timeouts.iter().find(|(_, count)| **count >= TIMEOUTS_MAX)
+        {
+            let why = format!(
+                "traffic was stopped early, since {TIMEOUTS_MAX} reads on {member} timed out in a row while no fault was active"
+            );
+            let recorder = admin.recorder();
+            let step = plan.steps.len();
+            return Ok(recorder
+                .fault(step, "traffic", &[], FaultPhase::Skipped, why)
+                .await?);
+        }
+    }
+}
+
+/// Whether a step can keep a running, connected member from serving for a long time.
+fn may_block_members(plan: &Plan) -> bool {
+    plan.steps.iter().any(|step| match &step.action {
+        Action::Arm(arm) => !matches!(arm.act, Act::Skip { .. } | Act::Report),
+        Action::Defragment { .. } => plan.traffic.preload_keys > QUICK_DEFRAGMENT_KEYS,
+        Action::Gofail { .. } | Action::DiskFault(_) | Action::SortedReads { .. } => true,
+        _ => false,
+    })
+}
+
+async fn times_out(admin: &Admin, member: &str) -> anyhow::Result<bool> {
+    let read = Request::Range(RangeRequest {
+        key: Bytes::from("gauntlet/ready"),
+        ..RangeRequest::default()
+    });
+    let sent = Instant::now();
+    let outcome = admin.ask(Purpose::Watchdog, 0, member, read).await?;
+    Ok(outcome.response().is_none() && has_timed_out(sent))
+}
+
+/// Handles an error of the setup. If the store crashed or hung, the records say so and the run can be checked.
+/// Otherwise the error is returned: the cause may be the command line, the machine or the harness.
+pub(crate) async fn record_failed_start(
+    admin: &Admin,
+    plan: &Plan,
+    waits: &Waits,
+    error: anyhow::Error,
+) -> anyhow::Result<()> {
+    // A store given as a command more often has a wrong command than a bug.
+    if plan.store.kind == StoreKind::Command {
+        return Err(error);
+    }
+    if let Some(MemberEnded::ByItself { lines, .. }) = error.downcast_ref()
+        && CRASH_MESSAGES.iter().any(|message| lines.contains(message))
+    {
+        // The exit has already been recorded.
+        return Ok(());
+    }
+    let mut steps = plan.steps.iter();
+    let had_fault = steps.any(|step| step.phase == StepPhase::Setup && !step.action.about().quiet);
+    match error.downcast_ref::<Unresponsive>() {
+        Some(Unresponsive { member, since }) if !had_fault && !waits.blames_machine() => {
+            admin.cluster().record_exhaustion().await?;
+            let clock = admin.recorder().clock();
+            let hang = ObservationRecord::Hang(Hang {
+                since: clock.at(*since),
+                at: clock.now(),
+                member: member.clone(),
+                during: HangStage::Startup,
+            });
+            Ok(admin.recorder().observe(hang).await?)
+        }
+        _ => Err(error),
+    }
+}

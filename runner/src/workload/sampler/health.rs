@@ -1,0 +1,108 @@
+//! Polls the members' health endpoints during traffic, as a load balancer or the kubelet does.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::history::{HealthProbe, ObservationRecord, ResourceSample};
+use measure::HEALTH_PATHS;
+use scenarios::plan::{Act, Action, Plan};
+use tokio::task::JoinSet;
+
+use crate::workload::admin::Admin;
+use crate::workload::http::HttpClient;
+use crate::workload::traffic::Gate;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The maximum number of probes per member and path. Longer runs probe less often.
+const PROBES_MAX: u32 = 1_000;
+
+/// Polls every member, including those that join later, until the future is dropped or the recorder stops. Returns at
+/// once if there is nothing to poll.
+pub(super) async fn poll(
+    admin: &Admin,
+    plan: &Plan,
+    at_start: &[ResourceSample],
+    clients: &Gate,
+) -> anyhow::Result<()> {
+    let paths = paths_to_poll(plan, at_start);
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let interval = super::interval(plan, INTERVAL, PROBES_MAX);
+    let mut present = admin.cluster().present();
+    let (mut polled, mut tasks) = (BTreeSet::new(), JoinSet::new());
+    loop {
+        let members = present.borrow_and_update().clone();
+        for member in members {
+            if !polled.insert(member.clone()) {
+                continue;
+            }
+            let http = HttpClient::new(&admin.cluster().endpoint(&member).await?)?;
+            for &path in &paths {
+                let endpoint = HealthEndpoint {
+                    admin: admin.clone(),
+                    http: http.clone(),
+                    member: member.clone(),
+                    path,
+                };
+                tasks.spawn(endpoint.poll(interval, clients.clone()));
+            }
+        }
+        tokio::select! {
+            changed = present.changed() => changed?,
+            Some(ended) = tasks.join_next() => ended??,
+        }
+    }
+}
+
+/// The health endpoints that the store has. A probe makes a read, which could trigger a fault that is meant for a
+/// client's request. Plans with such faults therefore poll only the endpoints that their limits name.
+fn paths_to_poll(plan: &Plan, at_start: &[ResourceSample]) -> Vec<&'static str> {
+    let has_trigger = plan.steps.iter().any(|step| match &step.action {
+        Action::Arm(arm) => arm.act != Act::Report,
+        action => matches!(action, Action::Gofail { .. }),
+    });
+    let has_limit = |name: &str| {
+        let mut limits = plan.limits.iter();
+        limits.any(|limit| limit.measure.as_deref() == Some(name))
+    };
+    let exists = |path: &str| {
+        let mut statuses = at_start.iter().filter_map(|sample| sample.http.get(path));
+        statuses.any(|status| *status != 404)
+    };
+    let wanted = HEALTH_PATHS
+        .into_iter()
+        .filter(|(path, name)| exists(path) && (!has_trigger || has_limit(name)));
+    wanted.map(|(path, _)| path).collect()
+}
+
+struct HealthEndpoint {
+    admin: Admin,
+    http: HttpClient,
+    member: String,
+    path: &'static str,
+}
+
+impl HealthEndpoint {
+    /// Probes while the member runs, with at most one request in flight.
+    async fn poll(self, interval: Duration, clients: Gate) -> anyhow::Result<()> {
+        let (cluster, recorder) = (self.admin.cluster(), self.admin.recorder());
+        loop {
+            // A scenario pauses its clients to keep the cluster idle.
+            if clients.is_open() && cluster.is_running(&self.member).await {
+                let at = recorder.clock().now();
+                let response = self.http.get(self.path).await;
+                let probe = HealthProbe {
+                    at,
+                    until: recorder.clock().now(),
+                    member: self.member.clone(),
+                    path: self.path.to_owned(),
+                    status: response.map(|response| response.status),
+                };
+                recorder.observe(ObservationRecord::Health(probe)).await?;
+            }
+            tokio::time::sleep(interval).await;
+        }
+    }
+}

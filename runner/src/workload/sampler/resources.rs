@@ -1,0 +1,157 @@
+//! Reads members' resources and searches their logs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use checker::history::{LogMatches, Purpose, ResourceSample};
+use futures_util::future::try_join_all;
+use measure::limits::Settings;
+use measure::{HEALTH_PATHS, HTTP_PATHS};
+use scenarios::plan::{Plan, StoreKind};
+
+use crate::cluster::{LogTail, usage};
+use crate::workload::admin::Admin;
+use crate::workload::http::HttpClient;
+
+const DB_SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
+
+/// The length to which a matching log line is cut.
+const LINE_CHARS_MAX: usize = 1_000;
+
+/// Samples the members that are running.
+pub(super) async fn sample_members(
+    admin: &Admin,
+    plan: &Plan,
+    at_rest: bool,
+) -> anyhow::Result<Vec<ResourceSample>> {
+    let members = admin.cluster().names().await;
+    let samples = members
+        .iter()
+        .map(|member| sample_member(admin, plan, member, at_rest));
+    Ok(try_join_all(samples).await?.into_iter().flatten().collect())
+}
+
+async fn sample_member(
+    admin: &Admin,
+    plan: &Plan,
+    member: &str,
+    at_rest: bool,
+) -> anyhow::Result<Option<ResourceSample>> {
+    let cluster = admin.cluster();
+    let Some(pid) = cluster.pid(member).await else {
+        return Ok(None);
+    };
+    let data_dir = cluster.visible_data_dir(member).await?;
+    let read = move || ResourceSample {
+        at_rest,
+        open_files: usage::open_files(pid),
+        memory: usage::memory(pid),
+        files: usage::count_files(&data_dir),
+        ..ResourceSample::default()
+    };
+    let mut sample = tokio::task::spawn_blocking(read).await?;
+    sample.at = admin.recorder().clock().now();
+    member.clone_into(&mut sample.member);
+    if cluster.is_paused(member).await || admin.is_stuck(member) {
+        return Ok(Some(sample));
+    }
+    // The embedded store serves only gRPC.
+    if plan.store.kind != StoreKind::Embedded {
+        let http = HttpClient::new(&cluster.endpoint(member).await?)?;
+        read_endpoints(&http, plan, &mut sample).await;
+    }
+    sample.db_size = match sample.metrics.get(DB_SIZE) {
+        Some(size) => Some(*size as u64),
+        None => {
+            let status = admin.status(Purpose::Watchdog, 0, member).await?;
+            status.and_then(|status| u64::try_from(status.db_size).ok())
+        }
+    };
+    Ok(Some(sample))
+}
+
+/// Reads `/metrics` and the status codes of other paths. Stops at the first request without a response.
+async fn read_endpoints(http: &HttpClient, plan: &Plan, sample: &mut ResourceSample) {
+    let Some(response) = http.get("/metrics").await else {
+        return;
+    };
+    sample.http.insert("/metrics".into(), response.status);
+    if response.status == 200 {
+        sample.metrics = measure::parse_metrics(&response.body);
+        let limited = limited_names(plan, "metric:").chain(limited_names(plan, "metric_family:"));
+        let limited: BTreeSet<_> = limited.collect();
+        // The other families describe the Go runtime and the process.
+        sample.metrics.retain(|family, _| {
+            ["etcd_", "grpc_", "go_goroutines"]
+                .iter()
+                .any(|prefix| family.starts_with(prefix))
+                || limited.contains(family.as_str())
+        });
+    }
+    let paths: Vec<&str> = if sample.at_rest {
+        let limited = limited_names(plan, "http_status:");
+        limited.chain(HTTP_PATHS).collect()
+    } else {
+        HEALTH_PATHS.map(|(path, _)| path).into()
+    };
+    for path in paths {
+        let Some(response) = http.get(path).await else {
+            return;
+        };
+        sample.http.insert(path.to_owned(), response.status);
+    }
+}
+
+/// What follows `prefix` in the names of the measurements that have a limit.
+fn limited_names<'a>(plan: &'a Plan, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    let limits = plan.limits.iter();
+    limits.filter_map(move |limit| limit.measure.as_deref()?.strip_prefix(prefix))
+}
+
+/// Counts the lines with each limit's text in each member's log.
+pub(super) async fn search_logs(
+    admin: &Admin,
+    settings: &Settings<'_>,
+) -> anyhow::Result<Vec<LogMatches>> {
+    let texts = settings.applicable().filter_map(|limit| limit.log.clone());
+    let texts: BTreeSet<_> = texts.collect();
+    if texts.is_empty() {
+        return Ok(Vec::new());
+    }
+    let logs = admin.cluster().log_files().await;
+    let at = admin.recorder().clock().now();
+    let search = move || {
+        let logs = logs.iter().filter(|(_, log)| log.exists());
+        let matches = logs.map(|(member, log)| search_log(log, member, &texts, at));
+        matches.collect::<anyhow::Result<Vec<_>>>()
+    };
+    Ok(tokio::task::spawn_blocking(search).await??.concat())
+}
+
+fn search_log(
+    log: &Path,
+    member: &str,
+    texts: &BTreeSet<String>,
+    at: u64,
+) -> anyhow::Result<Vec<LogMatches>> {
+    let no_matches = |text: &String| LogMatches {
+        at,
+        member: member.to_owned(),
+        text: text.clone(),
+        count: 0,
+        first: String::new(),
+    };
+    let mut all: Vec<_> = texts.iter().map(no_matches).collect();
+    LogTail::open(log, 0)?.each_line(|line| {
+        for matches in all
+            .iter_mut()
+            .filter(|matches| line.contains(&matches.text))
+        {
+            if matches.count == 0 {
+                matches.first = line.trim_end().chars().take(LINE_CHARS_MAX).collect();
+            }
+            matches.count += 1;
+        }
+    })?;
+    Ok(all)
+}

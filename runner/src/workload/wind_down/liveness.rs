@@ -1,0 +1,159 @@
+//! Probes whether the cluster serves again after its faults were healed.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use api::errors::{is_corrupt, is_invalid_auth_token, is_no_space, is_permission_denied};
+use checker::history::{
+    Bytes, ObservationRecord, Outcome, Purpose, PutRequest, RangeRequest, Request,
+};
+use futures_util::future::try_join_all;
+use scenarios::plan::Plan;
+use tokio::time::timeout;
+
+use super::{LIVENESS_LIMIT, ROUND};
+use crate::workload::admin::{Admin, Responsiveness};
+use crate::workload::free_space::{is_over_quota, make_room};
+use crate::workload::hangs::has_timed_out;
+
+/// How long a store may keep rejecting writes with NOSPACE after space was freed.
+const FULL_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a Status request may take once [`LIVENESS_LIMIT`] has passed.
+const STATUS_GRACE: Duration = Duration::from_secs(2);
+
+/// The result of a write and a read on one voter.
+struct Probe {
+    voter: String,
+    write: Outcome,
+    is_served: bool,
+    has_timed_out: bool,
+}
+
+/// Probes each voter with a write and a linearizable read, and waits for each member to catch up, for at most
+/// [`LIVENESS_LIMIT`]. Later requests to voters that fail get short timeouts.
+pub async fn ask_liveness(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
+    let start = Instant::now();
+    let waits = admin.cluster().waits().await;
+    let failed = probe_voters(admin, plan, start).await?;
+    let members = admin.cluster().names().await;
+    let has_quorum = admin.cluster().has_quorum().await;
+    let catch_up = members.iter().map(async |member| {
+        let limit = if has_quorum && admin.cluster().is_running(member).await {
+            LIVENESS_LIMIT.saturating_sub(start.elapsed())
+        } else {
+            Duration::ZERO
+        };
+        let caught_up = admin.wait_caught_up(Purpose::LivenessCatchUp, member, limit);
+        let caught_up = timeout(limit + STATUS_GRACE, caught_up).await;
+        caught_up.unwrap_or(Ok(false))
+    });
+    let classified = failed.iter().map(|probe| classify(admin, probe));
+    let (_, classified) = tokio::try_join!(try_join_all(catch_up), try_join_all(classified))?;
+    if !classified.is_empty() {
+        admin.set_failed_liveness(BTreeMap::from_iter(classified));
+    }
+    // Starvation is only meaningful over a long interval, since any member waits briefly.
+    if start.elapsed() > LIVENESS_LIMIT / 2 {
+        if start.elapsed() > LIVENESS_LIMIT {
+            admin.cluster().record_exhaustion().await?;
+        }
+        let (at, members) = (admin.recorder().clock().now(), waits.starved());
+        if !members.is_empty() {
+            let starved = ObservationRecord::Starved { at, members };
+            admin.recorder().observe(starved).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Probes all voters at once until each has served or time is up. Returns the last probes of the running voters that
+/// never served.
+async fn probe_voters(admin: &Admin, plan: &Plan, start: Instant) -> anyhow::Result<Vec<Probe>> {
+    let mut voters = admin.cluster().voters().await;
+    let mut room_made: Option<Instant> = None;
+    let mut failed = Vec::new();
+    for round in 0.. {
+        failed.clear();
+        let probes = voters
+            .into_iter()
+            .map(|voter| probe(admin, voter, round, start));
+        for probe in try_join_all(probes).await? {
+            let is_full = is_rejection(&probe.write, is_no_space);
+            if is_full || is_rejection(&probe.write, is_corrupt) {
+                // An alarm request that timed out earlier may have taken effect by now.
+                admin.take_back_alarms().await?;
+            }
+            if is_full && room_made.is_none() {
+                make_room(admin, &probe.voter).await?;
+                room_made = Some(Instant::now());
+            }
+            let stays_full = is_full
+                && room_made.is_some_and(|made| made.elapsed() > FULL_LIMIT)
+                && is_over_quota(admin, plan, &probe.voter).await?;
+            // A member that crashed is not restarted, so there is no point in waiting for it.
+            if !probe.is_served && !stays_full && admin.cluster().is_running(&probe.voter).await {
+                failed.push(probe);
+            }
+        }
+        let is_over = failed.is_empty() || start.elapsed() > LIVENESS_LIMIT;
+        if is_over || !admin.cluster().has_quorum().await {
+            break;
+        }
+        voters = failed.iter().map(|probe| probe.voter.clone()).collect();
+        tokio::time::sleep(ROUND).await;
+    }
+    Ok(failed)
+}
+
+async fn probe(admin: &Admin, voter: String, round: u32, start: Instant) -> anyhow::Result<Probe> {
+    let key = Bytes::from(format!("gauntlet/live/{voter}"));
+    let put = Request::Put(PutRequest {
+        key: key.clone(),
+        value: Bytes::from(format!("live-{voter}-{round}")),
+        ..PutRequest::default()
+    });
+    let get = Request::Range(RangeRequest {
+        key,
+        ..RangeRequest::default()
+    });
+    let sent = Instant::now();
+    let write = admin
+        .ask(Purpose::LivenessWrite, round, &voter, put)
+        .await?;
+    let mut is_served = serves(&write);
+    if is_served || start.elapsed() <= LIVENESS_LIMIT {
+        is_served &= serves(&admin.ask(Purpose::LivenessRead, round, &voter, get).await?);
+    }
+    Ok(Probe {
+        voter,
+        write,
+        is_served,
+        has_timed_out: has_timed_out(sent),
+    })
+}
+
+/// Finds out which requests a voter that failed still responds to.
+async fn classify(admin: &Admin, probe: &Probe) -> anyhow::Result<(String, Responsiveness)> {
+    let status = admin.status(Purpose::Watchdog, 0, &probe.voter);
+    let responsiveness = if !probe.has_timed_out {
+        Responsiveness::Rejects
+    } else if let Ok(status) = timeout(STATUS_GRACE, status).await {
+        status?;
+        Responsiveness::LocalOnly
+    } else {
+        Responsiveness::Silent
+    };
+    Ok((probe.voter.clone(), responsiveness))
+}
+
+fn is_rejection(outcome: &Outcome, is_known: fn(i32, &str) -> bool) -> bool {
+    matches!(outcome, Outcome::Error { code, message, .. } if is_known(*code, message))
+}
+
+/// Whether a request succeeded or failed with an auth error. Auth errors are checked as auth, not as liveness.
+fn serves(outcome: &Outcome) -> bool {
+    outcome.response().is_some()
+        || is_rejection(outcome, is_invalid_auth_token)
+        || is_rejection(outcome, is_permission_denied)
+}
