@@ -1,7 +1,7 @@
-//! Compares members' databases revision by revision.
+//! Compares members' databases revision by revision, by merging one cursor for each.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::iter::Peekable;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, RandomState};
 
 use crate::{Error, Member, Revision};
 
@@ -12,8 +12,8 @@ pub struct Compared {
     pub revisions: Vec<i64>,
     /// The first revision in which they differ.
     pub first: Option<Difference>,
-    /// The indexes of the members that differ from the majority.
-    diverged: BTreeSet<usize>,
+    /// For each pair of members that differ, lower index first: the first revision at which they do.
+    conflicts: BTreeMap<(usize, usize), i64>,
 }
 
 /// A revision that differs between members, or that some member lacks.
@@ -29,132 +29,150 @@ impl Compared {
         self.first.is_some()
     }
 
+    /// The first revision at which the members with these indexes differ.
+    pub fn conflict(&self, left: usize, right: usize) -> Option<i64> {
+        let pair = (left.min(right), left.max(right));
+        self.conflicts.get(&pair).copied()
+    }
+
     /// The indexes of the members that agree, if they are a majority.
     pub fn majority(&self) -> Option<Vec<usize>> {
-        let indexes = 0..self.revisions.len();
-        let most: Vec<_> = indexes
-            .filter(|index| !self.diverged.contains(index))
+        let count = self.revisions.len();
+        let opponents =
+            |index| (0..count).filter(move |other| self.conflict(index, *other).is_some());
+        let agreeing: Vec<_> = (0..count)
+            .filter(|index| 2 * opponents(*index).count() < count)
             .collect();
-        (2 * most.len() > self.revisions.len()).then_some(most)
+        let are_equal = agreeing
+            .iter()
+            .all(|index| opponents(*index).all(|other| !agreeing.contains(&other)));
+        (are_equal && 2 * agreeing.len() > count).then_some(agreeing)
     }
-}
-
-/// The indexes whose value is not shared by a majority of `members`.
-fn minority<T: Ord>(held: impl Iterator<Item = (usize, T)>, members: usize) -> Vec<usize> {
-    let mut groups: BTreeMap<T, Vec<usize>> = BTreeMap::new();
-    for (index, what) in held {
-        groups.entry(what).or_default().push(index);
-    }
-    let is_majority = |indexes: &Vec<usize>| 2 * indexes.len() > members;
-    let others = groups.into_values().filter(|indexes| !is_majority(indexes));
-    others.flatten().collect()
-}
-
-fn written(rows: &[Revision]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let kvs = rows.iter().filter_map(Revision::key_value);
-    kvs.map(|kv| (kv.key, kv.value)).collect()
-}
-
-fn content(rows: &[Revision]) -> impl Iterator<Item = (i64, bool, &[u8])> {
-    rows.iter().map(|row| (row.sub, row.is_delete, row.bytes()))
 }
 
 /// Compares all members in one pass, in revision order. A lagging member is not a difference. Neither is a revision
 /// that only some members have compacted, unless a key is missing as a result.
 pub fn compare<'m>(members: impl Iterator<Item = &'m Member>) -> Result<Compared, Error> {
     let members: Vec<&Member> = members.collect();
-    let metas = members.iter().map(|member| &member.meta);
-    let compacted_each: Vec<i64> = metas
-        .map(|meta| meta.scheduled_compaction.max(meta.finished_compaction))
-        .collect();
-    let compacted = compacted_each.iter().copied().max().unwrap_or(0);
-    let rows = members
-        .iter()
-        .map(|member| Ok(member.revisions()?.peekable()));
-    let mut rows: Vec<Peekable<_>> = rows.collect::<Result<_, Error>>()?;
-    let mut revisions = vec![1; members.len()];
-    let mut first: Option<Difference> = None;
-    let mut diverged = BTreeSet::new();
-    // Keys that some members lack at a compacted revision. A later revision of the key clears the entry.
-    let mut lacking: BTreeMap<Vec<u8>, Difference> = BTreeMap::new();
-    let mut held: Vec<Vec<Revision>> = vec![Vec::new(); members.len()];
-    loop {
-        let heads = rows.iter_mut().filter_map(|row| match row.peek() {
-            Some(Ok(row)) => Some(row.main),
-            _ => None,
-        });
-        let next = heads.min();
-        for ((row, held), newest) in rows.iter_mut().zip(&mut held).zip(&mut revisions) {
-            held.clear();
-            while let Some(row) =
-                row.next_if(|row| row.as_ref().map_or(true, |row| Some(row.main) == next))
-            {
-                held.push(row?);
-                *newest = next.unwrap_or(*newest);
-            }
-        }
-        let Some(revision) = next else { break };
-        let at = |held: &[Vec<Revision>]| Difference {
-            revision,
-            written: held.iter().map(|rows| written(rows)).collect(),
-        };
-        // A member with no further revisions is lagging, not diverged.
-        let mut here = Vec::with_capacity(members.len());
-        for (index, row) in rows.iter_mut().enumerate() {
-            let has_ended = held[index].is_empty() && row.peek().is_none();
-            if !has_ended && !diverged.contains(&index) {
-                here.push(index);
-            }
-        }
-        let same = here
+    let revisions = members.iter().map(|member| member.revision());
+    let mut pairs = PairTracker {
+        revisions: revisions.collect::<Result<_, _>>()?,
+        compacted: members
             .iter()
-            .all(|index| content(&held[*index]).eq(content(&held[here[0]])));
-        if revision > compacted {
-            if !same {
-                let contents = here
-                    .iter()
-                    .map(|index| (*index, content(&held[*index]).collect::<Vec<_>>()));
-                diverged.extend(minority(contents, members.len()));
-                first.get_or_insert_with(|| at(&held));
+            .map(|member| member.meta.compacted())
+            .collect(),
+        conflicts: BTreeMap::new(),
+        unmatched: BTreeMap::new(),
+        hasher: RandomState::new(),
+    };
+    let cursors = members.iter().map(|member| member.revisions());
+    let mut cursors: Vec<_> = cursors.collect::<Result<_, _>>()?;
+    let heads = cursors.iter_mut().map(|cursor| cursor.next().transpose());
+    let mut heads: Vec<Option<Revision>> = heads.collect::<Result<_, _>>()?;
+    let position = |row: &Revision| (row.main, row.sub);
+    while let Some(next) = heads.iter().flatten().map(position).min() {
+        let mut rows = Vec::with_capacity(heads.len());
+        for (head, cursor) in heads.iter_mut().zip(&mut cursors) {
+            let row = head.take_if(|row| position(row) == next);
+            if row.is_some() {
+                *head = cursor.next().transpose()?;
             }
-            continue;
+            rows.push(row);
         }
-        if same && lacking.is_empty() {
-            continue;
-        }
-        let here = at(&held);
-        for (key, _) in here.written.iter().flatten() {
-            lacking.remove(key);
-            if !same {
-                let written = here.written.clone();
-                lacking.insert(key.clone(), Difference { revision, written });
-            }
-        }
+        pairs.add(&rows);
     }
-    // Compaction removes tombstones, and a lagging member may not have the deletion yet.
-    let kept = lacking.into_values().filter(|first| {
-        let has = |index: &usize| {
-            let mut written = first.written[*index].iter();
-            written.any(|(_, value)| !value.is_empty())
-        };
-        let indexes = 0..first.written.len();
-        indexes.clone().filter(has).any(|holder| {
-            let mut others = indexes.clone().filter(|index| !has(index));
-            others.any(|other| {
-                revisions[other] >= first.revision && revisions[holder] >= compacted_each[other]
-            })
-        })
-    });
-    let missing = kept.min_by_key(|first| first.revision);
-    if let Some(missing) = &missing {
-        let held = missing.written.iter().enumerate();
-        diverged.extend(minority(held, members.len()));
-    }
+    pairs.finish();
+    let first = pairs.conflicts.values().min();
     Ok(Compared {
-        revisions,
-        first: missing.or(first),
-        diverged,
+        first: first
+            .map(|revision| read_difference(&members, *revision))
+            .transpose()?,
+        revisions: pairs.revisions,
+        conflicts: pairs.conflicts,
     })
+}
+
+struct PairTracker {
+    revisions: Vec<i64>,
+    compacted: Vec<i64>,
+    conflicts: BTreeMap<(usize, usize), i64>,
+    /// Revisions, by the hash of their key, that the first member has and the second may have compacted. A later
+    /// revision of the key shows that it did.
+    unmatched: BTreeMap<(usize, usize), HashMap<u64, i64>>,
+    hasher: RandomState,
+}
+
+impl PairTracker {
+    /// Takes the row that each member has at one revision and sub revision.
+    fn add(&mut self, rows: &[Option<Revision>]) {
+        for (holder, row) in rows.iter().enumerate() {
+            let Some(row) = row else { continue };
+            for (other, other_row) in rows
+                .iter()
+                .enumerate()
+                .filter(|(other, _)| *other != holder)
+            {
+                let is_compacted = row.main <= self.compacted[other];
+                let differs = match other_row {
+                    Some(other_row) => {
+                        (row.is_delete, row.bytes()) != (other_row.is_delete, other_row.bytes())
+                    }
+                    None => !is_compacted && row.main <= self.revisions[other],
+                };
+                if differs {
+                    self.add_conflict(holder, other, row.main);
+                }
+                // A holder that lags behind the compaction may not have the later revision yet.
+                if is_compacted && self.revisions[holder] >= self.compacted[other] {
+                    self.track_compacted((holder, other), row, other_row.is_some());
+                }
+            }
+        }
+    }
+
+    fn track_compacted(&mut self, pair: (usize, usize), row: &Revision, is_shared: bool) {
+        let unmatched = self.unmatched.entry(pair).or_default();
+        let is_matched = is_shared || row.is_delete || row.bytes().is_empty();
+        if is_matched && unmatched.is_empty() {
+            return;
+        }
+        let key = self.hasher.hash_one(row.key_value().map(|kv| kv.key));
+        if is_matched {
+            unmatched.remove(&key);
+        } else {
+            unmatched.insert(key, row.main);
+        }
+    }
+
+    fn add_conflict(&mut self, left: usize, right: usize, revision: i64) {
+        let pair = (left.min(right), left.max(right));
+        let first = self.conflicts.entry(pair).or_insert(revision);
+        *first = revision.min(*first);
+    }
+
+    fn finish(&mut self) {
+        for ((holder, other), unmatched) in std::mem::take(&mut self.unmatched) {
+            if let Some(revision) = unmatched.into_values().min() {
+                self.add_conflict(holder, other, revision);
+            }
+        }
+    }
+}
+
+fn read_difference(members: &[&Member], revision: i64) -> Result<Difference, Error> {
+    let mut written = vec![Vec::new(); members.len()];
+    for (member, written) in members.iter().zip(&mut written) {
+        for row in member.revisions()? {
+            let row = row?;
+            if row.main > revision {
+                break;
+            }
+            if row.main == revision {
+                written.extend(row.key_value().map(|kv| (kv.key, kv.value)));
+            }
+        }
+    }
+    Ok(Difference { revision, written })
 }
 
 #[cfg(test)]
@@ -199,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_or_has_compacted_is_not_odd() {
+    fn lag_and_compaction_are_not_differences() {
         let dir = tempfile::tempdir().unwrap();
         let all = [
             (2, "a", Some("1")),
@@ -216,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_differs_or_is_missing_parts_the_fewer() {
+    fn a_different_or_missing_revision_excludes_the_minority() {
         let dir = tempfile::tempdir().unwrap();
         let all = [
             (2, "a", Some("1")),
@@ -225,10 +243,13 @@ mod tests {
         ];
         let other = [all[0], (3, "b", Some("x")), all[2]];
         let lacks = [all[0], all[2]];
-        for odd in [other.as_slice(), &lacks] {
-            let odd = member(dir.path(), 0, odd);
+        for diverged in [other.as_slice(), &lacks] {
+            let diverged = member(dir.path(), 0, diverged);
             let [holder, two] = [1, 2].map(|_| member(dir.path(), 0, &all));
-            assert_eq!(compared(&[holder, odd, two]), (Some(3), Some(vec![0, 2])));
+            assert_eq!(
+                compared(&[holder, diverged, two]),
+                (Some(3), Some(vec![0, 2]))
+            );
         }
         let each = ["x", "y", "z"]
             .map(|value| [all[0], (3, "b", Some(value))])

@@ -1,9 +1,9 @@
 //! Reads the data files of etcd 3.4 and later, without modifying them. The readable part of a damaged database can be
 //! [copied to a new file](salvage), which a [`Writer`] creates.
 //!
-//! A [`Member`] is opened from a data directory, a bare database or a snapshot. Its [`Database`] is a bbolt file:
-//! [`Database::rows`] iterates over a bucket one page at a time, so a large store needs little memory. Its [`Log`] is
-//! the WAL. [`compare`] compares several members in one pass.
+//! [`Layout`] locates the parts of a data directory. A [`Database`] is a bbolt file: [`Database::rows`] iterates over a
+//! bucket one page at a time, and [`Database::check`] verifies all of it. [`Wal`] streams the WAL, and [`SnapFile`] reads
+//! a Raft snapshot. [`compare`] compares several members in one pass. Memory does not grow with the size of the values.
 //!
 //! Files may be untrusted, damaged, or copied while a member was writing to them. Every length is checked against the
 //! file's size, and damage is reported as an [`Error`] with the path and byte offset.
@@ -13,9 +13,14 @@
 
 mod bolt;
 mod compare;
+mod layout;
 mod log;
 mod member;
+mod membership;
 mod salvage;
+mod schema;
+mod snap;
+mod tree;
 mod wal;
 mod writer;
 
@@ -23,9 +28,13 @@ use std::path::{Path, PathBuf};
 
 pub use bolt::{Database, Row, Rows};
 pub use compare::{Compared, Difference, compare};
+pub use layout::{Layout, is_member};
 pub use log::{Entry, Log};
-pub use member::{Member, Meta, Revision, is_member};
+pub use member::{Member, Meta, Revision};
+pub use membership::{Membership, Peer};
 pub use salvage::{Salvaged, left_in_wal, salvage, salvage_into};
+pub use snap::{SnapFile, snap_files};
+pub use tree::{Defect, DefectKind};
 pub use wal::{SnapshotRecord, Wal, WalEnd, WalFile, wal_files};
 pub use writer::Writer;
 

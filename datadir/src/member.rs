@@ -8,18 +8,8 @@ use api::pb::mvccpb::KeyValue;
 use api::pb::storagepb::Lease;
 use prost::Message as _;
 
-use crate::{Database, Error, Log, Row};
-
-/// The paths at which to look for a database, relative to a data directory, one of its subdirectories, or a parent.
-const DATABASES: &[&str] = &[
-    "member/snap/db",
-    "snap/db",
-    "db",
-    "data/member/snap/db",
-    "etcd/member/snap/db",
-    "server/db/etcd/member/snap/db",
-    "default.etcd/member/snap/db",
-];
+use crate::schema::parse_revision;
+use crate::{Database, Error, Layout, Log, Membership, Row};
 
 /// The available files of one member.
 #[derive(Debug)]
@@ -60,11 +50,7 @@ pub struct Revision {
 
 impl Revision {
     fn of(row: Row) -> Option<Self> {
-        let number = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
-        let key = row.key();
-        let main = number(key.get(..8)?)?;
-        let sub = number(key.get(9..17)?)?;
-        let is_delete = key.get(17) == Some(&b't');
+        let (main, sub, is_delete) = parse_revision(row.key())?;
         Some(Self {
             main,
             sub,
@@ -85,19 +71,32 @@ impl Revision {
 }
 
 impl Member {
-    /// Opens a data directory, its `member` subdirectory, a database or a snapshot.
+    /// Opens a data directory, its `member` subdirectory, a database or a snapshot, and loads its whole WAL.
     /// Fails if there is no database, or it cannot be read at all.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let database = find(path)?;
-        let database = Database::open(&database)?;
-        let log = log_beside(database.path()).map(|dir| Log::open(&dir));
-        let meta = Meta::read(&database)?;
+        let member = Self::from_database(Database::find(path)?)?;
+        let log = log_beside(member.database.path()).map(|dir| Log::open(&dir));
         Ok(Self {
             name: path.display().to_string(),
-            meta,
-            database,
             log: log.transpose()?,
+            ..member
         })
+    }
+
+    /// Reads a database's metadata, but no WAL. Use [`Wal`](crate::Wal) to stream that.
+    pub fn from_database(database: Database) -> Result<Self, Error> {
+        Ok(Self {
+            name: database.path().display().to_string(),
+            meta: Meta::read(&database)?,
+            database,
+            log: None,
+        })
+    }
+
+    /// The current revision. A compaction may have removed its row, if that was a tombstone.
+    pub fn revision(&self) -> Result<i64, Error> {
+        let last = self.database.last_row("key")?.and_then(Revision::of);
+        Ok(last.map_or(1, |row| row.main).max(self.meta.compacted()))
     }
 
     /// Iterates over the stored revisions, in order.
@@ -154,26 +153,10 @@ impl Member {
 
     /// The number of voting members, according to this member's database.
     pub fn voters(&self) -> Result<usize, Error> {
-        let removed: Result<Vec<_>, Error> = self
-            .database
-            .rows("members_removed")?
-            .map(|row| Ok(row?.key().to_vec()))
-            .collect();
-        let removed = removed?;
-        let mut voters = 0;
-        for row in self.database.rows("members")? {
-            let row = row?;
-            let learner = br#""isLearner":true"#;
-            let is_learner = row
-                .value()
-                .windows(learner.len())
-                .any(|part| part == learner);
-            voters += usize::from(!is_learner && !removed.iter().any(|id| id == row.key()));
-        }
-        Ok(voters)
+        Ok(Membership::read(&self.database)?.voters().count())
     }
 
-    /// The ids of its leases.
+    /// The IDs of its leases.
     pub fn leases(&self) -> Result<Vec<i64>, Error> {
         let rows = self.database.rows("lease")?;
         let leases = rows.map(|row| Ok(Lease::decode(row?.value()).map_or(0, |lease| lease.id)));
@@ -181,39 +164,11 @@ impl Member {
     }
 }
 
-/// Whether a directory contains a member's database at one of the usual paths.
-pub fn is_member(dir: &Path) -> bool {
-    DATABASES.iter().any(|place| dir.join(place).is_file())
-}
-
 impl Database {
     /// Like [`Member::open`], but opens only the database, so it works even if the WAL or the buckets are damaged.
     pub fn find(path: &Path) -> Result<Self, Error> {
-        Self::open(&find(path)?)
+        Self::open(&Layout::find(path)?.database)
     }
-}
-
-fn find(path: &Path) -> Result<PathBuf, Error> {
-    if path.is_file() {
-        return Ok(path.to_owned());
-    }
-    let not = |why: &str| Error::NotEtcd {
-        path: path.to_owned(),
-        why: why.to_owned(),
-    };
-    if !path.exists() {
-        return Err(not("there is no such file or directory"));
-    }
-    let mut places = DATABASES.iter().map(|place| path.join(place));
-    places.find(|place| place.is_file()).ok_or_else(|| {
-        not(
-            if path.join("state.db").exists() || path.join("db/state.db").exists() {
-                "this is a SQLite datastore, as used by single-server k3s, not an etcd database"
-            } else {
-                "no etcd database found: pass a data directory that contains member/snap/db"
-            },
-        )
-    })
 }
 
 /// The WAL directory that belongs to a database file, if it exists.
@@ -223,7 +178,12 @@ pub(crate) fn log_beside(database: &Path) -> Option<PathBuf> {
 }
 
 impl Meta {
-    pub(crate) fn read(database: &Database) -> Result<Self, Error> {
+    /// The revision up to which a compaction may have removed rows.
+    pub fn compacted(&self) -> i64 {
+        self.scheduled_compaction.max(self.finished_compaction)
+    }
+
+    pub fn read(database: &Database) -> Result<Self, Error> {
         let mut meta = Self::default();
         let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_be_bytes);
         let revision = |bytes: &[u8]| bytes.get(..8).map_or(0, number).cast_signed();

@@ -1,233 +1,437 @@
-//! Compares the members of one cluster with each other, row by row, and with a replay of the WAL.
+//! Decides which members hold the right data, by comparing them with the WAL and with each other.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use checker::history::{Bytes, KeyValue};
-use checker::model::Store;
-use datadir::{Error, Log, Member};
-use reports::inspection::{Inspection, Since, Verdict, Wrong};
+use checker::history::words::and;
+use datadir::{Compared, Difference, Error, Member, Wal};
+use reports::inspection::{Answer, FindingKind, InputKind, Inspection, Since, Wrong};
 
-use crate::known::branch;
-use crate::replay;
-use crate::replay::Replay;
-use crate::values::{KEYS_MAX, describe_key};
+use crate::cluster::Cluster;
+use crate::member::InspectedMember;
+use crate::replay::{self, Operations, ReplaySource, Verification};
+use crate::values::describe_entry;
+use crate::{buckets, keys};
 
-/// Maximum number of a member's rows to load for a comparison by key. Larger databases are only compared row by row.
-const ROWS_MAX: usize = 4_000_000;
+/// The number of entries at the end of two WALs that show whether they diverge.
+const SPLIT_PROBE_ENTRIES: u64 = 1000;
 
-/// The latest version of each of a member's keys.
-#[derive(Clone)]
-struct MemberContents {
-    revision: i64,
-    /// The member's keys now or, after a replay, once it has been started.
-    store: Store,
+/// A member whose database is intact, with the result of checking it against a WAL.
+pub(crate) struct Participant<'m> {
+    /// Its position in the report.
+    pub(crate) position: usize,
+    pub(crate) member: &'m InspectedMember,
+    pub(crate) store: &'m Member,
+    pub(crate) wal: Option<&'m Wal>,
+    pub(crate) verification: Verification,
 }
 
-impl MemberContents {
-    /// Returns `None` if the database is too large to load.
-    fn of(member: &Member) -> Result<Option<Self>, Error> {
-        let mut live: BTreeMap<Bytes, KeyValue> = BTreeMap::new();
-        let mut revision = 1;
-        for (count, row) in member.revisions()?.enumerate() {
-            let row = row?;
-            if count > ROWS_MAX {
-                return Ok(None);
-            }
-            revision = revision.max(row.main);
-            let Some(kv) = row.key_value() else { continue };
-            let key = Bytes::from(kv.key);
-            if row.is_delete {
-                live.remove(&key);
-                continue;
-            }
-            let kv = KeyValue {
-                key: key.clone(),
-                create_revision: kv.create_revision,
-                mod_revision: kv.mod_revision,
-                version: kv.version,
-                value: kv.value.into(),
-                lease: kv.lease,
-            };
-            live.insert(key, kv);
-        }
-        let keys = live.into_values().collect();
-        Ok(Some(Self {
-            revision,
-            store: Store::holding(revision, keys, member.leases()?),
-        }))
+impl Participant<'_> {
+    pub(crate) fn applied(&self) -> u64 {
+        self.store.meta.consistent_index
+    }
+
+    pub(crate) fn revision(&self) -> i64 {
+        self.member.report.revision
+    }
+
+    pub(crate) fn will_reapply(&self) -> bool {
+        let divergence = self.verification.divergence.as_ref();
+        divergence.is_some_and(|divergence| matches!(divergence.wrong, Wrong::Twice { .. }))
     }
 }
 
-/// Compares the readable members, and records in `found` what is wrong with each.
-pub(crate) fn compare(found: &mut Inspection, members: &[(usize, &Member)]) -> Result<(), Error> {
-    let rows = datadir::compare(members.iter().map(|(_, member)| *member))?;
-    for ((at, _), revision) in members.iter().zip(&rows.revisions) {
-        found.members[*at].revision = *revision;
-    }
-    let logs = || members.iter().map(|(_, member)| member.log.as_ref());
-    let diverged_at = split(members);
-    if let Some(index) = diverged_at {
+/// How two members differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Conflict {
+    /// They have different data at this revision.
+    Rows(i64),
+    /// One lacks this revision, although it has applied at least as many entries as the other.
+    Revision(i64),
+    Bucket(&'static str),
+}
+
+/// The conflict of each ordered pair of participants that has one.
+type Conflicts = BTreeMap<(usize, usize), Conflict>;
+
+/// The conclusion about one member's data.
+enum Judgement {
+    Faulty(FindingKind, Wrong, String),
+    /// It differs from another member, and the files do not show which is right.
+    Disputed,
+    Doubtful(String),
+    Unchecked(String),
+    /// There is neither a replay nor another member to compare it with.
+    Unverified,
+}
+
+/// Compares the members, records what is wrong with each, and returns whether any data differs.
+pub(crate) fn compare(
+    found: &mut Inspection,
+    members: &mut [InspectedMember],
+    cluster: &Cluster,
+) -> Result<bool, Error> {
+    if let Some(index) = find_split(members)? {
         found.split = true;
         found.missing.push(format!(
             "Their WALs have different committed entries at index {index}: acknowledged writes were overwritten, and some exist on only one side."
         ));
     }
-    // etcd #18667
-    let branches = members.iter().filter_map(|(_, member)| branch(member));
-    let checks_reads = branches.min().is_some_and(|branch| branch >= (3, 7));
-    // Replay one WAL for all members or, if their WALs diverge, each member's own.
-    let replays: Vec<_> = match diverged_at {
-        None => vec![Replay::of(logs().flatten(), checks_reads)],
-        Some(_) => {
-            let own = logs().map(|log| Replay::of(log.into_iter(), checks_reads));
-            own.collect()
-        }
-    };
-    let replay_of = |place: usize| replays.get(place).unwrap_or(&replays[0]).as_ref();
-    let mut contents = vec![None; members.len()];
-    if replays.iter().any(Result::is_ok) || rows.differ() {
-        for (content, (_, member)) in contents.iter_mut().zip(members) {
-            *content = MemberContents::of(member)?;
-        }
-    }
-    found.verdict = Verdict::Same;
-    let mut wrong = Vec::new();
-    for (place, (_, member)) in members.iter().enumerate() {
-        if let (Ok(replay), Some(content)) = (replay_of(place), &mut contents[place]) {
-            let after = replay.after_start(member, &content.store);
-            wrong.push((place, replay.judge(member, content.revision, &after)?));
-            content.store = after;
-        }
-    }
-    found.replayed = wrong.len();
-    // If all members differ from the replay in the same way, the model is at fault.
-    let alike = wrong.iter().all(|(_, wrong)| wrong.is_some()) && !rows.differ();
-    if alike && members.len() > 1 {
-        return Ok(());
-    }
-    for (place, wrong) in wrong {
-        let member = &mut found.members[members[place].0];
-        member.wrong = member.wrong.take().or(wrong);
-    }
-    if let (Err(why), true) = (replay_of(0), rows.differ()) {
-        let majority = match contents.iter().flatten().collect::<Vec<_>>() {
-            // Current contents matter more than old revisions.
-            all if all.len() == members.len() => majority(&all),
-            _ => rows.majority(),
+    let (mut participants, mut outsiders) = (Vec::new(), Vec::new());
+    for (position, member) in members.iter().enumerate() {
+        let Some(store) = &member.store else { continue };
+        let source = choose_wal(member, members, cluster, found.split);
+        let verification = source.as_ref().map(|source| replay::verify(store, source));
+        let participant = Participant {
+            position,
+            member,
+            store,
+            wal: source.map(|source| source.wal),
+            verification: verification.transpose()?.unwrap_or_default(),
         };
-        by_majority(found, members, majority, why);
+        found.replayed += usize::from(participant.verification.replay.is_some());
+        if member.is_in_cluster {
+            participants.push(participant);
+        } else {
+            outsiders.push(participant);
+        }
     }
-    if let Some(first) = &rows.first {
-        let entry = replay::entry_of(first, logs().flatten());
-        found.since = Some(Since {
-            revision: first.revision,
-            entry: entry.map(|(index, _)| index),
-            request: entry.and_then(|(index, log)| replay::describe(log, index)),
-        });
+    let rows = datadir::compare(participants.iter().map(|participant| participant.store))?;
+    let conflicts = find_conflicts(&participants, &rows, &mut found.coverage.unchecked)?;
+    let mut judgements = judge(&participants, &conflicts);
+    for outsider in outsiders {
+        judgements.extend(judge(&[outsider], &Conflicts::new()));
     }
-    if rows.differ() || found.members.iter().any(|member| member.wrong.is_some()) {
-        let truth = match diverged_at {
-            None => replay_of(0).ok().map(Replay::truth),
-            Some(_) => None,
-        };
-        let stores = contents
+    let differs = found.split
+        || !conflicts.is_empty()
+        || judgements
             .iter()
-            .map(|content| Some(&content.as_ref()?.store));
-        list_keys(found, members, &stores.collect::<Vec<_>>(), truth);
-    }
-    Ok(())
-}
-
-/// Returns the indexes of the members that form a majority with equal contents, if there is one.
-fn majority(contents: &[&MemberContents]) -> Option<Vec<usize>> {
-    let places = 0..contents.len();
-    let like = |candidate: usize| {
-        let alike =
-            |place: &usize| replay::same(&contents[*place].store, &contents[candidate].store);
-        places.clone().filter(alike).collect::<Vec<_>>()
-    };
-    let mut groups = places.clone().map(like);
-    groups.find(|group| 2 * group.len() > contents.len())
-}
-
-/// Marks the members outside the majority as faulty. Used when the WAL cannot decide.
-fn by_majority(
-    found: &mut Inspection,
-    members: &[(usize, &Member)],
-    majority: Option<Vec<usize>>,
-    why: &str,
-) {
-    let Some(majority) = majority else {
-        let why = format!("No two members agree, and the WAL cannot decide: {why}.");
-        return found.missing.push(why);
-    };
-    for (place, (at, _)) in members.iter().enumerate() {
-        if !majority.contains(&place) {
-            let wrong = &mut found.members[*at].wrong;
-            wrong.get_or_insert(Wrong::Otherwise { instead: None });
-        }
-    }
-}
-
-/// Lists the keys that will differ between members after they are started.
-fn list_keys(
-    found: &mut Inspection,
-    members: &[(usize, &Member)],
-    stores: &[Option<&Store>],
-    truth: Option<&Store>,
-) {
-    let all = stores.iter().flatten().copied().chain(truth);
-    let mut keys: Vec<&Bytes> = all
-        .flat_map(|store| store.key_values().map(|kv| &kv.key))
+            .any(|(_, judgement)| matches!(judgement, Judgement::Faulty(..)));
+    let disputed = judgements
+        .iter()
+        .filter(|(_, judgement)| matches!(judgement, Judgement::Disputed));
+    let disputed: Vec<_> = disputed
+        .map(|(position, _)| members[*position].name())
         .collect();
-    keys.sort_unstable();
-    keys.dedup();
-    found.keys_all = truth.map_or(keys.len(), |truth| truth.key_values().len());
-    for key in keys {
-        let of = |store: &&Store| store.get(key).cloned();
-        let held: Vec<_> = stores
-            .iter()
-            .map(|store| store.as_ref().and_then(of))
-            .collect();
-        if held.iter().all(|kv| *kv == held[0]) {
-            continue;
-        }
-        found.keys_differ += 1;
-        if found.keys.len() == KEYS_MAX {
-            continue;
-        }
-        let mut values = vec![None; found.members.len()];
-        for ((at, _), kv) in members.iter().zip(&held) {
-            values[*at] = kv.as_deref().cloned();
-        }
-        found.keys.push(describe_key(key, &values));
+    if !disputed.is_empty() {
+        let bucket = conflicts
+            .values()
+            .min()
+            .and_then(|conflict| match conflict {
+                Conflict::Bucket(name) => Some(*name),
+                _ => None,
+            });
+        found.missing.push(format!(
+            "{} have different {}, and neither a majority nor a WAL shows which is right. Pass the files of more members.",
+            and(disputed),
+            bucket.unwrap_or("keys")
+        ));
     }
-    // List differences in value before differences only in revision.
-    found.keys.sort_by_key(|key| {
-        key.values
-            .iter()
-            .flatten()
-            .any(|value| value.contains("(revision "))
-    });
+    if differs {
+        found.since = find_start(&participants, &conflicts, rows.first.as_ref())?;
+        keys::list(found, &participants, members.len())?;
+    }
+    for (position, judgement) in judgements {
+        record(&mut members[position], judgement);
+    }
+    Ok(differs)
+}
+
+fn record(member: &mut InspectedMember, judgement: Judgement) {
+    match judgement {
+        Judgement::Faulty(kind, wrong, text) => {
+            member.report.wrong.get_or_insert(wrong);
+            member.find(kind, text, "").right_data(Answer::No);
+        }
+        Judgement::Disputed => _ = member.right_data(Answer::Unknown),
+        Judgement::Doubtful(text) => member.right_data(Answer::Unknown).doubt(text),
+        Judgement::Unchecked(text) => member.leave_unchecked(text),
+        Judgement::Unverified if member.report.input == InputKind::Snapshot => {
+            member.leave_unchecked("damage from before the snapshot was saved");
+        }
+        Judgement::Unverified => member.right_data(Answer::Unknown).leave_unchecked(
+            "its keys and values, because bbolt has no checksums for them and no WAL could be replayed",
+        ),
+    }
+}
+
+/// The WAL that covers most of a member's history: its own, or that of another member of its cluster.
+fn choose_wal<'m>(
+    member: &'m InspectedMember,
+    members: &'m [InspectedMember],
+    cluster: &Cluster,
+    is_split: bool,
+) -> Option<ReplaySource<'m>> {
+    let applied = member.meta.consistent_index;
+    let shares_log = member.is_data_dir() && member.is_in_cluster && !is_split;
+    let is_own = |owner: &InspectedMember| std::ptr::eq(owner, member);
+    let owners = members
+        .iter()
+        .filter(|owner| is_own(owner) || shares_log && owner.is_in_cluster);
+    let wals = owners.filter_map(|owner| Some((owner, owner.wal.as_ref()?)));
+    let (owner, wal) = wals
+        .filter(|(_, wal)| wal.first() <= applied.saturating_add(1))
+        .max_by_key(|(owner, wal)| {
+            (
+                owner.committed() >= applied,
+                Reverse(wal.first()),
+                is_own(owner),
+                owner.id,
+            )
+        })?;
+    Some(ReplaySource {
+        wal,
+        committed: owner.committed(),
+        is_3_7: member.branch >= Some((3, 7)),
+        has_one_voter: cluster.membership.voters().count() <= 1,
+    })
 }
 
 /// Returns the index of the first committed entry that differs between two WALs.
-fn split(members: &[(usize, &Member)]) -> Option<u64> {
-    let logs: Vec<&Log> = members
-        .iter()
-        .filter_map(|(_, member)| member.log.as_ref())
+fn find_split(members: &[InspectedMember]) -> Result<Option<u64>, Error> {
+    let in_cluster = members.iter().filter(|member| member.is_in_cluster);
+    let wals: Vec<&Wal> = in_cluster
+        .filter_map(|member| member.wal.as_ref())
         .collect();
-    let pairs = logs
-        .iter()
-        .enumerate()
-        .flat_map(|(n, log)| logs[n + 1..].iter().map(move |other| (*log, *other)));
-    let differ = |(log, other): (&Log, &Log)| {
-        let committed = log.commit.min(other.commit);
-        let mut common = log.entries.range(..=committed);
-        common.find_map(|(index, entry)| {
-            let beside = other.entries.get(index)?;
-            (beside != entry).then_some(*index)
+    let mut splits = Vec::new();
+    for (number, left) in wals.iter().enumerate() {
+        for right in &wals[number + 1..] {
+            let first = left.first().max(right.first());
+            let last = left
+                .commit
+                .min(right.commit)
+                .min(left.last())
+                .min(right.last());
+            let first_difference = |from: u64| {
+                for (ours, theirs) in left.entries(from..=last).zip(right.entries(from..=last)) {
+                    let ours = ours?;
+                    if ours != theirs? {
+                        return Ok(Some(ours.index));
+                    }
+                }
+                Ok(None)
+            };
+            if first_difference(first.max(last.saturating_sub(SPLIT_PROBE_ENTRIES)))?.is_some() {
+                splits.extend(first_difference(first)?);
+            }
+        }
+    }
+    Ok(splits.into_iter().min())
+}
+
+fn find_conflicts(
+    participants: &[Participant<'_>],
+    rows: &Compared,
+    unchecked: &mut Vec<String>,
+) -> Result<Conflicts, Error> {
+    let mut conflicts = Conflicts::new();
+    for (left_index, left) in participants.iter().enumerate() {
+        for (right_index, right) in participants.iter().enumerate().skip(left_index + 1) {
+            let (lower, higher) = if left.revision() < right.revision() {
+                (left, right)
+            } else {
+                (right, left)
+            };
+            let are_members = left.member.is_data_dir() && right.member.is_data_dir();
+            // A restore resets the index, so the indexes of backups are not ordered.
+            let has_applied_all = lower.applied() > 0
+                && (lower.applied() == higher.applied()
+                    || are_members && lower.applied() > higher.applied());
+            let conflict = match rows.conflict(left_index, right_index) {
+                Some(revision) => Some(Conflict::Rows(revision)),
+                None if has_applied_all && lower.revision() < higher.revision() => {
+                    Some(Conflict::Revision(lower.revision() + 1))
+                }
+                None if are_members => {
+                    let compared = buckets::compare(left, right, participants)?;
+                    if !compared.skipped.is_empty() {
+                        unchecked.push(format!(
+                            "{} and {} have applied different entries, so their {} were not compared.",
+                            left.member.name(),
+                            right.member.name(),
+                            and(compared.skipped)
+                        ));
+                    }
+                    compared.differing.map(Conflict::Bucket)
+                }
+                None if left.applied() == right.applied() && left.applied() > 0 => {
+                    buckets::compare(left, right, participants)?
+                        .differing
+                        .map(Conflict::Bucket)
+                }
+                None => None,
+            };
+            for pair in [(left_index, right_index), (right_index, left_index)] {
+                conflicts.extend(conflict.map(|conflict| (pair, conflict)));
+            }
+        }
+    }
+    Ok(conflicts)
+}
+
+/// Blames members that differ from the WAL, and then those that the other members outvote.
+fn judge(participants: &[Participant<'_>], conflicts: &Conflicts) -> Vec<(usize, Judgement)> {
+    let all = || 0..participants.len();
+    let differ = |left: usize, right: usize| conflicts.contains_key(&(left, right));
+    let divergence = |index: usize| participants[index].verification.divergence.as_ref();
+    // If members agree with each other but not with the replay, the model may be at fault.
+    let is_backed = |index: usize, entry: u64| {
+        let agrees = |other: usize| {
+            let is_peer = participants[other].member.id != participants[index].member.id
+                && participants[other].member.is_data_dir();
+            is_peer && !differ(index, other) && participants[other].applied() >= entry
+        };
+        all().any(agrees) && !all().any(|other| differ(index, other) && divergence(other).is_none())
+    };
+    let is_refuted = |index: usize| {
+        divergence(index).is_some_and(|divergence| {
+            participants[index].will_reapply() || !is_backed(index, divergence.entry)
         })
     };
-    pairs.filter_map(differ).min()
+    let opponents =
+        |index: usize| all().filter(move |other| differ(index, *other) && !is_refuted(*other));
+    let outvoters = |index: usize| {
+        let own = opponents(index).count();
+        let winners: Vec<_> = opponents(index)
+            .filter(|other| opponents(*other).count() < own)
+            .collect();
+        Some(winners).filter(|winners| winners.len() >= 2)
+    };
+    let mut judgements = Vec::new();
+    for (index, participant) in participants.iter().enumerate() {
+        let has_peer = all().any(|other| {
+            other != index && participants[other].revision() >= participant.store.meta.compacted()
+        });
+        let replay = participant.verification.replay.as_ref();
+        let judgement = if let Some(divergence) = divergence(index).filter(|_| is_refuted(index)) {
+            Judgement::Faulty(
+                FindingKind::DataDiffers,
+                divergence.wrong.clone(),
+                divergence.text.clone(),
+            )
+        } else if let Some(winners) = outvoters(index) {
+            let names = and(winners
+                .iter()
+                .map(|other| participants[*other].member.name()));
+            outvoted(participant, conflicts[&(index, winners[0])], &names)
+        } else if opponents(index).any(|other| outvoters(other).is_none()) {
+            Judgement::Disputed
+        } else if let Some(divergence) = divergence(index) {
+            Judgement::Doubtful(format!(
+                "it agrees with another member, but not with a replay of the WAL, according to which {}",
+                divergence.text
+            ))
+        } else if has_peer {
+            continue;
+        } else if let Some(replay) = replay {
+            let older = match replay.start_revision {
+                1 => String::new(),
+                revision => format!(
+                    "keys last written at or before revision {revision} (only some could be checked), "
+                ),
+            };
+            Judgement::Unchecked(format!(
+                "{older}leases, users and roles, for lack of another member to compare with"
+            ))
+        } else {
+            Judgement::Unverified
+        };
+        judgements.push((participant.position, judgement));
+    }
+    judgements
+}
+
+fn outvoted(participant: &Participant<'_>, conflict: Conflict, winners: &str) -> Judgement {
+    let (kind, text) = match conflict {
+        Conflict::Rows(revision) => (
+            FindingKind::DataDiffers,
+            format!("its keys differ from those of {winners} at revision {revision}"),
+        ),
+        Conflict::Revision(first) => (
+            FindingKind::DataDiffers,
+            format!(
+                "it is at revision {} after applying entry {}, but {winners} reach a {} revision with the same entries",
+                participant.revision(),
+                participant.applied(),
+                if first > participant.revision() {
+                    "higher"
+                } else {
+                    "lower"
+                }
+            ),
+        ),
+        Conflict::Bucket(name) => (
+            FindingKind::BucketDiffers,
+            format!("its {name} differ from those of {winners}"),
+        ),
+    };
+    Judgement::Faulty(kind, Wrong::Otherwise { instead: None }, text)
+}
+
+/// The first revision at which members differ, with the entry that wrote it.
+fn find_start(
+    participants: &[Participant<'_>],
+    conflicts: &Conflicts,
+    rows: Option<&Difference>,
+) -> Result<Option<Since>, Error> {
+    let will_reapply = participants.iter().any(Participant::will_reapply);
+    let revisions = conflicts.values().filter_map(|conflict| match conflict {
+        Conflict::Rows(revision) => Some(*revision),
+        Conflict::Revision(revision) if !will_reapply => Some(*revision),
+        _ => None,
+    });
+    let Some(revision) = revisions.min() else {
+        return Ok(None);
+    };
+    let mut since = Since {
+        revision,
+        entry: None,
+        request: None,
+    };
+    let replayed = participants.iter().find_map(|participant| {
+        let index = participant
+            .verification
+            .replay
+            .as_ref()?
+            .entry_of(revision)?;
+        Some(participant.wal?.entry(index))
+    });
+    let mut entry = replayed.transpose()?.flatten();
+    if let Some(rows) = rows.filter(|rows| rows.revision == revision) {
+        for wal in participants
+            .iter()
+            .filter_map(|participant| participant.wal)
+        {
+            if entry.is_none() {
+                entry = find_entry(wal, rows)?;
+            }
+        }
+    }
+    if let Some(entry) = entry {
+        (since.entry, since.request) = (Some(entry.index), describe_entry(&entry));
+    }
+    Ok(Some(since))
+}
+
+/// Finds the first entry that puts the keys and values that a member has at a revision.
+fn find_entry(wal: &Wal, rows: &Difference) -> Result<Option<datadir::Entry>, Error> {
+    for entry in wal.entries(0..=wal.last()) {
+        let entry = entry?;
+        let Some(request) = entry.request() else {
+            continue;
+        };
+        let puts = Operations::of(&request).puts;
+        let is_put = |(key, value): &(Vec<u8>, Vec<u8>)| {
+            puts.iter()
+                .any(|put| put.key == *key && put.value == *value)
+        };
+        if rows
+            .written
+            .iter()
+            .any(|written| !written.is_empty() && written.iter().all(is_put))
+        {
+            return Ok(Some(entry));
+        }
+    }
+    Ok(None)
 }

@@ -3,20 +3,21 @@
 use api::pb::storagepb::InternalRequest;
 use checker::known::{DiskSymptom, writes_with_rejectable_read};
 use checker::verdict::Guarantee;
-use datadir::Member;
-use reports::inspection::{Bug, Inspection, Wrong};
+use reports::inspection::{Bug, FindingKind, Inspection, Wrong};
 use scenarios::bugs::{self, Range};
 use semver::Version;
 
-use crate::replay;
+use crate::member::InspectedMember;
+use crate::replay::{self, Operations};
 
 /// Names the known bug with this symptom, or lists them if the release or its branch has several.
-pub(crate) fn name(
-    found: &mut Inspection,
-    members: &[(usize, &Member)],
-    release: Option<&Version>,
-) {
-    let wrong = found.members.iter().find_map(|member| member.wrong.clone());
+pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release: Option<&Version>) {
+    // Other findings are damage or an operator's action, and no bug is suggested for them.
+    let is_suspect = |member: &&InspectedMember| {
+        member.has(FindingKind::DataDiffers) || member.has(FindingKind::DatabaseStale)
+    };
+    let mut suspects = members.iter().filter(is_suspect);
+    let wrong = suspects.find_map(|member| member.report.wrong.clone());
     if wrong.is_none() && found.since.is_none() {
         return;
     }
@@ -26,7 +27,7 @@ pub(crate) fn name(
         }
         return;
     };
-    let branch = members.iter().find_map(|(_, member)| branch(member));
+    let branch = members.iter().find_map(|member| member.branch);
     let possible: Vec<_> = bugs::record()
         .iter()
         .filter(|bug| bug.on_disk.contains(&symptom))
@@ -65,12 +66,6 @@ pub(crate) fn name(
     }
 }
 
-/// The cluster version (major and minor) that the member has stored.
-pub(crate) fn branch(member: &Member) -> Option<(u64, u64)> {
-    let version = Version::parse(&member.meta.cluster_version).ok()?;
-    Some((version.major, version.minor))
-}
-
 /// Whether any release of the branch is in the range.
 fn is_of(range: &Range, branch: Option<(u64, u64)>) -> bool {
     branch.is_none_or(|branch| {
@@ -84,10 +79,10 @@ fn is_of(range: &Range, branch: Option<(u64, u64)>) -> bool {
 fn symptom(
     found: &Inspection,
     wrong: Option<&Wrong>,
-    members: &[(usize, &Member)],
+    members: &[InspectedMember],
 ) -> Option<DiskSymptom> {
-    let logs = || members.iter().filter_map(|(_, member)| member.log.as_ref());
-    let request = |index: u64| logs().find_map(|log| log.entries.get(&index)?.request());
+    let wals = || members.iter().filter_map(|member| member.wal.as_ref());
+    let request = |index: u64| wals().find_map(|wal| wal.entry(index).ok()??.request());
     let since = found
         .since
         .as_ref()
@@ -101,7 +96,9 @@ fn symptom(
     let has_rejectable_read = since
         .and_then(replay::recorded_form_with_reads)
         .is_some_and(|request| writes_with_rejectable_read(&request, by_user));
-    let has_snapshot = logs().any(|log| log.snapshot > 0);
+    let has_snapshot = wals()
+        .flat_map(|wal| &wal.snapshots)
+        .any(|record| record.index > 0);
     let Some(wrong) = wrong else {
         return has_rejectable_read.then_some(DiskSymptom::RejectableRead);
     };
@@ -118,15 +115,24 @@ fn symptom(
             _ => DiskSymptom::LostEntry,
         },
         Wrong::Behind { .. } => DiskSymptom::RevisionBehind,
-        Wrong::Stuck { .. } => DiskSymptom::CannotStart,
-        Wrong::Otherwise { .. } | Wrong::Damaged { .. } => return None,
+        Wrong::Stuck { .. }
+            if members
+                .iter()
+                .any(|member| member.has(FindingKind::DatabaseStale)) =>
+        {
+            DiskSymptom::CannotStart
+        }
+        Wrong::Otherwise { .. } | Wrong::Damaged { .. } | Wrong::Stuck { .. } => return None,
     })
 }
 
 /// The lease that a request revokes or attaches to a key, or 0 if there is none.
 fn lease_of(request: &InternalRequest) -> i64 {
     let revoked = request.lease_revoke.as_ref().map(|revoke| revoke.id);
-    let bound = replay::puts(request).into_iter().map(|put| put.lease);
+    let bound = Operations::of(request)
+        .puts
+        .into_iter()
+        .map(|put| put.lease);
     revoked.into_iter().chain(bound).min().unwrap_or(0)
 }
 

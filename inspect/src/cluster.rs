@@ -1,0 +1,466 @@
+//! Relates the members to each other: cluster IDs, the member list, alarms and quorum.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::pb::etcdserverpb::alarm_request::AlarmAction;
+use api::pb::etcdserverpb::{AlarmMember, AlarmType};
+use checker::history::words::and;
+use datadir::{Error, Membership, Peer};
+use prost::Message as _;
+use reports::inspection::{Answer, Coverage, FindingKind, Left};
+
+use crate::member::InspectedMember;
+
+/// The state of the cluster, according to its most advanced member.
+#[derive(Default)]
+pub(crate) struct Cluster {
+    pub(crate) membership: Membership,
+    pub(crate) alarms: Alarms,
+}
+
+/// Each alarm's type, and the member that it was raised for.
+pub(crate) type Alarms = BTreeSet<(AlarmType, u64)>;
+
+impl Cluster {
+    pub(crate) fn quorum(&self) -> usize {
+        self.membership.voters().count() / 2 + 1
+    }
+
+    /// The number of voters for which one of the inputs satisfies `test`.
+    pub(crate) fn count_voters(
+        &self,
+        members: &[InspectedMember],
+        test: impl Fn(&InspectedMember) -> bool,
+    ) -> usize {
+        let matches = |peer: &&Peer| {
+            members
+                .iter()
+                .any(|member| member.id == Some(peer.id) && test(member))
+        };
+        self.membership.voters().filter(matches).count()
+    }
+}
+
+/// Excludes the members of other clusters from the comparison. Returns a sentence if no cluster has a majority.
+pub(crate) fn separate_clusters(members: &mut [InspectedMember]) -> Option<String> {
+    let cluster_id = |member: &InspectedMember| {
+        member
+            .wal
+            .as_ref()
+            .map(|wal| wal.cluster_id)
+            .filter(|id| *id != 0)
+    };
+    let mut names: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    for member in members.iter_mut() {
+        if let Some(id) = cluster_id(member) {
+            member.report.cluster_id = Some(format!("{id:x}"));
+            names.entry(id).or_default().push(member.name().to_owned());
+        }
+    }
+    let total: usize = names.values().map(Vec::len).sum();
+    let Some((main_id, main)) = names.iter().find(|(_, names)| 2 * names.len() > total) else {
+        if names.is_empty() {
+            return separate_backups(members);
+        }
+        members
+            .iter_mut()
+            .for_each(|member| member.is_in_cluster = false);
+        let groups = names
+            .iter()
+            .map(|(id, names)| format!("{} in cluster {id:x}", and(names)));
+        return Some(format!(
+            "They are members of different clusters ({}): compare members of one cluster. If etcd logs \"cluster ID mismatch\", pass all members.",
+            groups.collect::<Vec<_>>().join("; ")
+        ));
+    };
+    for member in members.iter_mut() {
+        if let Some(id) = cluster_id(member).filter(|id| id != main_id) {
+            let text = format!(
+                "it belongs to cluster {id:x}, but {} belong to cluster {main_id:x}",
+                and(main)
+            );
+            member
+                .find(FindingKind::OtherCluster, text, "cluster ID mismatch")
+                .right_data(Answer::No);
+            (member.is_in_cluster, member.id) = (false, None);
+        }
+    }
+    separate_backups(members)
+}
+
+/// A database has no cluster ID, so it belongs to a cluster if they have a member ID in common.
+fn separate_backups(members: &mut [InspectedMember]) -> Option<String> {
+    let ids_of = |member: &InspectedMember| -> BTreeSet<u64> {
+        let Membership { peers, removed } = &member.membership;
+        peers.keys().chain(removed).copied().collect()
+    };
+    let ids: Vec<_> = members.iter().map(ids_of).collect();
+    let related = |index: usize| {
+        ids.iter()
+            .filter(|other| !other.is_disjoint(&ids[index]))
+            .count()
+    };
+    let candidates = (0..members.len()).filter(|index| members[*index].is_in_cluster);
+    let reference = candidates
+        .max_by_key(|index| (members[*index].wal.is_some(), related(*index), &ids[*index]))?;
+    let mut strangers = Vec::new();
+    for (member, own) in members.iter_mut().zip(&ids) {
+        if !member.is_data_dir()
+            && !own.is_empty()
+            && !ids[reference].is_empty()
+            && own.is_disjoint(&ids[reference])
+        {
+            member.is_in_cluster = false;
+            strangers.push(member.name().to_owned());
+        }
+    }
+    (!strangers.is_empty()).then(|| {
+        format!(
+            "There is nothing to compare between {} and {}: they have no member ID in common, so they are of different clusters or were restored separately.",
+            and(&strangers),
+            members[reference].name()
+        )
+    })
+}
+
+/// Determines the member list and the alarms, and reports the members that they keep from working.
+pub(crate) fn check_membership(members: &mut [InspectedMember]) -> Result<Cluster, Error> {
+    find_removed(members);
+    let rank = |member: &&InspectedMember| (!member.has(FindingKind::Removed), member.progress());
+    let in_cluster = || {
+        members
+            .iter()
+            .filter(|member| member.is_in_cluster && member.is_data_dir())
+    };
+    let with_list = in_cluster().filter(|member| !member.membership.peers.is_empty());
+    let newest = with_list.max_by_key(|member| {
+        (
+            !member.has(FindingKind::Removed),
+            member.committed(),
+            member.progress(),
+        )
+    });
+    let with_store = in_cluster().filter(|member| member.store.is_some());
+    let cluster = Cluster {
+        membership: newest
+            .map(|member| member.membership.clone())
+            .unwrap_or_default(),
+        alarms: with_store
+            .max_by_key(rank)
+            .map(read_alarms)
+            .transpose()?
+            .unwrap_or_default(),
+    };
+    identify(members, &cluster);
+    let has_any_wal = members.iter().any(|member| member.wal.is_some());
+    let is_complete =
+        cluster.count_voters(members, |_| true) == cluster.membership.voters().count();
+    for member in members.iter_mut() {
+        if member.is_data_dir() && member.wal.is_none() && member.doubts.is_empty() {
+            report_missing_wal(member, has_any_wal, is_complete);
+        }
+        if member.is_data_dir() && member.is_in_cluster {
+            report_alarms(member, &cluster.alarms);
+        } else {
+            let alarms = read_alarms(member)?;
+            report_alarms(member, &alarms);
+        }
+    }
+    Ok(cluster)
+}
+
+fn find_removed(members: &mut [InspectedMember]) {
+    for index in 0..members.len() {
+        let member = &members[index];
+        let Some(id) = member.id.filter(|_| member.is_in_cluster) else {
+            continue;
+        };
+        let peers = || {
+            members
+                .iter()
+                .filter(|other| other.is_in_cluster && other.wal.is_some())
+        };
+        let changes = |other: &InspectedMember| {
+            other
+                .wal
+                .iter()
+                .flat_map(|wal| wal.changes.clone())
+                .collect::<Vec<_>>()
+        };
+        let forced_by = peers().find(|other| {
+            changes(other)
+                .iter()
+                .any(|change| change.forced_removal() == Some(id))
+        });
+        // A removed member often exits before it learns that its removal was committed.
+        let mut eventual = member.membership.clone();
+        if peers().count() == 1 {
+            changes(member)
+                .iter()
+                .for_each(|change| eventual.apply(change));
+        }
+        let text = if let Some(other) = forced_by {
+            format!(
+                "{} was started with --force-new-cluster and has another member list, without this member ({id:x})",
+                other.name()
+            )
+        } else if eventual.removed.contains(&id)
+            || peers().any(|other| other.membership.removed.contains(&id))
+        {
+            format!(
+                "it was removed from the cluster (member ID {id:x}). Do not start it with --force-new-cluster"
+            )
+        } else {
+            continue;
+        };
+        let etcd_error = "the member has been permanently removed from the cluster";
+        members[index]
+            .find(FindingKind::Removed, text, etcd_error)
+            .starts(Answer::No);
+    }
+}
+
+/// Finds the ID of each member whose files do not state it: by URL, by name, or because only one member is left.
+fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
+    let is_unidentified = |member: &InspectedMember| member.is_data_dir() && member.id.is_none();
+    for may_guess in [false, true] {
+        for index in 0..members.len() {
+            let member = &members[index];
+            if !is_unidentified(member) {
+                continue;
+            }
+            let peers = cluster.membership.peers.values();
+            let free: Vec<_> = peers
+                .filter(|peer| members.iter().all(|other| other.id != Some(peer.id)))
+                .collect();
+            let own = member
+                .wal
+                .as_ref()
+                .and_then(|wal| member.membership.peers.get(&wal.member_id));
+            let is_match = |peer: &&&Peer| match own {
+                Some(own) => own.peer_urls == peer.peer_urls,
+                None => member.name().split('/').any(|part| part == peer.name),
+            };
+            let is_last = may_guess
+                && member.is_in_cluster
+                && free.len() == 1
+                && members
+                    .iter()
+                    .filter(|other| is_unidentified(other))
+                    .count()
+                    == 1;
+            let peer = free
+                .iter()
+                .find(is_match)
+                .or(free.first().filter(|_| is_last));
+            members[index].id = peer.map(|peer| peer.id);
+        }
+    }
+    for index in 0..members.len() {
+        let (earlier, rest) = members.split_at_mut(index);
+        let member = &mut rest[0];
+        let own_id = member
+            .wal
+            .as_ref()
+            .map(|wal| wal.member_id)
+            .filter(|id| *id != 0);
+        let Some(id) = own_id.or(member.id) else {
+            continue;
+        };
+        member.report.id = Some(format!("{id:x}"));
+        let peer = member
+            .membership
+            .peers
+            .get(&id)
+            .or(cluster.membership.peers.get(&id))
+            .cloned();
+        let peer = peer.unwrap_or_default();
+        member.report.etcd_name = Some(peer.name).filter(|name| !name.is_empty());
+        if peer.is_learner {
+            member.note("it is a learner, which rejects writes until it is promoted");
+            member.takes_writes(Answer::No);
+        }
+        if let Some(twin) = earlier
+            .iter()
+            .find(|other| other.id == Some(id) && member.is_in_cluster)
+        {
+            member.note(format!(
+                "it has the same member ID as {}, so they count as one member",
+                twin.name()
+            ));
+        }
+    }
+}
+
+fn report_missing_wal(member: &mut InspectedMember, has_any_wal: bool, is_complete: bool) {
+    const BOOTSTRAPPED: &str = "member has already been bootstrapped";
+    let has_database = !member.report.files.is_empty() || member.is_faulty();
+    if !has_database && member.id.is_none() && is_complete && has_any_wal {
+        member.note("the directory is empty, and every voter has another one");
+        member.starts(Answer::Unknown).right_data(Answer::Unknown);
+    } else if !has_database {
+        let text = "its data directory is empty, but the cluster still lists the member".into();
+        member.find(FindingKind::EmptyDataDir, text, BOOTSTRAPPED);
+        member.starts(Answer::No).right_data(Answer::No);
+    } else if has_any_wal {
+        let text = "it has no WAL, so it cannot rejoin its cluster. If it runs with --wal-dir, pass that directory with --wal-dir".into();
+        member
+            .find(FindingKind::WalMissing, text, BOOTSTRAPPED)
+            .starts(Answer::No);
+    } else {
+        member.doubt(
+            "no WAL was read, because member/wal has none. If the member runs with --wal-dir, pass that directory with --wal-dir. Otherwise its WAL is lost: do not start it, and use --salvage",
+        );
+        member.starts(Answer::Unknown).right_data(Answer::Unknown);
+    }
+}
+
+/// The alarms in a member's database.
+pub(crate) fn stored_alarms(store: &datadir::Member) -> Result<Alarms, Error> {
+    let mut alarms = Alarms::new();
+    for row in store.database.rows("alarm")? {
+        let alarm = AlarmMember::decode(row?.key()).unwrap_or_default();
+        alarms.insert((alarm.alarm(), alarm.member_id));
+    }
+    Ok(alarms)
+}
+
+/// Applies an alarm request.
+pub(crate) fn update_alarms(alarms: &mut Alarms, request: &api::pb::etcdserverpb::AlarmRequest) {
+    let alarm = (request.alarm(), request.member_id);
+    match request.action() {
+        AlarmAction::Activate if alarm.0 != AlarmType::None => _ = alarms.insert(alarm),
+        AlarmAction::Deactivate => _ = alarms.remove(&alarm),
+        _ => {}
+    }
+}
+
+/// The alarms that are active once the member has applied its WAL.
+fn read_alarms(member: &InspectedMember) -> Result<Alarms, Error> {
+    let mut alarms = member
+        .store
+        .as_ref()
+        .map(stored_alarms)
+        .transpose()?
+        .unwrap_or_default();
+    if let Some(wal) = &member.wal {
+        for entry in wal.entries(member.meta.consistent_index.saturating_add(1)..=wal.last()) {
+            if let Some(request) = entry?.request().and_then(|request| request.alarm) {
+                update_alarms(&mut alarms, &request);
+            }
+        }
+    }
+    Ok(alarms)
+}
+
+fn report_alarms(member: &mut InspectedMember, alarms: &Alarms) {
+    let raised_for = |kind| {
+        let raised = alarms.iter().filter(|(alarm, _)| *alarm == kind);
+        let ids: Vec<_> = raised.map(|(_, id)| format!("{id:x}")).collect();
+        (!ids.is_empty()).then(|| and(ids))
+    };
+    if let Some(ids) = raised_for(AlarmType::Nospace) {
+        let megabytes = |bytes: u64| bytes as f64 / 1e6;
+        let text = format!(
+            "a NOSPACE alarm (member {ids}) makes the cluster reject writes; the database has {:.1} MB, of which {:.1} MB is in use",
+            megabytes(member.report.size),
+            megabytes(member.report.size_in_use)
+        );
+        member.report.alarms.push("NOSPACE".into());
+        member
+            .find(
+                FindingKind::NoSpaceAlarm,
+                text,
+                "mvcc: database space exceeded",
+            )
+            .takes_writes(Answer::No);
+    }
+    if let Some(ids) = raised_for(AlarmType::Corrupt) {
+        let text = format!(
+            "a CORRUPT alarm (member {ids}) makes the cluster reject writes until it is disarmed"
+        );
+        member.report.alarms.push("CORRUPT".into());
+        member
+            .find(
+                FindingKind::CorruptAlarm,
+                text,
+                "etcdserver: corrupt cluster",
+            )
+            .takes_writes(Answer::No);
+    }
+}
+
+/// Lowers the answers that depend on a quorum, notes lag, and states which voters were read.
+pub(crate) fn check_quorum(
+    members: &mut [InspectedMember],
+    cluster: &Cluster,
+    missing: &mut Vec<String>,
+) -> Coverage {
+    let voters = cluster.membership.voters().count();
+    let is_read = |peer: &&Peer| members.iter().any(|member| member.id == Some(peer.id));
+    let absent = cluster.membership.voters().filter(|peer| !is_read(peer));
+    let absent: Vec<_> = absent
+        .map(|peer| format!("{} ({:x})", peer.name, peer.id).trim().to_owned())
+        .collect();
+    let votes = |member: &InspectedMember| {
+        member.is_in_cluster && member.report.answers.starts != Answer::No
+    };
+    let possible = cluster.count_voters(members, votes) + absent.len();
+    let certain = cluster.count_voters(members, |member| {
+        votes(member) && member.report.answers.starts == Answer::Yes
+    });
+    let has_quorum = match (possible >= cluster.quorum(), certain >= cluster.quorum()) {
+        _ if voters == 0 => Answer::Yes,
+        (false, _) => Answer::No,
+        (true, false) => Answer::Unknown,
+        (true, true) => Answer::Yes,
+    };
+    if has_quorum == Answer::No && voters > 1 {
+        missing.push(format!(
+            "The cluster has no quorum: it needs {} of its {voters} voters, and at most {possible} will start.",
+            cluster.quorum()
+        ));
+    }
+    let committed = members
+        .iter()
+        .filter(|member| member.is_in_cluster)
+        .map(InspectedMember::committed)
+        .max();
+    for member in members
+        .iter_mut()
+        .filter(|member| member.is_data_dir() && member.is_in_cluster)
+    {
+        member.takes_writes(has_quorum);
+        let lag = committed.unwrap_or(0).saturating_sub(member.progress().1);
+        if lag > 0 && member.wal.is_some() && !member.is_faulty() {
+            let entries = if lag == 1 { "entry" } else { "entries" };
+            member.note(format!("it lags {lag} {entries} behind, and will catch up"));
+        }
+    }
+    Coverage {
+        voters,
+        voters_read: voters - absent.len(),
+        absent,
+        unchecked: Vec::new(),
+    }
+}
+
+/// If the inspected members are not a quorum, finds the best member to rebuild the cluster from.
+pub(crate) fn recovery_candidate(members: &[InspectedMember], coverage: &Coverage) -> Option<Left> {
+    let can_start = |member: &&InspectedMember| {
+        member.is_in_cluster && member.wal.is_some() && member.report.answers.starts == Answer::Yes
+    };
+    let newest = members
+        .iter()
+        .filter(can_start)
+        .max_by_key(|member| (member.progress(), Reverse(member.name())))?;
+    let wal = newest.wal.as_ref()?;
+    (coverage.voters > 0 && 2 * coverage.voters_read <= coverage.voters).then(|| Left {
+        of: coverage.voters,
+        newest: newest.name().to_owned(),
+        term: wal.last_term(),
+        entry: wal.last(),
+        drops: (newest.committed() < wal.last()).then(|| newest.committed() + 1),
+    })
+}

@@ -1,0 +1,234 @@
+//! Opens a member's files, and collects what is found out about the member.
+
+use std::path::{Path, PathBuf};
+
+use datadir::{Error, Layout, Member, Membership, Meta, Peer, Wal, wal_files};
+use reports::inspection::{self, Answer, Answers, Finding, FindingKind, InputKind, Wrong};
+
+/// A major and minor version of etcd.
+pub(crate) type Branch = (u64, u64);
+
+/// One input of an inspection: a data directory, a database or a backup.
+pub(crate) struct InspectedMember {
+    pub(crate) report: inspection::Member,
+    /// The data directory or file as the user knows it, for commands.
+    pub(crate) shown: PathBuf,
+    /// `None` if the directory is empty or cannot be read.
+    pub(crate) layout: Option<Layout>,
+    pub(crate) wal_dir: Option<PathBuf>,
+    pub(crate) has_own_wal_dir: bool,
+    pub(crate) wal: Option<Wal>,
+    /// The database that etcd would use, if it is intact.
+    pub(crate) store: Option<Member>,
+    /// Default values if the database cannot be read.
+    pub(crate) meta: Meta,
+    pub(crate) branch: Option<Branch>,
+    pub(crate) id: Option<u64>,
+    /// The member list after the last entry that is known to be committed.
+    pub(crate) membership: Membership,
+    /// Its own last entry in a member list, even if it has been removed since.
+    pub(crate) former_peer: Option<Peer>,
+    /// Whether it belongs to the cluster that is being compared.
+    pub(crate) is_in_cluster: bool,
+    /// Why no verdict can be given, and what a pass does not cover. One sentence each.
+    pub(crate) doubts: Vec<String>,
+    pub(crate) unchecked: Vec<String>,
+}
+
+impl InspectedMember {
+    /// Locates the files without reading them. Fails if the path is not a member's.
+    pub(crate) fn locate(name: String, path: &Path, shown: &Path) -> Result<Self, Error> {
+        let layout = match Layout::find(path) {
+            Err(Error::NotEtcd { .. }) if is_empty_data_dir(path) => None,
+            layout => Some(layout?),
+        };
+        let member_dir = layout.as_ref().and_then(|layout| layout.member_dir.clone());
+        let mut member = Self::new(name, shown);
+        if let Some(member_dir) = &member_dir {
+            member.shown = shown_data_dir(member_dir, path, shown);
+        } else if let Some(layout) = &layout {
+            member.report.input = InputKind::Database;
+            if layout.database != path {
+                member.shown.push("db");
+            }
+        }
+        let wal_dir = member_dir.map(|dir| dir.join("wal"));
+        let may_have_files =
+            |dir: &PathBuf| wal_files(dir).map_or(dir.exists(), |files| !files.is_empty());
+        member.wal_dir = wal_dir.filter(may_have_files);
+        member.layout = layout;
+        Ok(member)
+    }
+
+    pub(crate) fn new(name: String, shown: &Path) -> Self {
+        Self {
+            report: inspection::Member {
+                name,
+                input: InputKind::DataDir,
+                answers: Answers {
+                    starts: Answer::Yes,
+                    takes_writes: Answer::Yes,
+                    right_data: Answer::Yes,
+                },
+                ..inspection::Member::default()
+            },
+            shown: shown.to_owned(),
+            layout: None,
+            wal_dir: None,
+            has_own_wal_dir: false,
+            wal: None,
+            store: None,
+            meta: Meta::default(),
+            branch: None,
+            id: None,
+            membership: Membership::default(),
+            former_peer: None,
+            is_in_cluster: true,
+            doubts: Vec::new(),
+            unchecked: Vec::new(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.report.name
+    }
+
+    pub(crate) fn is_data_dir(&self) -> bool {
+        self.report.input == InputKind::DataDir
+    }
+
+    pub(crate) fn has(&self, kind: FindingKind) -> bool {
+        self.report
+            .findings
+            .iter()
+            .any(|finding| finding.kind == kind)
+    }
+
+    /// Whether it has a finding other than an alarm, which concerns the whole cluster.
+    pub(crate) fn is_faulty(&self) -> bool {
+        self.report.wrong.is_some()
+    }
+
+    /// The highest index that is known to be committed and is in its WAL.
+    pub(crate) fn committed(&self) -> u64 {
+        let known = |wal: &Wal| {
+            let applied = Some(self.meta.consistent_index).filter(|index| *index <= wal.last());
+            wal.commit.max(applied.unwrap_or(0)).min(wal.last())
+        };
+        self.wal.as_ref().map_or(0, known)
+    }
+
+    /// Orders members as a Raft election does, by the term and index of their last entries.
+    pub(crate) fn progress(&self) -> (u64, u64) {
+        let applied = (self.meta.term, self.meta.consistent_index);
+        let logged = self.wal.as_ref().map(|wal| (wal.last_term(), wal.last()));
+        applied.max(logged.unwrap_or_default())
+    }
+
+    pub(crate) fn note(&mut self, text: impl Into<String>) {
+        self.report.notes.push(text.into());
+    }
+
+    /// Records why the files allow no verdict.
+    pub(crate) fn doubt(&mut self, text: impl std::fmt::Display) {
+        self.doubts.push(format!("{}: {text}.", self.name()));
+    }
+
+    pub(crate) fn leave_unchecked(&mut self, text: impl std::fmt::Display) {
+        self.unchecked.push(format!("{}: {text}.", self.name()));
+    }
+
+    /// Records that its files could not be read, which says nothing about the member.
+    pub(crate) fn unreadable(&mut self, error: &Error) {
+        self.doubt(format_args!("its files cannot be read ({error})"));
+        self.starts(Answer::Unknown).right_data(Answer::Unknown);
+    }
+
+    /// Adds a finding. An empty `etcd_error` means that etcd reports none.
+    pub(crate) fn find(&mut self, kind: FindingKind, text: String, etcd_error: &str) -> &mut Self {
+        let why = text.clone();
+        let wrong = match kind {
+            FindingKind::NoSpaceAlarm | FindingKind::CorruptAlarm => None,
+            FindingKind::DataDiffers | FindingKind::BucketDiffers => {
+                Some(Wrong::Otherwise { instead: None })
+            }
+            FindingKind::DatabaseDamaged
+            | FindingKind::DatabaseRebuilt
+            | FindingKind::BackupDamaged
+            | FindingKind::WalDamaged
+            | FindingKind::WalTruncated => Some(Wrong::Damaged { why }),
+            _ => Some(Wrong::Stuck { why }),
+        };
+        self.report.wrong = self.report.wrong.take().or(wrong);
+        self.report.findings.push(Finding {
+            kind,
+            text,
+            etcd_error: Some(etcd_error.to_owned()).filter(|error| !error.is_empty()),
+        });
+        self
+    }
+
+    /// Lowers the answer: from yes to unknown, or from either to no. A member that does not start takes no writes.
+    pub(crate) fn starts(&mut self, answer: Answer) -> &mut Self {
+        lower(&mut self.report.answers.starts, answer);
+        self.takes_writes(answer)
+    }
+
+    pub(crate) fn takes_writes(&mut self, answer: Answer) -> &mut Self {
+        lower(&mut self.report.answers.takes_writes, answer);
+        self
+    }
+
+    pub(crate) fn right_data(&mut self, answer: Answer) -> &mut Self {
+        lower(&mut self.report.answers.right_data, answer);
+        self
+    }
+}
+
+fn lower(current: &mut Answer, answer: Answer) {
+    if *current != Answer::No && answer != Answer::Yes {
+        *current = answer;
+    }
+}
+
+pub(crate) fn parse_branch(version: &str) -> Option<Branch> {
+    let version = semver::Version::parse(version).ok()?;
+    Some((version.major, version.minor))
+}
+
+/// Formats an error with the file's name in place of its path, which may be in a temporary directory.
+pub(crate) fn describe_error(error: &Error) -> String {
+    let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
+    match error {
+        Error::Damaged { path, at, why } => {
+            format!("{} is damaged at byte {at}: {why}", name(path))
+        }
+        Error::NotEtcd { path, why } => format!("{}: {why}", name(path)),
+        Error::Io { .. } => error.to_string(),
+    }
+}
+
+/// Whether a directory has nothing but what a file system, k3s or a failed start leaves in a data directory.
+fn is_empty_data_dir(dir: &Path) -> bool {
+    let is_leftover = |entry: std::fs::DirEntry| {
+        let names = ["lost+found", "member", "config", "name", "tombstone"];
+        names.iter().any(|name| entry.file_name() == *name)
+    };
+    std::fs::read_dir(dir).is_ok_and(|entries| entries.flatten().all(is_leftover))
+}
+
+/// The parent of `member_dir`, relative to the path that the user passed.
+fn shown_data_dir(member_dir: &Path, path: &Path, shown: &Path) -> PathBuf {
+    let member_dir = match member_dir.strip_prefix(path) {
+        Ok(inner) => shown.join(inner),
+        Err(_) => {
+            let levels = path.ancestors().position(|dir| dir == member_dir);
+            let dir = shown.ancestors().nth(levels.unwrap_or(0));
+            dir.unwrap_or(shown).to_owned()
+        }
+    };
+    let parent = member_dir
+        .parent()
+        .filter(|dir| !dir.as_os_str().is_empty());
+    parent.unwrap_or(Path::new(".")).to_owned()
+}

@@ -1,0 +1,183 @@
+//! Checks a database against a WAL, by replaying the WAL in the checker's model.
+//!
+//! A WAL that starts at the first entry is replayed on an empty store. Most WALs have been purged, so their replay
+//! starts from an *anchor*: a put that occurs once in the WAL and once in the database, and so ties an index to a
+//! revision. The database provides the keys at that revision. Keys older than the anchor are checked one by one.
+
+mod admission;
+mod contents;
+mod explain;
+mod old_keys;
+mod requests;
+mod run;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use checker::model::Store;
+use datadir::{Error, Member, Wal};
+
+use self::admission::{StoredAdmission, TrackedAdmission};
+pub(crate) use self::contents::{abbreviate, digest, key_digest, load_store};
+use self::contents::{put_digest, stored_revisions};
+pub(crate) use self::explain::Divergence;
+use self::requests::abbreviated_request;
+pub(crate) use self::requests::{
+    Operations, changes_alarms, changes_auth, recorded_form_with_reads,
+};
+pub(crate) use self::run::Replay;
+use self::run::{ReplayStart, run};
+use crate::rights::Applied;
+
+/// Maximum number of entries before the consistent index that a replay from an anchor covers.
+const WINDOW_ENTRIES: u64 = 1_000_000;
+/// The number of anchors to try. A request that failed can look like an anchor.
+const ANCHORS_MAX: usize = 3;
+/// The number of revisions that must match before an anchor is trusted.
+const ANCHOR_MATCHES: usize = 3;
+
+/// A WAL with what is known of its cluster.
+pub(crate) struct ReplaySource<'w> {
+    pub(crate) wal: &'w Wal,
+    /// Entries up to this index are committed.
+    pub(crate) committed: u64,
+    /// Since 3.7, every member executes the reads of a transaction. Before, only the serving member does (etcd #18667).
+    pub(crate) is_3_7: bool,
+    pub(crate) has_one_voter: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Verification {
+    pub(crate) replay: Option<Replay>,
+    pub(crate) divergence: Option<Divergence>,
+}
+
+pub(crate) fn verify(member: &Member, source: &ReplaySource<'_>) -> Result<Verification, Error> {
+    let wal = source.wal;
+    let checks_reads = source.is_3_7 || source.has_one_voter;
+    if wal.first() == 1 && wal.last() > 0 && !wal.is_restored() {
+        let mut admission = TrackedAdmission::new(source.is_3_7);
+        let start = ReplayStart {
+            index: 0,
+            store: Store::new(),
+            doubtful_leases: HashSet::new(),
+            checks_reads,
+        };
+        let mut admit = |_, request: &_, store: &_| admission.admit(request, store);
+        if let Some(replay) = run(member, wal, source.committed, start, &mut admit)? {
+            let divergence = explain::explain(member, wal, &replay)?;
+            let replay = Some(replay);
+            return Ok(Verification { replay, divergence });
+        }
+    }
+    let applied = member.meta.consistent_index;
+    let from = wal.first().max(applied.saturating_sub(WINDOW_ENTRIES));
+    let admission = StoredAdmission::read(member, wal, from)?;
+    let puts = PutIndex::read(wal, from)?;
+    let mut verification = Verification::default();
+    for (revision, index) in find_anchors(member, &puts, source.committed.min(applied))? {
+        let Some(store) = load_store(member, revision - 1)? else {
+            break;
+        };
+        let start = ReplayStart {
+            index: index - 1,
+            store,
+            doubtful_leases: admission.doubtful_leases.clone(),
+            checks_reads,
+        };
+        let mut admit = |index, request: &_, _: &_| admission.admit(index, request);
+        let Some(replay) = run(member, wal, source.committed, start, &mut admit)? else {
+            break;
+        };
+        // An unconditional put cannot have failed, so it is a certain anchor.
+        let request = wal.entry(index)?.and_then(|entry| entry.request());
+        let is_certain = request.is_some_and(|request| {
+            request.put.as_ref().is_some_and(|put| put.lease == 0)
+                && admission.admit(index, &request) == Applied::Yes
+        });
+        if replay.mismatch.is_none() || replay.matched >= ANCHOR_MATCHES || is_certain {
+            verification.divergence = explain::explain(member, wal, &replay)?;
+            verification.replay = Some(replay);
+            break;
+        }
+    }
+    if verification.divergence.is_none() && source.committed >= applied {
+        verification.divergence = old_keys::check(member, wal, from, &admission, &puts)?;
+    }
+    Ok(verification)
+}
+
+/// Applies the entries after a database's consistent index, up to index `to`, as the member will when it starts.
+pub(crate) fn catch_up(
+    store: &mut Store,
+    member: &Member,
+    wal: &Wal,
+    to: u64,
+    replay: Option<&Replay>,
+) -> Result<(), Error> {
+    let none = BTreeSet::new();
+    let rejected = replay.map_or(&none, |replay| &replay.rejected);
+    for entry in wal.entries(member.meta.consistent_index.saturating_add(1)..=to) {
+        let entry = entry?;
+        if let Some(request) =
+            abbreviated_request(&entry).filter(|_| !rejected.contains(&entry.index))
+        {
+            requests::apply(store, request);
+            store.forget_changes();
+        }
+    }
+    Ok(())
+}
+
+/// The digest of every put in a WAL with its entry's index, sorted. It includes puts that were not executed.
+struct PutIndex(Vec<(u64, u64)>);
+
+impl PutIndex {
+    fn read(wal: &Wal, from: u64) -> Result<Self, Error> {
+        let mut puts = Vec::new();
+        for entry in wal.entries(from..=wal.last()) {
+            let entry = entry?;
+            if let Some(request) = abbreviated_request(&entry) {
+                let digests = Operations::of(&request)
+                    .puts
+                    .into_iter()
+                    .map(|put| put_digest(&put.key, &put.value));
+                puts.extend(digests.map(|digest| (digest, entry.index)));
+            }
+        }
+        puts.sort_unstable();
+        puts.dedup();
+        Ok(Self(puts))
+    }
+
+    /// The indexes of the entries that have a put.
+    fn entries_with(&self, put: u64) -> impl ExactSizeIterator<Item = u64> + '_ {
+        let start = self.0.partition_point(|(digest, _)| *digest < put);
+        let end = self.0.partition_point(|(digest, _)| *digest <= put);
+        self.0[start..end].iter().map(|(_, index)| *index)
+    }
+
+    fn has_all(&self, index: u64, puts: &[u64]) -> bool {
+        puts.iter()
+            .all(|put| self.0.binary_search(&(*put, index)).is_ok())
+    }
+}
+
+/// The oldest anchors at or before index `last`, each as a revision and an index.
+fn find_anchors(member: &Member, puts: &PutIndex, last: u64) -> Result<Vec<(i64, u64)>, Error> {
+    // `None` marks a put that the database has more than once.
+    let mut anchors: HashMap<u64, Option<(i64, u64)>> = HashMap::new();
+    for stored in stored_revisions(member)? {
+        let stored = stored?;
+        for put in stored.put_digests() {
+            let mut entries = puts.entries_with(put);
+            if let (1, Some(index)) = (entries.len(), entries.next()) {
+                let anchor = anchors.entry(put).and_modify(|anchor| *anchor = None);
+                anchor.or_insert(Some((stored.revision, index)));
+            }
+        }
+    }
+    let is_usable =
+        |(revision, index): &(i64, u64)| *revision > member.meta.compacted() && *index <= last;
+    let anchors: BTreeSet<_> = anchors.into_values().flatten().filter(is_usable).collect();
+    Ok(anchors.into_iter().take(ANCHORS_MAX).collect())
+}
