@@ -200,6 +200,10 @@ fn system_authorities() -> Vec<u8> {
 }
 
 impl MemberConnection {
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
     /// Logs in, if there is a user and the cluster has auth enabled. Current releases require this even for Status.
     pub async fn log_in(&mut self) -> Result<(), Status> {
         let Some(login) = &self.login else {

@@ -154,6 +154,53 @@ impl Database {
         Ok(database)
     }
 
+    /// Opens a file whose meta pages are both lost, for a salvage. The page size is the one at which the most pages
+    /// have their own ID in their header. `None` if no page has.
+    pub(crate) fn open_without_meta(path: &Path) -> Option<Self> {
+        const SAMPLED_PAGES: u64 = 1024;
+        let file = File::open(path).ok()?;
+        let length = file.metadata().ok()?.len();
+        let is_page = |size: u64, id: u64| {
+            let mut header = [0; HEADER];
+            file.read_exact_at(&mut header, id * size).is_ok()
+                && u64_at(&header, 0) == id
+                && matches!(u16_at(&header, 8), BRANCH | LEAF)
+        };
+        let pages = |size| (2..SAMPLED_PAGES).filter(|id| is_page(size, *id)).count();
+        let (found, page_size) = PAGE_SIZES
+            .map(|size| (pages(size), size))
+            .into_iter()
+            .max()?;
+        let meta = Meta {
+            page_size,
+            root: 0,
+            freelist: u64::MAX,
+            high_water: length / page_size,
+            txid: 0,
+        };
+        (found > 0).then(|| Self {
+            path: path.to_owned(),
+            file,
+            length: meta.high_water * page_size,
+            meta,
+            torn: true,
+            checksum: None,
+        })
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    pub fn has_bucket(&self, name: &str) -> Result<bool, Error> {
+        for row in Rows::from(self, self.page(self.meta.root)?) {
+            if row?.key() == name.as_bytes() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -346,16 +393,6 @@ impl<'d> Rows<'d> {
                 .damaged(at, "a key or value extends past its page")
         };
         end.map(|end| from..end).ok_or_else(wrong)
-    }
-
-    /// The next row that can be read; each error on the way goes to `skipped`.
-    pub(crate) fn next_readable(&mut self, skipped: &mut dyn FnMut(Error)) -> Option<Row> {
-        loop {
-            match self.step() {
-                Ok(row) => return row,
-                Err(error) => skipped(error),
-            }
-        }
     }
 
     fn step(&mut self) -> Result<Option<Row>, Error> {

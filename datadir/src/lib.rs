@@ -32,7 +32,7 @@ pub use layout::{Layout, is_member};
 pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision};
 pub use membership::{Membership, Peer};
-pub use salvage::{Salvaged, left_in_wal, salvage, salvage_into};
+pub use salvage::{SalvageReport, Salvaged, Verification, salvage, salvage_files};
 pub use snap::{SnapFile, snap_files};
 pub use tree::{Defect, DefectKind};
 pub use wal::{SnapshotRecord, Wal, WalEnd, WalFile, wal_files};

@@ -139,7 +139,7 @@ pub(crate) fn open_members(
     Ok(members)
 }
 
-fn is_wal_dir(path: &Path) -> bool {
+pub(crate) fn is_wal_dir(path: &Path) -> bool {
     !datadir::is_member(path) && wal_files(path).is_ok_and(|files| !files.is_empty())
 }
 

@@ -14,12 +14,16 @@ mod diagnosis;
 mod files;
 mod keys;
 mod known;
+mod kubernetes;
 mod member;
+mod overview;
 mod release;
 mod replay;
 mod rights;
 mod running;
+mod salvage;
 mod startup;
+mod usage;
 mod values;
 
 use std::path::{Path, PathBuf};
@@ -29,9 +33,11 @@ use reports::inspection::Inspection;
 use semver::Version;
 
 pub use self::diagnosis::Options;
-use self::diagnosis::{diagnose, open_members};
-use self::files::Files;
+use self::diagnosis::diagnose;
+pub use self::files::{Files, MemberPath, remove_unpacked_files};
+pub use self::overview::{describe_wal_entry, inspect_files};
 pub use self::running::inspect as inspect_running;
+pub use self::salvage::salvage_member;
 
 /// [`inspect_with`] for members that have no separate WAL directories.
 pub fn inspect(
@@ -64,18 +70,6 @@ pub fn of_run(dir: &Path, release: &str) -> Option<Inspection> {
     let release = Version::parse(release).ok();
     let several = members.len() > 1;
     several.then(|| inspect(&members, release.as_ref(), false).ok())?
-}
-
-/// Describes a WAL entry, using the first member that has it.
-pub fn entry(paths: &[PathBuf], index: u64) -> Result<String, Error> {
-    let files = Files::find(paths)?;
-    let members = open_members(&files.members, &Options::default())?;
-    for wal in members.iter().filter_map(|member| member.wal.as_ref()) {
-        if let Some(text) = wal.entry(index)?.as_ref().and_then(values::describe_entry) {
-            return Ok(format!("entry {index}: {text}"));
-        }
-    }
-    Ok(format!("none of these WALs has entry {index}"))
 }
 
 /// Names each path by the components that distinguish it from the others.

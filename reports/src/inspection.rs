@@ -1,19 +1,17 @@
 //! Renders the inspection of members' files, for terminals and pages.
 
 mod diagnosis;
+mod page;
+mod summary;
+mod terminal;
+mod usage;
 
-use checker::history::words::and;
-use maud::{Markup, html};
 use serde::Serialize;
 
 pub use self::diagnosis::{
     Advice, AdviceKind, AdviceStep, Answer, Answers, Coverage, Finding, FindingKind, InputKind,
 };
-use crate::document::Document;
-use crate::text::Text;
-
-const WIDTH: usize = 80;
-const KEYS: usize = 3;
+pub use self::usage::{Usage, UsageRow, bytes};
 
 /// The result of inspecting members' files.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -47,6 +45,12 @@ pub struct Inspection {
     /// What to do, in order.
     pub advice: Vec<Advice>,
     pub coverage: Coverage,
+    /// What uses the space of the newest member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usage: Option<Usage>,
+    /// Files that were skipped because they are not etcd's or were passed twice, one sentence for each reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
 }
 
 /// How to recover a cluster that has lost its quorum.
@@ -173,335 +177,27 @@ pub struct Bug {
     pub state: String,
 }
 
-#[derive(Clone, Debug, Serialize)]
+/// A key that differs. Each list has an element for each member, which is `None` if the key is absent there.
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Key {
     pub key: String,
-    /// The value on each member, or `None` if the key is absent there.
+    /// The kind, namespace and name of a Kubernetes object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object: Option<String>,
+    /// Up to 200 characters of the value. Secrets are redacted.
     pub values: Vec<Option<String>>,
+    /// The size, revision and version, with a letter that equal values share.
+    pub summaries: Vec<Option<String>>,
+    /// One line of the value around the first difference. Secrets are redacted.
+    #[serde(skip)]
+    pub excerpts: Vec<Option<String>>,
 }
 
-/// Shortens a value to one line. The end is kept, since it may state the revision.
-fn shorten(value: &str) -> String {
-    const BEGINNING: usize = 28;
-    const END: usize = 32;
-    let letters: Vec<char> = value.chars().collect();
-    if letters.len() <= BEGINNING + END {
-        return value.to_owned();
-    }
-    let end = &letters[letters.len() - END..];
-    letters[..BEGINNING]
-        .iter()
-        .chain(&['…'])
-        .chain(end)
-        .collect()
-}
-
-impl Inspection {
-    fn names(&self, wrong: bool) -> Vec<&str> {
-        let members = self.members.iter();
-        let some = members.filter(|member| member.wrong.is_some() == wrong);
-        some.map(|member| member.name.as_str()).collect()
-    }
-
-    /// The verdict in one sentence.
-    pub fn sentence(&self) -> String {
-        let (odd, sound) = (self.names(true), self.names(false));
-        match self.verdict {
-            Verdict::Same if self.members.len() == 1 => {
-                format!(
-                    "{} is fully readable, and nothing is wrong with it.",
-                    and(&sound)
-                )
-            }
-            Verdict::Same => format!("{} hold the same data.", and(&sound)),
-            Verdict::Differ if self.members.len() == 1 => {
-                format!("{} has data that does not match its WAL.", and(&odd))
-            }
-            Verdict::Differ if odd.is_empty() || sound.is_empty() => {
-                format!("{} hold different data.", and([odd, sound].concat()))
-            }
-            Verdict::Differ => {
-                let will = self
-                    .members
-                    .iter()
-                    .any(|member| matches!(member.wrong, Some(Wrong::Twice { .. })));
-                let has = match (will, odd.len()) {
-                    (true, _) => "will have",
-                    (false, 1) => "has",
-                    (false, _) => "have",
-                };
-                format!("{} {has} different data from {}.", and(&odd), and(&sound))
-            }
-            Verdict::Damaged => format!("{} will not start as it is.", and(&odd)),
-            Verdict::Unknown if self.running => "These members could not all be compared.".into(),
-            Verdict::Unknown => {
-                "The files do not show whether these members hold the same data.".into()
-            }
-        }
-    }
-
-    /// Describes the defect of each faulty member.
-    fn reasons(&self) -> Vec<String> {
-        let of = |member: &Member| {
-            let name = &member.name;
-            let noted = member.noted;
-            Some(match member.wrong.as_ref()? {
-                Wrong::Twice {
-                    from,
-                    to,
-                    becomes,
-                    instead,
-                } => format!(
-                    "{name}'s database has the writes of WAL entries {from} to {to}, but its consistent index is {noted}. When {name} starts, it applies them a second time: revision {becomes} instead of {instead}, and {} of {} keys differ.",
-                    self.keys_differ, self.keys_all
-                ),
-                Wrong::Again {
-                    from,
-                    revision,
-                    instead,
-                } => format!(
-                    "{name} applied the WAL a second time from entry {from}, starting at revision {revision}: it is at revision {}, but the WAL yields {instead}.",
-                    member.revision
-                ),
-                Wrong::Behind { by, compacted } => format!(
-                    "{name}'s revisions are {by} lower than the WAL yields, since the compaction at revision {compacted} or earlier: it lost writes, or reused revisions."
-                ),
-                Wrong::Lost { entry } => format!(
-                    "{name}'s database has consistent index {noted}, but lacks the writes of entry {entry}. It will never apply that entry again."
-                ),
-                Wrong::Otherwise { instead } => {
-                    let revision = member.revision;
-                    let comes_to = instead.filter(|instead| *instead != revision);
-                    let comes_to = comes_to.map(|instead| {
-                        format!(": it is at revision {revision}, but the WAL yields {instead}")
-                    });
-                    format!(
-                        "{name} applied the WAL differently{}.",
-                        comes_to.unwrap_or_default()
-                    )
-                }
-                Wrong::Damaged { why } | Wrong::Stuck { why } => format!("{name}: {why}."),
-            })
-        };
-        self.members.iter().filter_map(of).collect()
-    }
-
-    fn advice(&self) -> Vec<(&'static str, String)> {
-        let (odd, sound) = (self.names(true), self.names(false));
-        let mut advice = Vec::new();
-        if odd.is_empty() || self.verdict == Verdict::Unknown {
-            return advice;
-        }
-        if sound.is_empty() || self.split {
-            let newest = self
-                .members
-                .iter()
-                .max_by_key(|member| (member.last_entry, member.revision));
-            let newest = newest.map_or("", |member| member.name.as_str());
-            advice.push((
-                "Keep",
-                format!("all of them. {newest} has the newest entries."),
-            ));
-            return advice;
-        }
-        advice.push(("Keep", format!("{}.", and(&sound))));
-        if self.members.len() > 1 {
-            advice.push((
-                "Replace",
-                format!(
-                    "{}: copy its directory, remove the member, empty the directory, add it again.",
-                    and(&odd)
-                ),
-            ));
-            advice.push(("Do not", format!("take a snapshot from {}.", and(&odd))));
-        }
-        advice
-    }
-
-    fn known(&self) -> Option<String> {
-        let bug = self.bug.as_ref()?;
-        let Bug {
-            name, title, state, ..
-        } = bug;
-        Some(if bug.certain {
-            format!("A known bug, {state}: {name}. The bug: {title}.")
-        } else {
-            format!(
-                "This matches a known bug, {state}: {name}. Pass --release VERSION to check whether your release has it. The bug: {title}."
-            )
-        })
-    }
-
-    fn left(&self) -> Option<String> {
-        let Left {
-            of,
-            newest,
-            term,
-            entry,
-            drops,
-        } = self.left.as_ref()?;
-        let here = self.members.len();
-        let drops = match drops {
-            None => "Starting it with --force-new-cluster drops none of its entries.".to_owned(),
-            Some(first) => {
-                let which = if first == entry {
-                    format!("entry {entry}")
-                } else {
-                    format!("entries {first} to {entry}")
-                };
-                format!(
-                    "Starting it with --force-new-cluster drops {which}, which may have been acknowledged: keep a copy."
-                )
-            }
-        };
-        Some(format!(
-            "The cluster has {of} voters, and {here} of them cannot form a quorum. If the others are permanently lost, recover from {newest}, which has the newest entries (term {term}, entry {entry}). {drops}"
-        ))
-    }
-
-    /// Sentences that describe each defect and the point of divergence.
-    pub fn findings(&self) -> Vec<String> {
-        self.reasons()
-            .into_iter()
-            .chain(self.describe_divergence())
-            .collect()
-    }
-
-    fn describe_divergence(&self) -> Option<String> {
-        let Since {
-            revision,
-            entry,
-            request,
-        } = self.since.as_ref()?;
-        let mut text = format!("They diverge at revision {revision}");
-        if let Some(entry) = entry {
-            text.push_str(&format!(", written by WAL entry {entry}"));
-        }
-        if let Some(request) = request {
-            text.push_str(&format!(": {request}"));
-        }
-        Some(text + ".")
-    }
-
-    /// Renders the result for a terminal. `all_keys` lists every differing key.
-    pub fn text(&self, all_keys: bool) -> String {
-        let mut text = Text::new(WIDTH);
-        let mark = match self.verdict {
-            Verdict::Same => "✓ ",
-            Verdict::Unknown => "? ",
-            _ => "✕ ",
-        };
-        text.paragraph(mark, &self.sentence());
-        if let Some(known) = self.known() {
-            text.paragraph("  ", &known);
-        }
-        for (number, part) in self.findings().into_iter().enumerate() {
-            if number == 0 {
-                text.end();
-            }
-            text.paragraph("  ", &part);
-        }
-        let shown = if all_keys { usize::MAX } else { KEYS };
-        let width = self
-            .members
-            .iter()
-            .map(|member| member.name.chars().count())
-            .max();
-        for key in self.keys.iter().take(shown) {
-            text.paragraph(&" ".repeat(4 + width.unwrap_or(0)), &key.key);
-            for (member, value) in self.members.iter().zip(&key.values) {
-                let label = format!("  {:width$}  ", member.name, width = width.unwrap_or(0));
-                let value = value.as_deref().unwrap_or("no such key");
-                text.paragraph(&label, &shorten(value));
-            }
-        }
-        if self.keys.len() > KEYS && !all_keys {
-            text.line(&format!(
-                "  and {} more keys: --keys lists them",
-                self.keys_differ - KEYS
-            ));
-        }
-        for member in &self.members {
-            for note in &member.notes {
-                text.paragraph("  ", &format!("{}: {note}.", member.name));
-            }
-        }
-        for missing in self.missing.iter().chain(&self.left()) {
-            text.paragraph("  ", missing);
-        }
-        let advice = self.advice();
-        if !advice.is_empty() {
-            text.end();
-        }
-        for (label, what) in advice {
-            text.paragraph(&format!("  {label:<8} "), &what);
-        }
-        text.text(false)
-    }
-
-    /// Renders the result as a page, which also shows each member's position in the WAL.
-    pub fn html(&self) -> String {
-        let document = Document {
-            title: &format!("{} · gauntlet", self.sentence()),
-            build: &self.build,
-            style: concat!(
-                include_str!("../assets/theme.css"),
-                include_str!("../assets/suite.css")
-            ),
-            script: "",
-            served: false,
-        };
-        document.around(&html! {
-            main {
-                p.small {
-                    @if self.running { "gauntlet queried " } @else { "gauntlet read the files of " }
-                    (self.members.len()) " members"
-                }
-                h1 { span.odd[self.verdict != Verdict::Same] { (self.sentence()) } }
-                @if let Some(known) = self.known() { p { (known) } }
-                @for part in self.findings() { p { (part) } }
-                @for (label, what) in self.advice() { p { b { (label) } " " (what) } }
-                (self.table())
-                (self.key_table())
-                @for missing in self.missing.iter().chain(&self.left()) { p.note { (missing) } }
-            }
-        })
-    }
-
-    fn table(&self) -> Markup {
-        html! {
-            table {
-                thead { tr { th { "Member" } th { "Revision" } th { "Consistent index" } th { "Last entry" } th { "Release" } } }
-                tbody {
-                    @for member in &self.members {
-                        tr {
-                            td { span.odd[member.wrong.is_some()] { (member.name) } }
-                            td { (member.revision) }
-                            td { (member.noted) }
-                            td { @if member.last_entry > 0 { (member.last_entry) } @else { "no WAL" } }
-                            td { (member.release) }
-                        }
-                    }
-                }
-            }
-        }
-    }
-
-    fn key_table(&self) -> Markup {
-        html! {
-            @if !self.keys.is_empty() {
-                table {
-                    thead { tr { th { "Key" } @for member in &self.members { th { (member.name) } } } }
-                    tbody {
-                        @for key in &self.keys {
-                            tr {
-                                td { (key.key) }
-                                @for value in &key.values { td { (shorten(value.as_deref().unwrap_or("no such key"))) } }
-                            }
-                        }
-                    }
-                }
-            }
-        }
-    }
+/// What to show besides the summary.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct View {
+    /// Every differing key, kind and namespace.
+    pub all_keys: bool,
+    /// Values, except Secrets.
+    pub values: bool,
 }

@@ -1,41 +1,79 @@
-//! Finds the readable leaf pages of a bucket, and reports everything that is wrong with its tree.
+//! Walks a bucket's tree, and parses leaf pages that may be damaged.
 
 use std::collections::HashSet;
 
-use crate::bolt::{BRANCH, DEPTH_MAX, ELEMENT, HEADER, LEAF, Page, u16_at, u32_at, u64_at};
-use crate::{Database, Error, Row, Rows};
+use crate::bolt::{BRANCH, BUCKET, DEPTH_MAX, ELEMENT, HEADER, LEAF, u16_at, u32_at, u64_at};
+use crate::{Database, Error};
+
+pub(super) struct LeafRow<'p> {
+    pub(super) key: &'p [u8],
+    pub(super) value: &'p [u8],
+    /// The position of the value in the file.
+    pub(super) value_offset: u64,
+    pub(super) is_bucket: bool,
+}
+
+/// The rows of a leaf that starts at `offset` in the file. `None` stands for a row that extends past the page.
+pub(super) fn leaf_rows(page: &[u8], offset: u64) -> impl Iterator<Item = Option<LeafRow<'_>>> {
+    // If the count in the header is too low, the position of the first key reveals the true count.
+    let stated = usize::from(u16_at(page, 10));
+    let implied = u32_at(page, HEADER + 4) as usize / ELEMENT;
+    let count = if stated == 0 { 0 } else { stated.max(implied) };
+    let count = count.min(page.len().saturating_sub(HEADER) / ELEMENT);
+    (0..count).map(move |number| {
+        let element = HEADER + number * ELEMENT;
+        let field = |n: usize| u32_at(page, element + 4 * n) as usize;
+        let key_start = element + field(1);
+        let value_start = key_start + field(2);
+        Some(LeafRow {
+            key: page.get(key_start..value_start)?,
+            value: page.get(value_start..value_start + field(3))?,
+            value_offset: offset + value_start as u64,
+            is_bucket: u32_at(page, element) & BUCKET != 0,
+        })
+    })
+}
+
+/// bbolt writes the first key right after the last element, so its position confirms the count in the page header.
+pub(super) fn has_consistent_count(page: &[u8]) -> bool {
+    let position = if u16_at(page, 8) == LEAF { 4 } else { 0 };
+    u32_at(page, HEADER + position) as usize == usize::from(u16_at(page, 10)) * ELEMENT
+}
+
+/// What a tree has at one position, in key order.
+#[derive(Clone, Copy)]
+pub(super) enum TreePart {
+    Leaf {
+        id: u64,
+        depth: usize,
+    },
+    /// A page that is unreadable or not the one that its parent lists, with everything below it.
+    Lost {
+        depth: usize,
+    },
+}
 
 /// Walks the trees of one database. A page belongs to one tree, and appears in it once.
 pub(super) struct TreeWalker<'d> {
     database: &'d Database,
-    visited: HashSet<u64>,
-}
-
-/// A leaf page, with the key that it is sorted by.
-struct Leaf {
-    id: u64,
-    /// The middle key, so that one damaged key does not misplace the whole page.
-    middle_key: Vec<u8>,
+    /// The pages that were reached, with their overflow pages.
+    pub(super) visited: HashSet<u64>,
+    pub(super) errors: Vec<Error>,
 }
 
 impl<'d> TreeWalker<'d> {
     pub(super) fn new(database: &'d Database) -> Self {
-        let visited = HashSet::new();
-        Self { database, visited }
+        Self {
+            database,
+            visited: HashSet::new(),
+            errors: Vec::new(),
+        }
     }
 
-    /// The readable leaves below the page `root`, each once, in the order of their keys.
-    pub(super) fn leaves(&mut self, root: u64, report: &mut dyn FnMut(Error)) -> Vec<u64> {
-        let mut leaves = Vec::new();
-        if let Err(error) = self.visit(root, None, 0, &mut leaves, report) {
-            report(error);
-        }
-        if !leaves.is_sorted_by_key(|leaf| &leaf.middle_key) {
-            let why = format!("the leaves below page {root} are out of order");
-            report(self.database.damaged_page(root, why));
-            leaves.sort_by(|left, right| left.middle_key.cmp(&right.middle_key));
-        }
-        leaves.into_iter().map(|leaf| leaf.id).collect()
+    pub(super) fn walk(&mut self, root: u64) -> Vec<TreePart> {
+        let mut parts = Vec::new();
+        self.visit(root, None, 0, &mut parts);
+        parts
     }
 
     /// `parent_key` is the key under which the parent branch lists this page.
@@ -44,60 +82,62 @@ impl<'d> TreeWalker<'d> {
         id: u64,
         parent_key: Option<&[u8]>,
         depth: usize,
-        leaves: &mut Vec<Leaf>,
-        report: &mut dyn FnMut(Error),
-    ) -> Result<(), Error> {
-        let database = self.database;
-        let page = database.page(id)?;
-        if depth > DEPTH_MAX {
-            return Err(database.damaged_page(id, format!("page {id} is too deep in its tree")));
-        }
-        if !self.visited.insert(id) {
-            return Err(database.reached_twice(id));
-        }
+        parts: &mut Vec<TreePart>,
+    ) {
+        let page = match self.database.page(id) {
+            Ok(page) => page,
+            Err(error) => {
+                self.errors.push(error);
+                return parts.push(TreePart::Lost { depth });
+            }
+        };
         let kind = u16_at(&page, 8);
-        if kind != LEAF && kind != BRANCH {
-            let why = format!("page {id} has the type {kind:#x}, which is not a branch or a leaf");
-            return Err(database.damaged_page(id, why));
+        let children = if kind == BRANCH {
+            children(&page)
+        } else {
+            Vec::new()
+        };
+        let first_key = match kind {
+            LEAF => leaf_rows(&page, 0).next().flatten().map(|row| row.key),
+            _ => children.first().map(|(key, _)| *key),
+        };
+        let defect = if kind != LEAF && kind != BRANCH {
+            Some(format!(
+                "has the type {kind:#x}, which is not a branch or a leaf"
+            ))
+        } else if depth > DEPTH_MAX {
+            Some("is too deep in its tree".into())
+        } else if self.visited.contains(&id) {
+            Some("is referenced twice".into())
+        } else if parent_key.is_some() && parent_key != first_key {
+            Some("does not start with the key that its parent lists".into())
+        } else {
+            None
+        };
+        if let Some(defect) = defect {
+            self.report(id, &defect);
+            return parts.push(TreePart::Lost { depth });
+        }
+        let length = page.len() as u64 / self.database.page_size();
+        self.visited.extend(id..id + length);
+        if kind == LEAF {
+            parts.push(TreePart::Leaf { id, depth });
+        }
+        for (key, child) in children {
+            self.visit(child, Some(key), depth + 1, parts);
         }
         if !has_consistent_count(&page) {
-            let why = format!("page {id} has a wrong element count");
-            report(database.damaged_page(id, why));
+            self.report(id, "has a wrong element count");
+            parts.push(TreePart::Lost { depth });
         }
-        let first_key = if kind == LEAF {
-            // Unreadable rows are reported when they are copied.
-            let rows = readable_rows(database, page, &mut drop);
-            if let Some(middle) = rows.get(rows.len() / 2) {
-                let middle_key = middle.key().to_vec();
-                leaves.push(Leaf { id, middle_key });
-            } else {
-                readable_rows(database, database.page(id)?, report);
-            }
-            rows.first().map(|row| row.key().to_vec())
-        } else {
-            let children = children(&page);
-            for (key, child) in &children {
-                if let Err(error) = self.visit(*child, Some(key), depth + 1, leaves, report) {
-                    report(error);
-                }
-            }
-            children.first().map(|(key, _)| key.to_vec())
-        };
-        if parent_key.is_some() && parent_key != first_key.as_deref() {
-            let why = format!("page {id} does not start with the key that its parent lists");
-            report(database.damaged_page(id, why));
-        }
-        Ok(())
     }
-}
 
-pub(super) fn readable_rows(
-    database: &Database,
-    leaf: Page,
-    report: &mut dyn FnMut(Error),
-) -> Vec<Row> {
-    let mut rows = Rows::from(database, leaf);
-    std::iter::from_fn(|| rows.next_readable(report)).collect()
+    fn report(&mut self, id: u64, defect: &str) {
+        let error = self
+            .database
+            .damaged_page(id, format!("page {id} {defect}"));
+        self.errors.push(error);
+    }
 }
 
 /// The first keys and page IDs that a branch page lists. A key outside the page is returned as empty.
@@ -110,10 +150,4 @@ fn children(branch: &[u8]) -> Vec<(&[u8], u64)> {
     };
     let elements = elements.take_while(|at| at + ELEMENT <= branch.len());
     elements.map(child).collect()
-}
-
-/// bbolt writes the first key right after the last element, so its position confirms the count in the page header.
-pub(super) fn has_consistent_count(page: &[u8]) -> bool {
-    let position = if u16_at(page, 8) == LEAF { 4 } else { 0 };
-    u32_at(page, HEADER + position) as usize == usize::from(u16_at(page, 10)) * ELEMENT
 }

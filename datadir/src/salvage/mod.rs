@@ -1,42 +1,35 @@
-//! Copies the readable part of a database to a new snapshot that `etcdutl snapshot restore` accepts.
+//! Recovers a member's data into a new snapshot that `etcdutl snapshot restore` accepts.
+//!
+//! 1. [`load`] reads the database. If part of the key tree is lost, [`scan`] searches the file for its leaves.
+//! 2. [`apply`] applies the WAL entries after the consistent index, as etcd would at its next start.
+//! 3. A WAL that starts at the first entry is also applied to an empty store. It has checksums and the database has
+//!    none, so the result verifies the database, or replaces it.
 //!
 //! The new file gets a valid checksum whatever it holds, so everything that is lost or doubtful must be reported.
 
-mod effects;
+mod apply;
+mod contents;
 mod leaves;
+mod load;
 mod rows;
+mod scan;
 #[cfg(test)]
 mod tests;
 mod wal;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::Path;
-use std::rc::Rc;
+use std::path::{Path, PathBuf};
 
-use self::leaves::{TreeWalker, has_consistent_count, readable_rows};
-use self::rows::{RevisionGaps, defect};
-pub use self::wal::left_in_wal;
-use crate::bolt::{HEADER, LEAF, Page, u16_at, u64_at};
+use self::contents::Contents;
+use self::load::load;
+use self::wal::{AppliedEntries, apply_tail, is_whole, replay};
 use crate::writer::Writer;
-use crate::{Database, Error, Meta, Row};
+use crate::{Database, Error, Wal};
 
-const BUCKETS: [&str; 10] = [
-    "alarm",
-    "auth",
-    "authRoles",
-    "authUsers",
-    "cluster",
-    "key",
-    "lease",
-    "members",
-    "members_removed",
-    "meta",
-];
 const LISTED_MAX: usize = 10;
 
-/// The result of a salvage.
+/// The result of salvaging a database.
 #[derive(Debug, Default)]
 pub struct Salvaged {
     /// The number of key revisions copied.
@@ -53,164 +46,193 @@ impl Salvaged {
             self.damaged.push(error);
         }
     }
+
+    fn sentences(&self) -> Vec<String> {
+        let mut sentences = Vec::from_iter(self.damaged.iter().map(ToString::to_string));
+        if let unlisted @ 1.. = self.damages - self.damaged.len() as u64 {
+            sentences.push(format!("Further damaged places: {unlisted}."));
+        }
+        sentences
+    }
 }
 
-/// Copies every usable row to a new file. The WAL is not applied: see [`left_in_wal`].
+/// The evidence, besides the structure of the files, that the salvaged values are the ones that were written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Verification {
+    /// bbolt has no checksums for data, and the WAL does not reach back to the first entry.
+    #[default]
+    None,
+    SnapshotChecksum,
+    /// Applying the whole WAL gives the same keys, leases, users and roles.
+    WalReplay,
+}
+
+/// The result of salvaging a member's database and WAL.
+#[derive(Debug, Default)]
+pub struct SalvageReport {
+    /// The store's revision in the new snapshot.
+    pub revision: i64,
+    /// The numbers of current keys and of all stored key revisions.
+    pub keys: usize,
+    pub revisions: u64,
+    /// The number of writes that were taken from the WAL.
+    pub wal_writes: u64,
+    pub verification: Verification,
+    /// Whether the cluster has other members, which may have later writes.
+    pub has_peers: bool,
+    /// Whether an alarm is active. A restored cluster inherits it.
+    pub has_alarm: bool,
+    /// What is lost or doubtful, one sentence each.
+    pub problems: Vec<String>,
+}
+
+impl SalvageReport {
+    pub fn is_complete(&self) -> bool {
+        self.problems.is_empty()
+    }
+}
+
+/// Copies every usable row of a database to a new file. [`salvage_files`] also applies the WAL.
 /// Fails if the file exists or cannot be written.
 pub fn salvage(database: &Database, to: &Path) -> Result<Salvaged, Error> {
     let writer = Writer::create(to).map_err(Error::io(to))?;
-    copy_database(database, writer).map_err(|error| {
+    let copy = || {
+        let (contents, mut salvaged) = load(database, false)?;
+        salvaged.revisions = contents.write(writer)?;
+        Ok(salvaged)
+    };
+    copy().map_err(|error: io::Error| {
         let _ = std::fs::remove_file(to);
         Error::io(to)(error)
     })
 }
 
-/// [`salvage`] into an empty file that is open for reading and writing.
-pub fn salvage_into(database: &Database, file: File) -> io::Result<Salvaged> {
-    copy_database(database, Writer::new(file)?)
-}
-
-fn copy_database(database: &Database, writer: Writer) -> io::Result<Salvaged> {
-    let mut copier = Copier {
-        database,
-        walker: TreeWalker::new(database),
-        writer,
-        salvaged: Salvaged::default(),
+/// Salvages a database file, which may be missing, and its WAL into `out`, an empty file that is open for reading and
+/// writing. Fails with [`Error::NotEtcd`] if there is nothing to salvage.
+pub fn salvage_files(
+    database: &Path,
+    wal_dir: Option<&Path>,
+    out: File,
+) -> Result<SalvageReport, Error> {
+    let mut report = SalvageReport::default();
+    let wal = wal_dir.map(Wal::open).transpose().unwrap_or_else(|error| {
+        report.problems.push(format!(
+            "The WAL cannot be read ({error}). Writes that were acknowledged but not yet saved in the database are lost, if there are any."
+        ));
+        None
+    });
+    let opened = open_database(database, wal.as_ref());
+    let database = match opened {
+        Ok(database) => Some(database),
+        Err(error) if wal.as_ref().is_some_and(is_whole) => {
+            report.problems.push(format!("{error}."));
+            None
+        }
+        Err(error) => {
+            let wal = wal.map_or(
+                "",
+                |_| ", and the WAL does not reach back to the first entry",
+            );
+            return Err(Error::NotEtcd {
+                path: database.to_owned(),
+                why: format!("nothing can be salvaged: {}{wal}", cause(&error)),
+            });
+        }
     };
-    for error in database.file_defects() {
-        copier.salvaged.report(error);
+    match database.as_ref().map(|database| database.checksum) {
+        Some(Some(true)) => report.verification = Verification::SnapshotChecksum,
+        Some(None) if wal_dir.is_none() => report.problems.push(
+            "There is no WAL (member/wal, or --wal-dir), and no snapshot checksum. Writes that were acknowledged but not yet saved in the database are lost, if there are any.".into(),
+        ),
+        _ => {}
     }
-    for (name, bucket) in copier.buckets() {
-        copier.copy_bucket(&name, &bucket)?;
-    }
-    copier.writer.finish()?;
-    Ok(copier.salvaged)
-}
-
-struct Copier<'d> {
-    database: &'d Database,
-    walker: TreeWalker<'d>,
-    writer: Writer,
-    salvaged: Salvaged,
-}
-
-impl Copier<'_> {
-    fn report(&mut self, page: u64, why: String) {
-        self.salvaged.report(self.database.damaged_page(page, why));
-    }
-
-    fn rows(&mut self, leaf: Result<Page, Error>) -> Vec<Row> {
-        let mut report = |error| self.salvaged.report(error);
-        let leaf = leaf.map_err(&mut report);
-        leaf.map_or(Vec::new(), |leaf| {
-            readable_rows(self.database, leaf, &mut report)
-        })
-    }
-
-    fn leaves(&mut self, root: u64) -> Vec<u64> {
-        self.walker
-            .leaves(root, &mut |error| self.salvaged.report(error))
-    }
-
-    /// The buckets by name, each with its row in the root bucket.
-    fn buckets(&mut self) -> BTreeMap<String, Row> {
-        let root = self.database.root();
-        let mut buckets = BTreeMap::new();
-        for leaf in self.leaves(root) {
-            for row in self.rows(self.database.page(leaf)) {
-                let name = String::from_utf8_lossy(row.key()).into_owned();
-                if !row.is_bucket || name.is_empty() || buckets.contains_key(&name) {
-                    self.report(
-                        leaf,
-                        format!("the entry {name:?} of the bucket list is damaged"),
-                    );
-                    continue;
-                }
-                if !BUCKETS.contains(&name.as_str()) {
-                    self.report(
-                        leaf,
-                        format!("etcd has no bucket {name:?}; it is copied as it is"),
-                    );
-                }
-                buckets.insert(name, row);
-            }
-        }
-        for name in ["key", "meta"] {
-            if !buckets.contains_key(name) {
-                self.report(root, format!("the bucket {name:?} is missing"));
-            }
-        }
-        buckets
-    }
-
-    fn copy_bucket(&mut self, name: &str, bucket: &Row) -> io::Result<()> {
-        self.writer.bucket(name)?;
-        // Without the compacted revision, any gap may be a compaction's. The error is reported with its bucket.
-        let meta = Meta::read(self.database).ok().filter(|_| name == "key");
-        let compacted = meta.map(|meta| meta.scheduled_compaction.max(meta.finished_compaction));
-        let mut state = BucketState {
-            name,
-            gaps: compacted.map(RevisionGaps::new),
-            last_key: Vec::new(),
-        };
-        let root = u64_at(bucket.value(), 0);
-        if root == 0 {
-            // A small bucket is a leaf inside its value.
-            let leaf = bucket.value().get(HEADER..).unwrap_or_default();
-            let is_leaf = u16_at(leaf, 8) == LEAF;
-            if !is_leaf || !has_consistent_count(leaf) {
-                self.report(bucket.page_id(), format!("the bucket {name:?} is damaged"));
-            }
-            if is_leaf {
-                let rows = self.rows(Ok(Rc::new(leaf.to_vec())));
-                self.copy_leaf(&mut state, bucket.page_id(), rows)?;
-            }
-            return Ok(());
-        }
-        for leaf in self.leaves(root) {
-            let rows = self.rows(self.database.page(leaf));
-            self.copy_leaf(&mut state, leaf, rows)?;
-        }
+    let write = |report: &mut SalvageReport| {
+        let contents = recover(database.as_ref(), wal.as_ref(), report)?;
+        report.revision = contents.revision;
+        report.keys = contents.live_keys().count();
+        report.has_alarm = !contents.bucket("alarm").is_empty();
+        report.revisions = contents.write(Writer::new(out)?)?;
         Ok(())
-    }
+    };
+    write(&mut report).map_err(Error::io(Path::new("salvage")))?;
+    Ok(report)
+}
 
-    fn copy_leaf(
-        &mut self,
-        state: &mut BucketState,
-        page: u64,
-        mut rows: Vec<Row>,
-    ) -> io::Result<()> {
-        let name = state.name;
-        rows.retain(|row| {
-            let defect = defect(name, row);
-            defect
-                .map(|why| self.report(page, format!("{why}; it is left out")))
-                .is_none()
-        });
-        for (number, row) in rows.iter().enumerate() {
-            // A key that became too large must not displace the sound keys after it.
-            let next = rows.get(number + 1).map(Row::key);
-            let is_too_large = next.is_some_and(|next| *state.last_key < *next && next < row.key());
-            if is_too_large || *row.key() <= *state.last_key {
-                let why = format!("a key of the bucket {name:?} is out of order; it is left out");
-                self.report(page, why);
-                continue;
-            }
-            if let Some(gap) = state.gaps.as_mut().and_then(|gaps| gaps.before(row.key())) {
-                self.report(page, gap);
-            }
-            row.key().clone_into(&mut state.last_key);
-            self.salvaged.revisions += u64::from(name == "key");
-            self.writer.add(row.key(), row.value())?;
-        }
-        Ok(())
+/// An error's message without its path.
+fn cause(error: &Error) -> String {
+    match error {
+        Error::Io { source, .. } => source.to_string(),
+        Error::NotEtcd { why, .. } | Error::Damaged { why, .. } => why.clone(),
     }
 }
 
-/// How far a bucket has been copied.
-struct BucketState<'n> {
-    name: &'n str,
-    /// Only for the bucket `key`.
-    gaps: Option<RevisionGaps>,
-    last_key: Vec<u8>,
+/// Opens the database that etcd would start from. That is the leader's snapshot if the member received one and crashed
+/// before it replaced its own database.
+fn open_database(path: &Path, wal: Option<&Wal>) -> Result<Database, Error> {
+    let own = Database::open(path).or_else(|error| Database::open_without_meta(path).ok_or(error));
+    let received = || -> Option<PathBuf> {
+        let index = wal?.snapshots.last()?.index;
+        let meta = own.as_ref().ok().map(crate::Meta::read);
+        let is_current = matches!(meta, Some(Ok(meta)) if meta.consistent_index >= index);
+        (!is_current).then(|| path.with_file_name(format!("{index:016x}.snap.db")))
+    };
+    match received().map(|path| Database::open(&path)) {
+        Some(Ok(database)) => Ok(database),
+        _ => own,
+    }
+}
+
+/// Combines the database and the WAL, of which at least one exists.
+fn recover<'d>(
+    database: Option<&'d Database>,
+    wal: Option<&Wal>,
+    report: &mut SalvageReport,
+) -> io::Result<Contents<'d>> {
+    let (mut stored, salvaged) = match database {
+        Some(database) => load(database, wal.is_some())?,
+        None => (Contents::new(None)?, Salvaged::default()),
+    };
+    report.problems.extend(salvaged.sentences());
+    let Some(wal) = wal else {
+        return Ok(stored);
+    };
+    let is_intact = database.is_some() && salvaged.damages == 0;
+    let changes = wal.changes.iter();
+    let later_changes = changes.filter(|change| Some(change.index) > stored.applied_index);
+    report.has_peers = stored.bucket("members").len() + later_changes.count() != 1;
+    let reaches_database = stored.applied_index <= Some(wal.last());
+    let tail = apply_tail(&mut stored, wal, report.has_peers)?;
+
+    let mut chosen = (stored, tail);
+    if is_whole(wal) {
+        let stored = &chosen.0;
+        let mut rebuilt = Contents::new(None)?;
+        let applied = replay(&mut rebuilt, wal, report.has_peers)?;
+        let is_usable = (reaches_database || rebuilt.revision >= stored.revision)
+            && (!is_intact || applied.is_unambiguous)
+            && rebuilt.has_written_most_keys_of(stored);
+        match rebuilt.first_difference(stored)? {
+            None if is_intact => report.verification = Verification::WalReplay,
+            difference if is_usable => {
+                let reason = match difference.filter(|_| is_intact) {
+                    Some(difference) => format!("The database does not match the WAL in {difference}"),
+                    None => "The database is not intact".into(),
+                };
+                report.problems.push(format!(
+                    "{reason}, so the snapshot was rebuilt from the WAL, which has every entry from 1 to {}. No second source confirms the result.",
+                    wal.last()
+                ));
+                rebuilt.take_cluster_buckets(stored);
+                chosen = (rebuilt, applied);
+            }
+            Some(difference) if is_intact && reaches_database => report.problems.push(format!(
+                "The database does not match the WAL in {difference}. The database was kept, because the WAL alone does not determine its contents."
+            )),
+            _ => {}
+        }
+    }
+    let (contents, AppliedEntries { writes, doubts, .. }) = chosen;
+    report.wal_writes = writes;
+    report.problems.extend(doubts);
+    Ok(contents)
 }

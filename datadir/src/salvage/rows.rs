@@ -1,85 +1,98 @@
-//! Decides which readable rows go into a salvaged snapshot. etcd does not start on rows that are out of order or that
-//! it cannot decode.
+//! Decides which readable rows go into a salvaged snapshot. etcd does not start on rows that it cannot decode.
 
+use api::pb::etcdserverpb::AlarmMember;
 use api::pb::mvccpb::KeyValue;
 use api::pb::{authpb, storagepb};
 use prost::Message as _;
 
-use crate::Row;
+use super::contents::RowLocation;
+use super::leaves::LeafRow;
 
-/// The main and sub revision in a key of the bucket `key`.
-pub(super) fn revision(key: &[u8]) -> Option<(i64, i64)> {
-    let (main, rest) = key.split_first_chunk()?;
-    let (sub, marker) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-    matches!(marker, [] | [b't']).then(|| (i64::from_be_bytes(*main), i64::from_be_bytes(*sub)))
+/// A main revision, and the position within its transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RevisionId {
+    pub(super) main: i64,
+    pub(super) sub: i64,
 }
 
-/// Why a row cannot be one that etcd wrote to `bucket`.
-pub(super) fn defect(bucket: &str, row: &Row) -> Option<String> {
-    let (key, value) = (row.key(), row.value());
-    let is_decodable = match bucket {
-        _ if row.is_bucket || key.is_empty() => false,
-        "key" => return revision_defect(key, value),
+/// Parses a key of the bucket `key`. Also returns whether it marks a tombstone.
+pub(super) fn parse_revision(key: &[u8]) -> Option<(RevisionId, bool)> {
+    let (main, sub, is_tombstone) = crate::schema::parse_revision(key)?;
+    Some((RevisionId { main, sub }, is_tombstone))
+}
+
+pub(super) fn revision_key(revision: RevisionId, is_tombstone: bool) -> Vec<u8> {
+    let (main, sub) = (revision.main.to_be_bytes(), revision.sub.to_be_bytes());
+    let marker: &[u8] = if is_tombstone { b"t" } else { b"" };
+    [&main[..], b"_", &sub, marker].concat()
+}
+
+/// Whether etcd can have written this row to a bucket other than `key`.
+pub(super) fn is_valid(bucket: &str, row: &LeafRow) -> bool {
+    let (key, value) = (row.key, row.value);
+    match bucket {
+        _ if row.is_bucket || key.is_empty() || parse_revision(key).is_some() => false,
+        "alarm" => AlarmMember::decode(key).is_ok(),
+        "auth" => key != b"authRevision" || value.len() == 8,
+        "authUsers" => authpb::User::decode(value).is_ok_and(|user| user.name == key),
+        "authRoles" => authpb::Role::decode(value).is_ok_and(|role| role.name == key),
         "lease" => storagepb::Lease::decode(value).is_ok_and(|lease| lease.id.to_be_bytes() == key),
-        "authUsers" => authpb::User::decode(value).is_ok(),
-        "authRoles" => authpb::Role::decode(value).is_ok(),
+        "meta" => match key {
+            b"consistent_index" | b"term" => value.len() == 8,
+            b"finishedCompactRev" | b"scheduledCompactRev" => parse_revision(value).is_some(),
+            _ => true,
+        },
         _ => true,
-    };
-    (!is_decodable).then(|| format!("a row of the bucket {bucket:?} cannot be decoded"))
+    }
 }
 
-fn revision_defect(key: &[u8], value: &[u8]) -> Option<String> {
-    let Some((main, _)) = revision(key) else {
-        return Some("a key of the bucket \"key\" is not a revision".into());
+/// Validates a row of the bucket `key`. Returns its location and the user's key, or what is wrong with it.
+pub(super) fn parse_key_row(row: &LeafRow) -> Result<(RowLocation, Vec<u8>), String> {
+    let Some((revision, is_tombstone)) = parse_revision(row.key).filter(|_| !row.is_bucket) else {
+        return Err("a key of the bucket \"key\" is not a revision".into());
+    };
+    let location = RowLocation {
+        revision,
+        is_tombstone,
+        offset: row.value_offset,
+        length: row.value.len(),
     };
     // `etcdutl snapshot restore --bump-revision` writes an empty value.
-    if value.is_empty() {
-        return None;
+    if row.value.is_empty() {
+        return Ok((location, Vec::new()));
     }
-    let Some(kv) = KeyValue::decode(value).ok().filter(|kv| !kv.key.is_empty()) else {
-        return Some(format!("the row of revision {main} cannot be decoded"));
+    let main = revision.main;
+    let kv = KeyValue::decode(row.value).ok();
+    let Some(kv) = kv.filter(|kv| !kv.key.is_empty()) else {
+        return Err(format!("the row of revision {main} cannot be decoded"));
     };
-    // A tombstone has a marker after its revision, and only a key in its value.
-    let expected = if key.len() > 17 { 0 } else { main };
-    (kv.mod_revision != expected).then(|| {
-        let (name, stored) = (kv.key.escape_ascii(), kv.mod_revision);
-        format!("the row of revision {main} holds revision {stored} of the key \"{name}\"")
-    })
-}
-
-/// Finds gaps in the bucket `key`. After the last compaction, etcd's revisions are consecutive.
-pub(super) struct RevisionGaps {
-    /// The last revision that a compaction may have removed.
-    compacted: i64,
-    last: (i64, i64),
-}
-
-impl RevisionGaps {
-    pub(super) fn new(compacted: i64) -> Self {
-        // An empty store is at revision 1.
-        let compacted = compacted.max(1);
-        let last = (compacted, 0);
-        Self { compacted, last }
+    // A tombstone has only a key in its value.
+    if kv.mod_revision != if is_tombstone { 0 } else { main } {
+        // The key is not shown: in a damaged row it can extend into the value.
+        let stored = kv.mod_revision;
+        return Err(format!(
+            "the row of revision {main} holds revision {stored}"
+        ));
     }
+    Ok((location, kv.key))
+}
 
-    /// Describes the gap before the next row, if there is one.
-    pub(super) fn before(&mut self, key: &[u8]) -> Option<String> {
-        let (main, sub) = revision(key).filter(|(main, _)| *main > self.compacted)?;
-        let (last_main, last_sub) = std::mem::replace(&mut self.last, (main, sub));
-        let expected_sub = if main == last_main {
-            last_sub.saturating_add(1)
-        } else {
-            0
-        };
-        match main.saturating_sub(last_main) {
-            ..=1 if sub == expected_sub => None,
-            ..=1 => Some(format!("a part of revision {main} is missing")),
-            2 => Some(format!("revision {} is missing", main - 1)),
-            _ => Some(format!(
-                "revisions {} to {} are missing",
-                last_main + 1,
-                main - 1
-            )),
-        }
+/// Describes the revisions that are missing between two neighbouring rows. After the last compaction, etcd's revisions
+/// are consecutive.
+pub(super) fn gap_between(last: RevisionId, next: RevisionId) -> Option<String> {
+    let expected_sub = if next.main == last.main {
+        last.sub.saturating_add(1)
+    } else {
+        0
+    };
+    match next.main - last.main {
+        ..=1 if next.sub == expected_sub => None,
+        ..=1 => Some(format!("a part of revision {} is missing", next.main)),
+        2 => Some(format!("revision {} is missing", next.main - 1)),
+        _ => Some(format!(
+            "revisions {} to {} are missing",
+            last.main + 1,
+            next.main - 1
+        )),
     }
 }

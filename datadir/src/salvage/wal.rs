@@ -1,105 +1,120 @@
-//! Finds writes that are, or may be, in a member's WAL but not in its database.
+//! Applies a range of WAL entries, and states which writes are missing or uncertain.
 
-use api::pb::etcdserverpb::alarm_request::AlarmAction;
-use api::pb::storagepb::InternalRequest;
+use std::io;
 
-use super::effects::count_saved;
-use crate::member::log_beside;
-use crate::{Database, Entry, Log, Meta};
+use super::LISTED_MAX;
+use super::apply::{Applier, Effect};
+use super::contents::Contents;
+use crate::Wal;
 
-/// The reasons, one sentence each, why acknowledged writes may be missing from `database`, according to the WAL next
-/// to it. Empty only if the WAL is intact and the database has the effect of all its writes, or if the database is a
-/// snapshot, which has no WAL.
-pub fn left_in_wal(database: &Database) -> Vec<String> {
-    if database.checksum.is_some() {
-        return Vec::new();
-    }
-    let unknown = "Writes that were acknowledged but not yet saved in the database are left out";
-    let path = std::fs::canonicalize(database.path()).ok();
-    let dir = log_beside(database.path()).or_else(|| log_beside(&path?));
-    let Some(dir) = dir else {
-        return vec![format!(
-            "There is no WAL (member/wal) next to the database, and no snapshot checksum at its end. {unknown}, if there are any."
-        )];
-    };
-    let (log, suspicious_end) = match Log::read(&dir, true) {
-        Ok(read) => read,
-        Err(error) => {
-            return vec![format!(
-                "The WAL cannot be read ({error}). {unknown}, if there are any."
-            )];
-        }
-    };
-    let mut reasons = match Meta::read(database) {
-        Ok(meta) => unapplied(&log, database, &meta),
-        Err(_) => vec![format!(
-            "The database's consistent index cannot be read, so it is unknown which of the WAL entries up to {} are left out.",
-            log.last()
-        )],
-    };
-    if let Some(error) = log.damage.as_ref().or(suspicious_end.as_ref()) {
-        reasons.push(format!(
-            "The WAL cannot be read after entry {} ({error}). Later entries are left out, if there are any.",
-            log.last()
-        ));
-    }
-    reasons
+#[derive(Default)]
+pub(super) struct AppliedEntries {
+    /// The number of entries that changed something.
+    pub(super) writes: u64,
+    /// Whether all members and releases apply these entries in the same way.
+    pub(super) is_unambiguous: bool,
+    pub(super) doubts: Vec<String>,
 }
 
-fn unapplied(log: &Log, database: &Database, meta: &Meta) -> Vec<String> {
-    let applied = meta.consistent_index;
-    let mut reasons = Vec::new();
-    let after = || log.entries.values().filter(|entry| entry.index > applied);
-    let (indexes, requests): (Vec<_>, Vec<_>) = after()
-        .filter_map(|entry| Some((entry.index, write_request(entry)?)))
-        .unzip();
-    let writes = indexes
-        .into_iter()
-        .skip(count_saved(database, meta, &requests));
-    // The commit index is saved lazily, so it is only a lower bound.
-    let (committed, uncertain): (Vec<_>, Vec<_>) = writes.partition(|index| *index <= log.commit);
-    for (indexes, state) in [
-        (committed, "committed"),
-        (uncertain, "may have been committed and acknowledged"),
-    ] {
-        let which = match indexes[..] {
-            [] => continue,
-            [only] => format!("1 write in WAL entry {only} is"),
-            [first, .., last] => {
-                format!(
-                    "{} writes in WAL entries {first} to {last} are",
-                    indexes.len()
-                )
+/// Whether the WAL has every entry since the store was empty.
+pub(super) fn is_whole(wal: &Wal) -> bool {
+    wal.first() == 1 && wal.last() > 0 && !wal.is_restored()
+}
+
+/// Applies the entries after the database's consistent index, if the WAL has them.
+pub(super) fn apply_tail(
+    contents: &mut Contents,
+    wal: &Wal,
+    has_peers: bool,
+) -> io::Result<AppliedEntries> {
+    let (first, last) = (wal.first(), wal.last());
+    let problem = match contents.applied_index {
+        None => format!(
+            "The database's consistent index is lost, so the WAL (entries {first} to {last}) is not applied. The last writes may be missing."
+        ),
+        Some(applied) if last < applied => format!(
+            "The WAL ends at entry {last}, before the database's consistent index {applied}: its end is lost, with any later writes."
+        ),
+        Some(applied) if !wal.covers(applied, last) => format!(
+            "Entries {} to {} are in neither the database nor the WAL. They are lost, and the WAL's later entries up to {last} cannot be applied without them.",
+            applied + 1,
+            first - 1
+        ),
+        Some(_) => return replay(contents, wal, has_peers),
+    };
+    Ok(AppliedEntries {
+        doubts: [problem].into_iter().chain(doubts_about_end(wal)).collect(),
+        ..AppliedEntries::default()
+    })
+}
+
+/// Applies all entries that `contents` has not applied yet.
+///
+/// The commit index is saved lazily, so the last acknowledged writes of a killed member are usually after it. Entries
+/// after it are therefore applied too. A single member commits all of them at its next start; with peers they are
+/// uncertain.
+pub(super) fn replay(
+    contents: &mut Contents,
+    wal: &Wal,
+    has_peers: bool,
+) -> io::Result<AppliedEntries> {
+    let first = contents.applied_index.unwrap_or(0).saturating_add(1);
+    let commit = wal.commit.max(wal.commit_after_end);
+    let mut applied = AppliedEntries::default();
+    let (mut uncommitted, mut ambiguous) = (Vec::new(), 0);
+    let mut applier = Applier::new(contents);
+    for entry in wal.entries(first..=wal.last()) {
+        let entry = entry.map_err(io::Error::other)?;
+        match applier.apply(&entry)? {
+            Effect::Unchanged => {}
+            Effect::Changed => {
+                applied.writes += 1;
+                if has_peers && entry.index > commit {
+                    uncommitted.push(entry.index);
+                }
             }
-        };
-        reasons.push(format!(
-            "{which} left out ({state}): the database's consistent index is {applied}."
-        ));
+            Effect::Ambiguous(why) => {
+                ambiguous += 1;
+                if ambiguous <= LISTED_MAX {
+                    let doubt = format!("WAL entry {} {why}.", entry.index);
+                    applied.doubts.push(doubt);
+                }
+            }
+        }
     }
-    let end = log.last().max(log.snapshot).max(log.commit);
-    if end < applied {
-        reasons.push(format!(
-            "The WAL ends at entry {end}, before the database's consistent index {applied}: its end is lost, with any later writes."
-        ));
-    } else if let absent @ 1.. = end - applied - after().count() as u64 {
-        reasons.push(format!(
-            "{absent} of the entries {} to {end} are in neither the database nor the WAL, and are left out.",
-            applied + 1
-        ));
+    applied.is_unambiguous = ambiguous == 0;
+    if ambiguous > LISTED_MAX {
+        let doubt = format!("Further uncertain entries: {}.", ambiguous - LISTED_MAX);
+        applied.doubts.push(doubt);
     }
-    reasons
+    let uncommitted = match uncommitted[..] {
+        [] => None,
+        [only] => Some(format!("The write in WAL entry {only} is")),
+        [first, .., last] => Some(format!(
+            "{} writes in WAL entries {first} to {last} are",
+            uncommitted.len()
+        )),
+    };
+    applied.doubts.extend(uncommitted.map(|writes| {
+        format!(
+            "{writes} included, but may never have been committed or acknowledged: the member's saved commit index is {commit}."
+        )
+    }));
+    applied.doubts.extend(doubts_about_end(wal));
+    Ok(applied)
 }
 
-/// An entry's request, if it can change keys, leases, alarms, users or roles. A restore discards the membership.
-fn write_request(entry: &Entry) -> Option<InternalRequest> {
-    let request = entry.request()?;
-    let body = InternalRequest {
-        id: 0,
-        header: None,
-        alarm: request
-            .alarm
-            .filter(|alarm| alarm.action() != AlarmAction::Get),
-        ..request
+fn doubts_about_end(wal: &Wal) -> Option<String> {
+    let (last, commit) = (wal.last(), wal.commit.max(wal.commit_after_end));
+    let loss = if commit > last {
+        format!("The committed entries {} to {commit} are lost.", last + 1)
+    } else {
+        "Later entries are lost, if there are any.".to_owned()
     };
-    (body != InternalRequest::default()).then_some(body)
+    match &wal.end_error {
+        Some(error) => Some(format!(
+            "The WAL cannot be read after entry {last} ({error}). {loss}"
+        )),
+        None => (commit > last).then_some(loss),
+    }
 }

@@ -37,7 +37,7 @@ pub(super) struct Args {
 /// A number below this without a unit is probably a mistake.
 const SMALL: u64 = 1 << 20;
 
-fn size(text: &str) -> Result<u64, String> {
+pub(super) fn size(text: &str) -> Result<u64, String> {
     let units = [("GiB", 30), ("MiB", 20), ("KiB", 10), ("B", 0), ("", 0)];
     let mut sizes = units.into_iter().filter_map(|(unit, shift)| {
         let number: u64 = text.strip_suffix(unit)?.parse().ok()?;

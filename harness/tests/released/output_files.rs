@@ -265,6 +265,8 @@ fn salvage_calls_only_a_proven_copy_complete() {
 
 #[test]
 fn salvage_of_a_data_directory_names_what_it_did_not_verify() {
+    /// The first record of a WAL: its length with padding, its type, and the checksum 0.
+    const CRC_RECORD: [u8; 12] = [4, 0, 0, 0, 0, 0, 0, 0x84, 8, 4, 16, 0];
     let dir = tempfile::tempdir().unwrap();
     let (snap, wal) = (
         dir.path().join("m/member/snap"),
@@ -279,7 +281,11 @@ fn salvage_of_a_data_directory_names_what_it_did_not_verify() {
     // Without its checksum, a snapshot is a member's database.
     let database = fs::read(snap.join("db")).unwrap();
     fs::write(snap.join("db"), &database[..database.len() - 32]).unwrap();
-    fs::write(wal.join("0.wal"), [0; 4096]).unwrap();
+    fs::write(
+        wal.join("0000000000000000-0000000000000000.wal"),
+        [&CRC_RECORD[..], &[0; 4096]].concat(),
+    )
+    .unwrap();
     let printed = reported(dir.path(), &words("inspect m --salvage new.db"), 0);
     let unverified = printed
         .lines()

@@ -226,18 +226,17 @@ fn inspect_keeps_its_fields_and_verdicts() {
 }
 
 #[test]
-fn salvage_names_the_writes_that_a_killed_member_has_only_in_its_wal() {
+fn salvage_applies_the_writes_that_a_killed_member_has_only_in_its_wal() {
     let dir = tempfile::tempdir().unwrap();
     unpack("members", dir.path());
+    // The database is at revision 162, and the last entry is after the saved commit index.
     let printed = reported(dir.path(), &["inspect", "m2", "--salvage", "new.db"], 1);
+    assert!(printed.contains("is at revision 181"), "{printed}");
     assert!(
-        printed.contains("left out (committed): the database's consistent index is 194"),
+        printed.contains("entry 216 is included, but may never"),
         "{printed}"
     );
-    assert!(
-        !printed.contains("damaged") && !printed.contains("Nothing is missing"),
-        "{printed}"
-    );
+    assert!(!printed.contains("does not match"), "{printed}");
     reported(dir.path(), &["inspect", "new.db", "m3"], 0);
 }
 

@@ -2,17 +2,17 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use api::pb::etcdserverpb::{self as pb, PutRequest};
 use api::pb::mvccpb::KeyValue;
-use api::pb::storagepb::{self, InternalRequest, RequestHeader};
+use api::pb::storagepb;
 use prost::Message as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 
 use super::*;
-use crate::bolt::{BRANCH, ELEMENT};
-use crate::log::{self, ENTRY, STATE};
+use crate::bolt::{BRANCH, ELEMENT, HEADER, LEAF, u16_at, u64_at};
 use crate::writer::PAGE;
+
+mod wal;
 
 type Pair = (Vec<u8>, Vec<u8>);
 
@@ -24,7 +24,9 @@ fn put(revision: i64) -> Pair {
     let kv = KeyValue {
         key: format!("key{}", revision % 37).into_bytes(),
         value: vec![7; length],
+        create_revision: 2,
         mod_revision: revision,
+        version: 1,
         ..KeyValue::default()
     };
     let key = [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat();
@@ -61,9 +63,9 @@ impl Fixture {
         writer
             .add(b"consistent_index", &CONSISTENT_INDEX.to_be_bytes())
             .unwrap();
-        writer
-            .add(b"scheduledCompactRev", &put(compacted).0)
-            .unwrap();
+        for name in ["finishedCompactRev", "scheduledCompactRev"] {
+            writer.add(name.as_bytes(), &put(compacted).0).unwrap();
+        }
         writer.finish().unwrap();
         let mut bytes = fs::read(path).unwrap();
         bytes.truncate(bytes.len() - 32);
@@ -111,12 +113,6 @@ impl Fixture {
         let mut windows = self.bytes.windows(part.len());
         windows.position(|window| window == part).unwrap()
     }
-
-    fn left_in_wal(&self, wal: &[u8]) -> String {
-        fs::create_dir_all(self.path("member/wal")).unwrap();
-        fs::write(self.path("member/wal/0.wal"), wal).unwrap();
-        left_in_wal(&self.open(&self.bytes).unwrap()).join("\n")
-    }
 }
 
 #[test]
@@ -161,17 +157,28 @@ fn damage_is_named_and_costs_only_the_rows_that_it_touches() {
     let (key, value) = put(500);
     let row = fixture.offset_of(&[key, value].concat());
     let fewer = vec![fixture.bytes[leaf + 10] - 1];
+    let root = fixture.bytes.len() - PAGE;
     let meta_name = fixture.offset_of(b"meta");
     for (changes, expected, lost_max) in [
         (vec![(leaf, vec![0xff; PAGE])], "has the wrong ID", 50),
-        (vec![(child(2), child_id(9))], "is referenced twice", 50),
+        (vec![(child(9), child_id(2))], "is referenced twice", 0),
         (
-            vec![(child(2), child_id(9)), (child(9), child_id(2))],
-            "out of order",
+            vec![(branch, vec![0; PAGE])],
+            "found outside the damaged tree",
             0,
         ),
-        (vec![(leaf + 10, fewer)], "wrong element count", 1),
-        (vec![(row + 2, vec![1])], "holds revision 500 of the key", 1),
+        (
+            vec![(root, vec![0; PAGE])],
+            "the bucket \"key\" is missing",
+            0,
+        ),
+        (
+            vec![(child(2), child_id(9)), (child(9), child_id(2))],
+            "does not start with the key that its parent lists",
+            0,
+        ),
+        (vec![(leaf + 10, fewer)], "wrong element count", 0),
+        (vec![(row + 2, vec![1])], "holds revision 500", 1),
         (
             vec![(row + 17, vec![0xff])],
             "revision 500 cannot be decoded",
@@ -217,7 +224,6 @@ fn a_wrong_or_truncated_checksum_is_reported() {
     let fixture = Fixture::with_revisions(100);
     let mut snapshot = fs::read(fixture.path("snapshot")).unwrap();
     assert_eq!(fixture.salvage(&snapshot).0, "");
-    assert!(left_in_wal(&fixture.open(&snapshot).unwrap()).is_empty());
     let (problems, _) = fixture.salvage(&snapshot[..snapshot.len() - 5]);
     assert!(problems.contains("truncated"), "{problems}");
     snapshot[fixture.offset_of(&[7; 40])] = 6;
@@ -225,159 +231,43 @@ fn a_wrong_or_truncated_checksum_is_reported() {
     assert!(problems.contains("checksum is wrong"), "{problems}");
 }
 
-/// A WAL with entries 1 to `last`, of which those up to `writes` are puts, without preallocated space.
-fn wal(writes: u64, last: u64, commit: u64) -> Vec<u8> {
-    let entry = |index| {
-        let request = InternalRequest {
-            header: Some(RequestHeader::default()),
-            put: (index <= writes).then(PutRequest::default),
-            ..InternalRequest::default()
-        };
-        let entry = storagepb::Entry {
-            index,
-            data: request.encode_to_vec(),
-            ..Default::default()
-        };
-        (ENTRY, entry.encode_to_vec())
-    };
-    let state = storagepb::HardState {
-        term: 1,
-        commit,
-        ..Default::default()
-    };
-    let records = (1..=last)
-        .map(entry)
-        .chain([(STATE, state.encode_to_vec())]);
-    log::tests::file(&Vec::from_iter(records))
+#[test]
+fn a_database_without_meta_pages_is_recovered() {
+    let fixture = Fixture::with_revisions(300);
+    let mut bytes = fixture.bytes.clone();
+    bytes[..2 * PAGE].fill(0);
+    assert!(fixture.open(&bytes).is_err());
+    let out = tempfile::tempfile().unwrap();
+    let report = salvage_files(&fixture.path("member/snap/db"), None, out).unwrap();
+    assert_eq!((report.revisions, report.revision), (300, 301));
+    assert!(!report.is_complete());
 }
 
+/// bbolt leaves old copies of leaves in the file. Their compacted rows must not come back.
 #[test]
-fn writes_after_the_consistent_index_are_named() {
-    let fixture = Fixture::with_revisions(10);
-    let absent = left_in_wal(&fixture.open(&fixture.bytes).unwrap());
-    assert!(absent[0].contains("There is no WAL"), "{absent:?}");
-    let padded = |wal: Vec<u8>| [wal, vec![0; 4096]].concat();
-    assert_eq!(fixture.left_in_wal(&padded(wal(20, 23, 23))), "");
-
-    let mut zeroed = padded(wal(30, 30, 30));
-    let record_21 = wal(20, 20, 20).len() - log::tests::file(&[(STATE, vec![0; 4])]).len();
-    zeroed[record_21..][..16].fill(0);
-    let mut flipped = padded(wal(20, 20, 20));
-    flipped[100] ^= 1;
-    for (wal, expected) in [
-        (
-            padded(wal(25, 25, 24)),
-            "4 writes in WAL entries 21 to 24 are left out (committed)",
-        ),
-        (
-            padded(wal(25, 25, 24)),
-            "1 write in WAL entry 25 is left out (may have been",
-        ),
-        (
-            padded(wal(12, 12, 12)),
-            "ends at entry 12, before the database's consistent index 20",
-        ),
-        (
-            padded(wal(20, 20, 26)),
-            "6 of the entries 21 to 26 are in neither",
-        ),
-        (wal(20, 20, 20), "the next file is missing"),
-        (zeroed, "more data follows"),
-        (flipped, "cannot be read after entry"),
-    ] {
-        let reasons = fixture.left_in_wal(&wal);
-        assert!(reasons.contains(expected), "{expected}: {reasons}");
+fn a_scan_does_not_revive_keys_from_stale_leaves() {
+    let unique = |revision: i64| {
+        let mut kv = KeyValue::decode(put(revision).1.as_slice()).unwrap();
+        kv.key = format!("key{revision}").into();
+        (put(revision).0, kv.encode_to_vec())
+    };
+    let before = Fixture::new((2..600).map(unique).collect(), 0);
+    let kept = (2..600).filter(|revision| revision % 3 != 0 || *revision > 500);
+    let after = Fixture::new(kept.map(unique).collect(), 500);
+    let mut bytes = after.bytes.clone();
+    bytes[after.page(BRANCH, 0)..][..PAGE].fill(0);
+    bytes.extend(&before.bytes[before.page(LEAF, 4)..][..PAGE]);
+    let (root, pages) = (after.bytes.len() / PAGE - 1, bytes.len() / PAGE);
+    for id in 0..2 {
+        let meta = crate::bolt::meta_page(id as u64, PAGE, root as u64, pages as u64);
+        bytes[id * PAGE..][..PAGE].copy_from_slice(&meta);
     }
-    fs::remove_file(fixture.path("member/wal/0.wal")).unwrap();
-    let empty = left_in_wal(&fixture.open(&fixture.bytes).unwrap());
-    assert!(empty[0].contains("The WAL cannot be read"), "{empty:?}");
-}
-
-/// The fixture has no term in its meta bucket, like a database of etcd 3.4.
-#[test]
-fn entries_that_do_not_advance_the_index_are_missing_only_if_their_effect_is() {
-    use pb::compare::{CompareTarget, TargetUnion};
-    let request = |fill: &dyn Fn(&mut InternalRequest)| {
-        let mut request = InternalRequest {
-            header: Some(RequestHeader::default()),
-            ..InternalRequest::default()
-        };
-        fill(&mut request);
-        request
-    };
-    let grant = |id| request(&|r| r.lease_grant = Some(pb::LeaseGrantRequest { id, ttl: 60 }));
-    let revoke = |id| request(&|r| r.lease_revoke = Some(pb::LeaseRevokeRequest { id }));
-    let compact = |revision| {
-        request(&|r| {
-            r.compaction = Some(pb::CompactionRequest {
-                revision,
-                physical: false,
-            })
-        })
-    };
-    let alarm = |action| {
-        request(&|r| {
-            r.alarm = Some(pb::AlarmRequest {
-                action,
-                member_id: 1,
-                alarm: 1,
-            })
-        })
-    };
-    let delete = |key: &'static str, end: &'static str| {
-        let delete = pb::DeleteRangeRequest {
-            key: key.into(),
-            range_end: end.into(),
-            prev_kv: false,
-        };
-        request(&|r| r.delete_range = Some(delete.clone()))
-    };
-    let put_if_modified_at = |revision| {
-        let txn = pb::TxnRequest {
-            compare: vec![pb::Compare {
-                key: "key9".into(),
-                target: CompareTarget::Mod.into(),
-                target_union: Some(TargetUnion::ModRevision(revision)),
-                ..Default::default()
-            }],
-            success: vec![pb::RequestOp {
-                request: Some(pb::request_op::Request::RequestPut(PutRequest::default())),
-            }],
-            failure: Vec::new(),
-        };
-        request(&|r| r.txn = Some(txn.clone()))
-    };
-    let fixture = Fixture::new((2..12).map(put).collect(), 5);
-    for (tail, is_missing) in [
-        (vec![grant(STORED_LEASE), compact(5), alarm(0)], false),
-        (vec![grant(3), revoke(3), revoke(4)], false),
-        (vec![alarm(1), alarm(2)], false),
-        (
-            vec![delete("key", ""), delete("a", "key"), put_if_modified_at(8)],
-            false,
-        ),
-        (vec![grant(3)], true),
-        (vec![revoke(STORED_LEASE)], true),
-        (vec![revoke(STORED_LEASE), grant(STORED_LEASE)], true),
-        (vec![compact(6)], true),
-        (vec![alarm(1)], true),
-        (vec![delete("key9", "")], true),
-        (vec![delete("a", "z")], true),
-        (vec![grant(STORED_LEASE), put_if_modified_at(9)], true),
-    ] {
-        let entries = (CONSISTENT_INDEX + 1..).zip(&tail).map(|(index, request)| {
-            let data = request.encode_to_vec();
-            let entry = storagepb::Entry {
-                index,
-                data,
-                ..Default::default()
-            };
-            (ENTRY, entry.encode_to_vec())
-        });
-        let wal = [log::tests::file(&Vec::from_iter(entries)), vec![0; 4096]].concat();
-        let reasons = fixture.left_in_wal(&wal);
-        assert_eq!(!reasons.is_empty(), is_missing, "{tail:?}: {reasons}");
-    }
+    let (problems, rows) = after.salvage(&bytes);
+    assert!(
+        problems.contains("may be older than the last compaction"),
+        "{problems}"
+    );
+    assert!(rows == after.rows, "{} of {}", rows.len(), after.rows.len());
 }
 
 /// Whatever happens to page headers and elements, no key is lost without a report.

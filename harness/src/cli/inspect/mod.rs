@@ -1,0 +1,198 @@
+//! `gauntlet inspect`.
+
+mod salvage;
+
+use std::path::PathBuf;
+
+use checker::verdict::Exit;
+use inspect::{Files, Options, describe_wal_entry, inspect_files, inspect_running};
+use reports::inspection::{Inspection, Verdict, View};
+use runner::campaign::runtime;
+use runner::system::console::{errln, outln};
+use runner::system::output::{Messages, Output, OutputKind};
+use runner::system::usage::usage;
+use semver::Version;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::cli::conclusion::{Conclusion, Coverage};
+use crate::cli::connection::{self, ConnectionArgs};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  gauntlet inspect m1/data m2/data m3/data
+  gauntlet inspect /var/lib/etcd
+  gauntlet inspect backups/
+  ssh node tar czf - /var/lib/etcd | gauntlet inspect -
+  gauntlet inspect m1 m2 m3 --release 3.5.1 --html cluster.html
+  gauntlet inspect m1 --salvage saved.db
+  gauntlet inspect --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
+    --cacert ca.crt --cert client.crt --key client.key
+
+Accepts data directories, database files and snapshots, also in .tar, .zip, .gz, .xz and .zst files, and never writes
+to them. Copy them first anyway: starting a member on its data destroys the evidence. Running members only receive
+read requests.
+
+Exit codes: 0 no problem found, 1 members differ, or one will not start or take writes, 2 inconclusive, 64 not etcd's
+files.";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Data directories, databases, snapshots, or directories and archives that contain them; - reads standard input.
+    #[arg(conflicts_with_all = connection::FLAGS)]
+    files: Vec<PathBuf>,
+    /// WAL directory of a member that ran with --wal-dir. Repeat it for several members, in their order.
+    #[arg(long, value_name = "DIR", requires = "files")]
+    wal_dir: Vec<PathBuf>,
+    /// The etcd release that the members ran, or that will be started on their files.
+    #[arg(long, value_name = "VERSION", value_parser = release, requires = "files")]
+    release: Option<Version>,
+    /// List every key that differs, and every kind and namespace.
+    #[arg(long)]
+    keys: bool,
+    /// Show values where they differ. Kubernetes Secrets are never shown.
+    #[arg(long)]
+    values: bool,
+    /// Print the WAL entry with this Raft index.
+    #[arg(long, value_name = "N", requires = "files")]
+    entry: Option<u64>,
+    /// Recover one member's database and WAL into this new file, as a snapshot for `etcdutl snapshot restore`.
+    /// Exits with 1 if anything is lost or doubtful.
+    #[arg(long, value_name = "FILE", requires = "files", conflicts_with_all = ["entry", "json", "html"])]
+    salvage: Option<PathBuf>,
+    /// Print everything as one JSON object. It has the values of differing keys, except Secrets.
+    #[arg(long)]
+    json: bool,
+    /// Also write an HTML page to this file. It shows keys, so only its owner can read it.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// The most that archives may unpack into the temporary directory (TMPDIR).
+    #[arg(long, value_name = "SIZE", value_parser = super::prune::size, default_value = "32GiB")]
+    unpack_limit: u64,
+    #[command(flatten, next_help_heading = "Running members")]
+    connection: ConnectionArgs,
+}
+
+/// Accepts the same forms of a version as `audit`.
+fn release(text: &str) -> Result<Version, String> {
+    match audit::versions_in(text)?.as_slice() {
+        [version] if version.major == 3 => Ok(version.clone()),
+        _ => Err("expected one version of etcd 3, such as 3.5.16".into()),
+    }
+}
+
+pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
+    if let Some(dir) = args.wal_dir.iter().find(|dir| !dir.is_dir()) {
+        return Err(usage(format!(
+            "--wal-dir {}: there is no such directory",
+            dir.display()
+        )));
+    }
+    if let Some(index) = args.entry {
+        let text = args
+            .read_files(|files| describe_wal_entry(files, &args.options(), index, args.values))?;
+        outln!("{text}");
+        return Ok(Conclusion::DONE);
+    }
+    if let Some(to) = &args.salvage {
+        return salvage::main(args, to);
+    }
+    let create = |path| Output::create(path, OutputKind::InspectionPage, &args.files);
+    let page = args.html.as_deref().map(create).transpose()?;
+    let messages = page.as_ref().map_or(Messages::Stdout, Output::messages);
+    let mut found = if args.files.is_empty() {
+        running(&args.connection)?
+    } else {
+        args.read_files(|files| inspect_files(files, &args.options()))?
+    };
+    found.build = runner::BUILD.into();
+    let view = View {
+        all_keys: args.keys,
+        values: args.values,
+    };
+    if let Some(page) = page {
+        page.write(found.html_with(view).as_bytes())?;
+    }
+    if args.json {
+        messages.line(serde_json::to_string(&found)?);
+    } else {
+        messages.line(found.text_with(view).trim_end());
+    }
+    let exit = match found.verdict {
+        Verdict::Same => Exit::Holds,
+        Verdict::Differ | Verdict::Damaged => Exit::Violated,
+        Verdict::Unknown => Exit::Inconclusive,
+    };
+    let members = Coverage::some(found.members.len(), "member(s) or backup(s)");
+    Ok(Conclusion::new(exit, members).json(args.json || messages.is_stderr()))
+}
+
+fn running(connection: &ConnectionArgs) -> anyhow::Result<Inspection> {
+    let options = connection.options()?;
+    let options = options.ok_or_else(|| {
+        usage("pass data directories or backups, or --endpoints for running members")
+    })?;
+    let found = runtime()?.block_on(inspect_running(&options));
+    found.map_err(|error| usage(format!("{error:#}")))
+}
+
+impl Args {
+    fn options(&self) -> Options {
+        Options {
+            release: self.release.clone(),
+            hashes: self.json,
+            wal_dirs: self.wal_dir.clone(),
+        }
+    }
+
+    fn find_files(&self) -> anyhow::Result<Files> {
+        clean_up_on_signal()?;
+        Files::find_within(&self.files, self.unpack_limit).map_err(|error| usage(error.to_string()))
+    }
+
+    /// Unpacked files are removed before this returns.
+    fn read_files<T>(
+        &self,
+        read: impl FnOnce(&Files) -> Result<T, datadir::Error>,
+    ) -> anyhow::Result<T> {
+        let files = self.find_files()?;
+        read(&files).map_err(|error| usage(files.with_shown_paths(&error.to_string())))
+    }
+}
+
+/// On Ctrl-C, SIGTERM or a lost terminal, removes unpacked files and exits as inconclusive.
+fn clean_up_on_signal() -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let listen = |kind| runtime.block_on(async { signal(kind) });
+    let (mut interrupt, mut terminate) = (
+        listen(SignalKind::interrupt())?,
+        listen(SignalKind::terminate())?,
+    );
+    // Under nohup, SIGHUP must stay ignored.
+    let mut hangup = listen(if is_hangup_ignored() {
+        SignalKind::terminate()
+    } else {
+        SignalKind::hangup()
+    })?;
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+                _ = hangup.recv() => {}
+            }
+        });
+        inspect::remove_unpacked_files();
+        errln!("gauntlet: interrupted");
+        std::process::exit(Exit::Inconclusive.code().into());
+    });
+    Ok(())
+}
+
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // Signal 1 has the lowest bit.
+    mask.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
+}

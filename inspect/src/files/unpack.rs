@@ -1,0 +1,331 @@
+//! Unpacks members' files and backups from archives and compressed streams. Other files are not written to disk.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Cursor, ErrorKind, Read, Seek as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use reports::inspection::bytes;
+
+use super::format::{self, Format, Packing, read_head};
+use super::scratch::{self, ScratchDir};
+
+/// The maximum number of archives and compressions inside each other.
+const NESTING_MAX: usize = 5;
+/// The maximum number of files and directories to create.
+const FILES_MAX: usize = 20_000;
+const CHUNK_BYTES: usize = 64 << 10;
+/// The names of a data directory's parts.
+const MEMBER_PARTS: [&str; 4] = ["member", "snap", "wal", "db"];
+
+/// Whether an error concerns the limit or the temporary directory, rather than one archive.
+pub(super) fn is_fatal(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::QuotaExceeded
+}
+
+fn fatal(message: String) -> io::Error {
+    io::Error::new(ErrorKind::QuotaExceeded, message)
+}
+
+fn cannot_write(error: io::Error) -> io::Error {
+    fatal(format!(
+        "cannot unpack it into {}: {error}; set TMPDIR to a directory with enough space",
+        std::env::temp_dir().display()
+    ))
+}
+
+fn rejected(message: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::Unsupported, message.into())
+}
+
+/// Rewords a decoder's error. tar's errors are dropped, because they quote the bytes that it could not parse.
+fn damaged(error: io::Error) -> io::Error {
+    if is_fatal(&error) || error.kind() == ErrorKind::Unsupported {
+        return error;
+    }
+    rejected(
+        "the archive is truncated or damaged, so members or files may be missing; copy it again",
+    )
+}
+
+/// A file of an archive.
+#[derive(Clone)]
+struct Target {
+    /// Where it is unpacked to, and the path shown to the user.
+    path: PathBuf,
+    shown: PathBuf,
+    modified: Option<SystemTime>,
+    nesting: usize,
+}
+
+impl Target {
+    /// The target of an archive's entry. `None` if its name leads outside the archive, or is macOS metadata.
+    fn entry(&self, name: &Path, modified: Option<SystemTime>) -> Option<Self> {
+        let mut inner = PathBuf::new();
+        for component in name.components() {
+            match component {
+                Component::Normal(part) if part.as_encoded_bytes().starts_with(b"._") => {
+                    return None;
+                }
+                Component::Normal(part) => inner.push(part),
+                Component::ParentDir => return None,
+                _ => {}
+            }
+        }
+        (!inner.as_os_str().is_empty()).then(|| Self {
+            path: self.path.join(&inner),
+            shown: self.shown.join(&inner),
+            modified,
+            nesting: self.nesting + 1,
+        })
+    }
+
+    fn is_member_part(&self) -> bool {
+        let extension = self.path.extension().unwrap_or_default();
+        MEMBER_PARTS.iter().any(|part| self.path.ends_with(part))
+            || extension == "wal"
+            || extension == "snap"
+    }
+}
+
+/// Tracks the directories of an archive that contain nothing, since an emptied data directory is a finding.
+#[derive(Default)]
+struct EmptyDirs(BTreeSet<PathBuf>);
+
+impl EmptyDirs {
+    fn note(&mut self, entry: &Target, is_dir: bool) {
+        for parent in entry.path.ancestors() {
+            self.0.remove(parent);
+        }
+        if is_dir && self.0.len() < FILES_MAX / 10 {
+            self.0.insert(entry.path.clone());
+        }
+    }
+
+    fn create(self) -> io::Result<()> {
+        self.0.iter().try_for_each(|dir| scratch::create_dir(dir))
+    }
+}
+
+pub(super) struct Unpacker {
+    /// Created for the first archive.
+    scratch: Option<ScratchDir>,
+    archives: usize,
+    limit: u64,
+    bytes: u64,
+    files: usize,
+    /// Entries that may be a member's or a backup, but cannot be read. One sentence each.
+    pub(super) unreadable: Vec<String>,
+}
+
+impl Unpacker {
+    pub(super) fn new(limit: u64) -> Self {
+        Self {
+            scratch: None,
+            archives: 0,
+            limit,
+            bytes: 0,
+            files: 0,
+            unreadable: Vec::new(),
+        }
+    }
+
+    /// Returns the path of the contents: a file, a directory, or nothing if none of them is etcd's.
+    pub(super) fn unpack_file(&mut self, path: &Path, shown: &Path) -> io::Result<PathBuf> {
+        let mut file = File::open(path)?;
+        let format = Format::of(shown, &read_head(&mut file)?);
+        file.rewind()?;
+        if format != Format::Packed(Packing::Zip) {
+            return self.unpack_stream(&mut file, shown);
+        }
+        let target = self.next_target(shown)?;
+        self.zip(file, &target).map_err(damaged)?;
+        Ok(target.path)
+    }
+
+    pub(super) fn unpack_stream(
+        &mut self,
+        input: &mut dyn Read,
+        shown: &Path,
+    ) -> io::Result<PathBuf> {
+        let target = self.next_target(shown)?;
+        self.unpack(input, &target).map_err(damaged)?;
+        Ok(target.path)
+    }
+
+    fn next_target(&mut self, shown: &Path) -> io::Result<Target> {
+        let scratch = match &mut self.scratch {
+            Some(scratch) => scratch,
+            empty => empty.insert(ScratchDir::create().map_err(cannot_write)?),
+        };
+        self.archives += 1;
+        Ok(Target {
+            // No name is a prefix of another, so that it can be replaced in messages.
+            path: scratch.path().join(format!("{}.unpacked", self.archives)),
+            shown: shown.to_owned(),
+            modified: None,
+            nesting: 0,
+        })
+    }
+
+    fn unpack(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
+        if target.nesting > NESTING_MAX {
+            return Err(rejected(
+                "it has too many archives inside each other; unpack it first",
+            ));
+        }
+        let head = read_head(input)?;
+        let format = Format::of(&target.shown, &head);
+        let input = &mut Cursor::new(head).chain(input);
+        let inner = Target {
+            nesting: target.nesting + 1,
+            ..target.clone()
+        };
+        match format {
+            Format::Packed(Packing::Gzip) => self.unpack(&mut format::gzip(input), &inner),
+            Format::Packed(Packing::Xz) => self.unpack(&mut format::xz(input), &inner),
+            Format::Packed(Packing::Zstd) => self.unpack(&mut format::zstd(input), &inner),
+            Format::Packed(Packing::Tar) => self.tar(input, target),
+            Format::Packed(Packing::Zip) => {
+                // A zip archive has its index at the end, so it must be seekable.
+                let file = tempfile::tempfile().map_err(cannot_write)?;
+                self.copy(input, &file)?;
+                self.zip(file, target)
+            }
+            Format::Bolt | Format::BlankBackup => self.write(input, target),
+            _ if target.is_member_part() => self.write(input, target),
+            Format::Unsupported(name) => Err(rejected(format::unsupported(name))),
+            Format::UnrecognisedBackup => Err(rejected(format::UNRECOGNISED)),
+            Format::Sqlite if target.shown.ends_with("state.db") => Err(rejected(format::SQLITE)),
+            Format::Sqlite | Format::Other => Ok(()),
+        }
+    }
+
+    /// Unpacks a file of an archive. A format that is not supported does not keep the other files from being read.
+    fn entry(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
+        match self.unpack(input, target) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                self.skip(target, &error.to_string());
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    fn skip(&mut self, target: &Target, why: &str) {
+        if self.unreadable.len() < 20 {
+            let shown = target.shown.display();
+            self.unreadable
+                .push(format!("{shown} was not read: {why}."));
+        }
+    }
+
+    fn tar(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
+        let mut archive = tar::Archive::new(input);
+        let mut empty_dirs = EmptyDirs::default();
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            let (kind, seconds) = (entry.header().entry_type(), entry.header().mtime().ok());
+            let modified =
+                seconds.and_then(|seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds)));
+            let Some(file) = target.entry(&entry.path()?, modified) else {
+                continue;
+            };
+            empty_dirs.note(&file, kind.is_dir());
+            if file.is_member_part() && file.path.to_string_lossy().contains("/GNUSparseFile.") {
+                return Err(rejected(
+                    "it has sparse files in pax format, which gauntlet does not read; unpack it first",
+                ));
+            } else if kind.is_file() || kind.is_gnu_sparse() {
+                self.entry(&mut entry, &file)?;
+            } else if !kind.is_dir() && file.is_member_part() {
+                self.skip(
+                    &file,
+                    "it is a link; create the archive with `tar -h --hard-dereference`",
+                );
+            }
+        }
+        // A tar archive ends with two blocks of zeros, and reading stops after the first. Reading the rest also
+        // verifies the checksum of a compressed stream.
+        if io::copy(&mut archive.into_inner().take(self.limit), &mut io::sink())? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        empty_dirs.create()
+    }
+
+    fn zip(&mut self, file: File, target: &Target) -> io::Result<()> {
+        let convert = |error| match error {
+            zip::result::ZipError::UnsupportedArchive(why) => rejected(format!(
+                "gauntlet cannot read this zip archive ({why}); unpack it first"
+            )),
+            error => io::Error::other(error),
+        };
+        let mut archive = zip::ZipArchive::new(file).map_err(convert)?;
+        let mut empty_dirs = EmptyDirs::default();
+        for index in 0..archive.len() {
+            let mut entry = archive.by_index(index).map_err(convert)?;
+            // Windows PowerShell writes backslashes.
+            let name = entry.name().map_err(convert)?.replace('\\', "/");
+            let Some(file) =
+                target.entry(Path::new(&name), entry.last_modified().and_then(zip_time))
+            else {
+                continue;
+            };
+            empty_dirs.note(&file, entry.is_dir());
+            if entry.is_file() {
+                self.entry(&mut entry, &file)?;
+            }
+        }
+        empty_dirs.create()
+    }
+
+    fn write(&mut self, input: &mut dyn Read, target: &Target) -> io::Result<()> {
+        self.files += 1;
+        if self.files > FILES_MAX {
+            return Err(fatal(format!(
+                "it has more than {FILES_MAX} etcd files; unpack those that you need"
+            )));
+        }
+        let file = scratch::create_file(&target.path).map_err(cannot_write)?;
+        self.copy(input, &file)?;
+        target
+            .modified
+            .map_or(Ok(()), |time| file.set_modified(time))
+    }
+
+    /// Leaves holes for zeros, which make up most of a WAL's last file.
+    fn copy(&mut self, input: &mut dyn Read, file: &File) -> io::Result<()> {
+        let zeros = vec![0; CHUNK_BYTES];
+        let (mut chunk, mut length) = (Vec::with_capacity(CHUNK_BYTES), 0);
+        loop {
+            chunk.clear();
+            let read = input.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+            if read == 0 {
+                return file.set_len(length).map_err(cannot_write);
+            }
+            self.bytes += read as u64;
+            if self.bytes > self.limit {
+                let limit = bytes(self.limit);
+                return Err(fatal(format!(
+                    "the unpacked files exceed {limit}; raise --unpack-limit, or pass fewer files"
+                )));
+            }
+            if chunk != zeros[..read] {
+                file.write_all_at(&chunk, length).map_err(cannot_write)?;
+            }
+            length += read as u64;
+        }
+    }
+}
+
+/// Takes a zip entry's local time for UTC, which keeps the order of the entries' times.
+fn zip_time(time: zip::DateTime) -> Option<SystemTime> {
+    let (year, month, day) = (time.year(), time.month(), time.day());
+    let (hour, minute, second) = (time.hour(), time.minute(), time.second());
+    humantime::parse_rfc3339(&format!(
+        "{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
+    ))
+    .ok()
+}

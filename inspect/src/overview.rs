@@ -1,0 +1,85 @@
+//! Completes a diagnosis for display, and describes single WAL entries.
+
+use datadir::{Database, Error, Wal};
+use reports::inspection::{Inspection, Member, Usage, Verdict, Wrong};
+
+use crate::diagnosis::{Options, diagnose, is_wal_dir};
+use crate::files::Files;
+use crate::salvage::wal_dir_of;
+use crate::usage;
+use crate::values::describe_entry_with;
+
+/// Diagnoses the members, and adds what uses their space and which files were skipped.
+pub fn inspect_files(files: &Files, options: &Options) -> Result<Inspection, Error> {
+    let mut found = diagnose(&files.members, options)?;
+    found.usage = measure(files, &found.members);
+    found.skipped = files.skipped();
+    found.missing.extend_from_slice(&files.unreadable);
+    if found.verdict == Verdict::Same && !files.unreadable.is_empty() {
+        found.verdict = Verdict::Unknown;
+    }
+    for text in messages(&mut found) {
+        *text = files.with_shown_paths(text);
+    }
+    Ok(found)
+}
+
+/// Measures the newest readable member, preferring one with the right data.
+fn measure(files: &Files, members: &[Member]) -> Option<Usage> {
+    // The report has no row for a WAL directory.
+    let databases = files
+        .members
+        .iter()
+        .filter(|given| !is_wal_dir(&given.path));
+    let mut candidates = Vec::from_iter(databases.zip(members));
+    candidates
+        .sort_by_key(|(_, member)| (member.wrong.is_some(), std::cmp::Reverse(member.revision)));
+    candidates.into_iter().find_map(|(given, member)| {
+        let database = Database::find(&given.path).ok()?;
+        usage::of_database(&database, member).ok()
+    })
+}
+
+/// Every text of the report that can contain a path.
+fn messages(found: &mut Inspection) -> Vec<&mut String> {
+    let mut texts = Vec::from_iter(
+        found
+            .missing
+            .iter_mut()
+            .chain(&mut found.coverage.unchecked),
+    );
+    for member in &mut found.members {
+        texts.extend(member.notes.iter_mut().chain(&mut member.files));
+        texts.extend(member.findings.iter_mut().map(|finding| &mut finding.text));
+        if let Some(Wrong::Damaged { why } | Wrong::Stuck { why }) = &mut member.wrong {
+            texts.push(why);
+        }
+    }
+    for step in found.advice.iter_mut().flat_map(|advice| &mut advice.steps) {
+        texts.push(&mut step.text);
+        texts.extend(&mut step.command);
+    }
+    texts
+}
+
+/// Describes a WAL entry, using the first WAL that has it. Secrets are hidden even with `shows_values`.
+pub fn describe_wal_entry(
+    files: &Files,
+    options: &Options,
+    index: u64,
+    shows_values: bool,
+) -> Result<String, Error> {
+    let own = files
+        .members
+        .iter()
+        .map(|given| wal_dir_of(&given.path).unwrap_or(given.path.clone()));
+    for dir in own.chain(options.wal_dirs.iter().cloned()) {
+        let Ok(wal) = Wal::open(&dir) else { continue };
+        if let Some(entry) = wal.entry(index)? {
+            let text = describe_entry_with(&entry, shows_values);
+            let text = text.unwrap_or_else(|| "not a v3 request".into());
+            return Ok(format!("entry {index}: {text}"));
+        }
+    }
+    Ok(format!("none of these WALs has entry {index}"))
+}

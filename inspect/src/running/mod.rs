@@ -1,0 +1,295 @@
+//! Inspects running members, using only read requests.
+
+mod keys;
+mod member;
+
+use std::collections::BTreeSet;
+
+use api::errors::is_auth_failed;
+use api::pb::etcdserverpb::StatusResponse;
+use checker::history::words::{and, count};
+use client::connect::{ConnectOptions, explain};
+use futures_util::future::{join_all, try_join_all};
+use reports::inspection::{
+    Advice, AdviceKind, AdviceStep, Answer, Finding, FindingKind, Inspection, Member, Verdict,
+    Wrong,
+};
+use reports::quoted;
+use tonic::Status;
+
+use self::member::RunningMember;
+
+/// Each alarm with its finding and the error that writes get.
+const ALARMS: [(&str, FindingKind, &str); 2] = [
+    (
+        "NOSPACE",
+        FindingKind::NoSpaceAlarm,
+        "database space exceeded",
+    ),
+    ("CORRUPT", FindingKind::CorruptAlarm, "corrupt cluster"),
+];
+
+/// Compares the members at these endpoints. Fails if the options are invalid or the login is rejected.
+pub async fn inspect(options: &ConnectOptions) -> anyhow::Result<Inspection> {
+    let mut found = Inspection {
+        running: true,
+        ..Inspection::default()
+    };
+    let mut members = connect(&mut found, options).await?;
+    let clusters = BTreeSet::from_iter(
+        found
+            .members
+            .iter()
+            .filter_map(|member| member.cluster_id.as_ref()),
+    );
+    if clusters.len() > 1 {
+        let each = clusters.iter().map(|id| {
+            let members = found
+                .members
+                .iter()
+                .filter(|member| member.cluster_id.as_ref() == Some(id));
+            format!("{} in {id}", and(members.map(|member| &member.name)))
+        });
+        let each = Vec::from_iter(each).join("; ");
+        found.missing.push(format!(
+            "These are members of different clusters ({each}): compare members of the same cluster."
+        ));
+        return Ok(found);
+    }
+    if members.is_empty() {
+        return Ok(found);
+    }
+    add_member_list(&mut found, &members).await;
+
+    let mut minority = BTreeSet::new();
+    let lost_writes = compare_revisions(&mut found, &mut members, &mut minority).await;
+    let compared = keys::compare(&mut found, &mut members, &mut minority).await;
+    let is_complete = compared.is_ok() && members.len() == found.members.len();
+    found.missing.extend(compared.err());
+    for position in minority {
+        let member = &mut found.members[position];
+        member.wrong = Some(Wrong::Otherwise { instead: None });
+        member.answers.right_data = Answer::No;
+        member.findings.push(Finding {
+            kind: FindingKind::DataDiffers,
+            text: "its data differs from the majority's".into(),
+            etcd_error: None,
+        });
+    }
+    found.verdict = if lost_writes || found.keys_differ > 0 {
+        found.missing.push("To find the revision and the request at which they diverged, and what to do, copy the data directories and pass the copies to `gauntlet inspect`.".into());
+        Verdict::Differ
+    } else if found.members.iter().any(|member| !member.alarms.is_empty()) {
+        Verdict::Damaged
+    } else if members.len() < 2 {
+        found
+            .missing
+            .push("At least two members must respond for a comparison.".into());
+        Verdict::Unknown
+    } else if is_complete {
+        Verdict::Same
+    } else {
+        Verdict::Unknown
+    };
+    found.advice = advise(&found, &members);
+    Ok(found)
+}
+
+/// Logs in to all members at once, and adds a row for each. Returns those that respond.
+async fn connect(
+    found: &mut Inspection,
+    options: &ConnectOptions,
+) -> anyhow::Result<Vec<RunningMember>> {
+    let connections = options.connect()?.into_iter().enumerate();
+    let attempts = connections.map(|(position, connection)| async move {
+        let mut member = RunningMember {
+            position,
+            connection,
+            revision: 0,
+        };
+        let status = match member.connection.log_in().await {
+            Ok(()) => member.status().await,
+            Err(status) => Err(status),
+        };
+        (member, status)
+    });
+    let mut members = Vec::new();
+    for (member, status) in join_all(attempts).await {
+        let name = member.connection.address.clone();
+        match status {
+            Ok(status) => {
+                found.members.push(describe(name, status));
+                members.push(member);
+            }
+            Err(status) if is_auth_failed(status.code() as i32, status.message()) => {
+                anyhow::bail!("{name} rejected --user: {}", status.message());
+            }
+            Err(status) => {
+                found.missing.push(format!(
+                    "{name} could not be queried: {}.",
+                    explain(&status)
+                ));
+                found.members.push(Member {
+                    name,
+                    ..Member::default()
+                });
+            }
+        }
+    }
+    Ok(members)
+}
+
+fn describe(name: String, status: StatusResponse) -> Member {
+    let header = status.header.unwrap_or_default();
+    let mut member = Member {
+        name,
+        release: status.version,
+        revision: header.revision,
+        noted: status.raft_applied_index,
+        last_entry: status.raft_index,
+        id: Some(format!("{:x}", header.member_id)),
+        cluster_id: Some(format!("{:x}", header.cluster_id)),
+        size: status.db_size.try_into().unwrap_or(0),
+        size_in_use: status.db_size_in_use.try_into().unwrap_or(0),
+        notes: status.errors,
+        ..Member::default()
+    };
+    member.answers.starts = Answer::Yes;
+    for (alarm, kind, error) in ALARMS {
+        if member.notes.iter().any(|note| note.contains(alarm)) {
+            member.notes.retain(|note| !note.contains(alarm));
+            member.alarms.push(alarm.into());
+            member.answers.takes_writes = Answer::No;
+            member.findings.push(Finding {
+                kind,
+                text: format!("the cluster has a {alarm} alarm, so it rejects writes"),
+                etcd_error: Some(error.into()),
+            });
+        }
+    }
+    member
+}
+
+/// Adds the members' names, and notes those that `--endpoints` does not reach.
+async fn add_member_list(found: &mut Inspection, members: &[RunningMember]) {
+    let lists = join_all(members.iter().map(RunningMember::member_list)).await;
+    let listed = lists.into_iter().flatten().next().unwrap_or_default();
+    let mut absent = Vec::new();
+    for entry in &listed {
+        let id = Some(format!("{:x}", entry.id));
+        let mut rows = found
+            .members
+            .iter_mut()
+            .filter(|member| member.id == id)
+            .peekable();
+        if rows.peek().is_none() {
+            absent.push(entry.client_urls.first().unwrap_or(&entry.name));
+        }
+        rows.for_each(|member| member.etcd_name = Some(entry.name.clone()));
+    }
+    if !absent.is_empty() {
+        let all = count(listed.len(), "member");
+        found
+            .missing
+            .push(format!("The cluster has {all}; not read: {}.", and(absent)));
+    }
+}
+
+/// Finds members that have applied as many entries as another member, but are at a lower revision.
+///
+/// Status does not read its fields at one instant, so each is taken from its own round of requests. A member's revision
+/// is at most that of its later commit index, and at least that of its earlier applied index.
+async fn compare_revisions(
+    found: &mut Inspection,
+    members: &mut [RunningMember],
+    minority: &mut BTreeSet<usize>,
+) -> bool {
+    let mut round = async || -> Result<Vec<StatusResponse>, Status> {
+        try_join_all(members.iter_mut().map(RunningMember::status)).await
+    };
+    let (Ok(first), Ok(committed), Ok(applied), Ok(last)) =
+        (round().await, round().await, round().await, round().await)
+    else {
+        return false;
+    };
+    let revision = |status: &StatusResponse| status.header.map_or(0, |header| header.revision);
+    let is_behind = |lower: usize, higher: usize| {
+        applied[lower].raft_applied_index >= committed[higher].raft_index
+            && revision(&last[lower]) < revision(&first[higher])
+    };
+    let mut is_found = false;
+    for (number, member) in members.iter().enumerate() {
+        let others = || 0..members.len();
+        let conflicts =
+            others().filter(|other| is_behind(number, *other) || is_behind(*other, number));
+        if 2 * conflicts.count() > members.len() {
+            minority.insert(member.position);
+        }
+        if let Some(higher) = others().find(|higher| is_behind(number, *higher)) {
+            is_found = true;
+            found.missing.push(format!(
+                "{} has applied entry {} and is at revision {}, but {} reached revision {} with no more entries.",
+                member.connection.address,
+                applied[number].raft_applied_index,
+                revision(&last[number]),
+                members[higher].connection.address,
+                revision(&first[higher]),
+            ));
+        }
+    }
+    is_found
+}
+
+/// The way out of an alarm. Members that differ need a diagnosis of their files first.
+fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
+    let has_alarm = |alarm: &str| {
+        found
+            .members
+            .iter()
+            .flat_map(|member| &member.alarms)
+            .any(|name| name == alarm)
+    };
+    let urls = Vec::from_iter(members.iter().map(|member| member.connection.url()));
+    let step = |text: &str, arguments: &str| AdviceStep {
+        text: text.into(),
+        command: Some(format!(
+            "etcdctl --endpoints {} {arguments}",
+            quoted(&urls.join(","))
+        )),
+    };
+    let (kind, title, steps) = if found.verdict != Verdict::Damaged {
+        return Vec::new();
+    } else if has_alarm("CORRUPT") {
+        let text = "The alarm blocks reads too, so compare copies of the data directories with `gauntlet inspect`, and replace any member that differs. Then disarm the alarm.";
+        (
+            AdviceKind::DisarmAlarm,
+            "Clear the CORRUPT alarm",
+            vec![step(text, "alarm disarm")],
+        )
+    } else {
+        let revision = members.iter().map(|member| member.revision).min();
+        let compact = format!("compact --physical {}", revision.unwrap_or(0));
+        let steps = vec![
+            step(
+                "Delete keys that you do not need, and compact. etcdctl needs the same TLS and login flags as gauntlet.",
+                &compact,
+            ),
+            step(
+                "Defragment. Each member is blocked during its turn.",
+                "defrag --command-timeout 10m",
+            ),
+            step(
+                "Disarm the alarm. If it returns, raise --quota-backend-bytes.",
+                "alarm disarm",
+            ),
+        ];
+        (AdviceKind::FreeSpace, "Free space", steps)
+    };
+    vec![Advice {
+        kind,
+        title: title.into(),
+        steps,
+        kubeadm: None,
+        k3s: None,
+    }]
+}
