@@ -9,6 +9,14 @@ jobs:
       - uses: actions/checkout@v5
       - run: cargo test --workspace --locked
 
+  thorough:
+    runs-on: ubuntu-latest
+    env:
+      GAUNTLET_THOROUGH: "1"
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo test --workspace --locked
+
   tier-2:
     runs-on: ubuntu-latest
     timeout-minutes: 90

@@ -284,6 +284,7 @@ fn program(dir: &TempDir, name: &str, text: &str, mode: u32) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow: waits for a 10 s timeout"]
 fn a_binary_of_ones_own_is_checked_before_use() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {

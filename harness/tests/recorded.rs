@@ -101,7 +101,8 @@ fn damaged(tables: &mut Tables) {
 /// What is missing from a run that was cut short never counts against the store.
 #[test]
 fn a_prefix_violates_nothing_that_holds_in_the_whole_run() {
-    let runs = runs();
+    let step = if testkit::is_thorough() { 1 } else { 10 };
+    let runs = Vec::from_iter(runs().into_iter().step_by(step));
     std::thread::scope(|scope| {
         for part in runs.chunks(runs.len().div_ceil(4)) {
             scope.spawn(|| check_prefixes(part));

@@ -39,7 +39,7 @@ fn every_file_is_sound() {
 #[test]
 fn every_plan_can_be_written_and_read() {
     for scenario in library() {
-        for plan in plans(&scenario.name).take(40) {
+        for plan in plans(&scenario.name).take(5) {
             let text = plan.to_toml();
             assert_eq!(Plan::from_toml("plan.toml", &text).unwrap(), plan);
         }

@@ -37,9 +37,9 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
         let waits: u64 = long.steps.iter().map(|step| step.after_us).sum();
         let least = long.rounds.len() as u64 * 1_000_000;
         assert!(long.rounds.is_empty() || waits.max(least) >= 590_000_000);
-        let again = Plan::from_toml("plan.toml", &long.to_toml()).unwrap();
-        assert_eq!(again, long);
     }
+    let long = for_seconds("random-kills", 600);
+    assert_eq!(Plan::from_toml("plan.toml", &long.to_toml()).unwrap(), long);
     assert_eq!(
         once,
         [

@@ -23,3 +23,18 @@ pub mod wgl;
 pub mod wire;
 
 pub use rng::Rng;
+
+/// Whether `GAUNTLET_THOROUGH` is set, which makes randomized tests run all their cases.
+pub fn is_thorough() -> bool {
+    std::env::var_os("GAUNTLET_THOROUGH").is_some()
+}
+
+/// The number of cases of a randomized test: `all` in a thorough run, and otherwise a tenth of that.
+pub fn cases(all: u32) -> u32 {
+    if is_thorough() { all } else { all.div_ceil(10) }
+}
+
+/// Like [`cases`], for tests that use the case's number as the seed.
+pub fn seeds(all: u32) -> u64 {
+    cases(all).into()
+}

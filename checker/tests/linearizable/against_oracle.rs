@@ -13,7 +13,7 @@ fn cases() -> u32 {
     std::env::var("PROPTEST_CASES")
         .ok()
         .and_then(|n| n.parse().ok())
-        .unwrap_or(2_000)
+        .unwrap_or(testkit::cases(4_000))
 }
 
 fn config() -> ProptestConfig {

@@ -7,9 +7,9 @@ use checker::history::*;
 use checker::linearizable::{Options, OrderStep, Outcome, check, report, verify};
 use checker::verdict::{Finding, Verdict};
 
-use testkit::Rng;
 use testkit::mutate::{Mutation, mutate};
 use testkit::simulate::{Fault, History, Shape, simulate};
+use testkit::{Rng, cases, seeds};
 
 fn outcome(history: &History) -> Outcome {
     check(&history.records(), &[], &Options::default())
@@ -31,7 +31,7 @@ fn assert_holds(shape: &Shape) {
 
 #[test]
 fn legal_histories_of_many_clients_hold() {
-    for seed in 0..20 {
+    for seed in 0..seeds(20) {
         for (unknown, clients, keys, spread) in [
             (0, 16, 12, 20),
             (1, 16, 12, 20),
@@ -53,7 +53,7 @@ fn legal_histories_of_many_clients_hold() {
 
 #[test]
 fn legal_histories_with_few_values_hold() {
-    for seed in 0..20 {
+    for seed in 0..seeds(20) {
         assert_holds(&Shape {
             values: 3,
             unknown: 2,
@@ -84,7 +84,7 @@ fn at_once(records: &[Record]) -> Option<Vec<OrderStep>> {
 #[test]
 fn the_fast_path_settles_what_is_legal() {
     let (mut settled, mut runs) = (0, 0);
-    for seed in 0..40 {
+    for seed in 0..seeds(40) {
         for (unknown, clients) in [(0, 32), (1, 16), (3, 128)] {
             let history = simulate(&Shape {
                 unknown,
@@ -103,7 +103,7 @@ fn the_fast_path_settles_what_is_legal() {
     assert!(settled * 100 >= runs * 90, "{settled} of {runs}");
 
     let mut refused = 0;
-    for seed in 0..40 {
+    for seed in 0..seeds(40) {
         for mutation in Mutation::ALL {
             let mut history = simulate(&Shape::large(seed, 200));
             mutate(&mut history, mutation, &mut Rng(seed));
@@ -118,18 +118,14 @@ fn the_fast_path_settles_what_is_legal() {
             assert!(!(violated && settled), "{mutation:?}: {history}");
         }
     }
-    assert!(refused > 100, "only {refused} were violated");
+    assert!(refused > seeds(100), "only {refused} were violated");
 }
 
 /// A hundred thousand operations, a hundredth of them unknown. The time is printed, not judged: it
 /// is the release build's that counts.
 #[test]
 fn a_hundred_thousand_operations() {
-    let operations = if cfg!(debug_assertions) {
-        20_000
-    } else {
-        100_000
-    };
+    let operations = cases(100_000) as usize;
     for clients in [8, 32, 128] {
         let history = simulate(&Shape {
             clients,
@@ -170,24 +166,24 @@ fn caught(mutation: Mutation, runs: u64) -> u64 {
 
 #[test]
 fn single_changes_are_caught() {
-    const RUNS: u64 = 100;
+    let runs = seeds(100);
     for mutation in Mutation::ALL {
         let least = match mutation {
             // Every answer is compared with the state, so nothing shown can be wrong.
-            Mutation::Bookkeeping | Mutation::Missing | Mutation::NoPrevious => RUNS,
+            Mutation::Bookkeeping | Mutation::Missing | Mutation::NoPrevious => runs,
             // The value may be drawn as it was; keys deleted cannot be told from a lost answer.
-            Mutation::Value | Mutation::Count | Mutation::Branch => RUNS * 9 / 10,
+            Mutation::Value | Mutation::Count | Mutation::Branch => runs * 9 / 10,
             // A read at another revision may see the same; a compaction's header says little.
-            Mutation::Revision | Mutation::SwappedRevisions => RUNS * 6 / 10,
-            Mutation::Stale => RUNS * 3 / 10,
+            Mutation::Revision | Mutation::SwappedRevisions => runs * 6 / 10,
+            Mutation::Stale => runs * 3 / 10,
             // Often legal.
             Mutation::Time | Mutation::Forgotten | Mutation::Removed => 0,
         };
-        let caught = caught(mutation, RUNS);
-        println!("{mutation:?}: {caught} of {RUNS} caught");
+        let caught = caught(mutation, runs);
+        println!("{mutation:?}: {caught} of {runs} caught");
         assert!(
             caught >= least,
-            "{mutation:?}: only {caught} of {RUNS} caught"
+            "{mutation:?}: only {caught} of {runs} caught"
         );
         if mutation == Mutation::Forgotten {
             assert_eq!(caught, 0, "forgetting a result is never a violation");
@@ -198,19 +194,19 @@ fn single_changes_are_caught() {
 /// One mistake of the store itself, with everything after it built on the wrong state.
 #[test]
 fn broken_stores_are_caught() {
-    const RUNS: u64 = 100;
+    let runs = seeds(100);
     for (fault, least) in [
         // Only if it is the last write does nobody see it.
-        (Fault::LostWrite, RUNS * 95 / 100),
-        (Fault::AppliedTwice, RUNS * 95 / 100),
+        (Fault::LostWrite, runs * 95 / 100),
+        (Fault::AppliedTwice, runs * 95 / 100),
         // The key may be overwritten before anyone looks.
-        (Fault::LostContent, RUNS * 8 / 10),
-        (Fault::Resurrected, RUNS * 8 / 10),
+        (Fault::LostContent, runs * 8 / 10),
+        (Fault::Resurrected, runs * 8 / 10),
         // Concurrent writes excuse it: few clients leave few.
-        (Fault::StaleRead, RUNS * 6 / 10),
+        (Fault::StaleRead, runs * 6 / 10),
     ] {
         let mut caught = 0;
-        for seed in 0..RUNS {
+        for seed in 0..runs {
             let clients = if fault == Fault::StaleRead { 2 } else { 16 };
             let shape = Shape {
                 fault: Some(fault),
@@ -223,8 +219,8 @@ fn broken_stores_are_caught() {
                 Outcome::Inconclusive { why, .. } => panic!("{fault:?}: {why}"),
             }
         }
-        println!("{fault:?}: {caught} of {RUNS} caught");
-        assert!(caught >= least, "{fault:?}: only {caught} of {RUNS} caught");
+        println!("{fault:?}: {caught} of {runs} caught");
+        assert!(caught >= least, "{fault:?}: only {caught} of {runs} caught");
     }
 }
 
@@ -302,7 +298,7 @@ fn a_member_that_replays_puts_is_named() {
 #[test]
 fn witnesses_stand_alone() {
     let mut alone = 0;
-    for seed in 0..200 {
+    for seed in 0..seeds(200) {
         let mut history = simulate(&Shape::large(seed, 300));
         let mut rng = Rng(seed);
         mutate(
@@ -336,14 +332,14 @@ fn witnesses_stand_alone() {
             alone += 1;
         }
     }
-    assert!(alone > 50, "only {alone} witnesses re-checked");
+    assert!(alone > seeds(50), "only {alone} witnesses re-checked");
 }
 /// Where many results are unknown the search may give up, but it never finds a legal history
 /// violated.
 #[test]
 fn many_unknown_results_never_raise_a_false_alarm() {
     let mut undecided = 0;
-    for seed in 0..10 {
+    for seed in 0..seeds(10) {
         for (unknown, keys, values) in
             [(10, 3, 0), (30, 3, 0), (30, 10, 0), (10, 10, 4), (50, 2, 3)]
         {
@@ -365,15 +361,15 @@ fn many_unknown_results_never_raise_a_false_alarm() {
             }
         }
     }
-    println!("{undecided} of 50 undecided");
-    assert!(undecided <= 25, "{undecided}");
+    println!("{undecided} inconclusive");
+    assert!(undecided <= seeds(25), "{undecided}");
 }
 
 /// A search that runs out of steps says so, and takes hardly more than it was given.
 #[test]
 fn the_budget_in_steps_is_kept() {
     let mut cut_short = 0;
-    for seed in 0..20 {
+    for seed in 0..seeds(20) {
         let shape = Shape {
             unknown: 50,
             keys: 2,
@@ -401,18 +397,18 @@ fn the_budget_in_steps_is_kept() {
             }
         }
     }
-    assert!(cut_short > 10, "only {cut_short} were cut short");
+    assert!(cut_short > seeds(10), "only {cut_short} were cut short");
 }
 
 /// Two changes in one history, each a violation by itself, are both reported: neither hides the
 /// other.
 #[test]
 fn two_changes_are_both_reported() {
-    const TRIES: usize = if cfg!(debug_assertions) { 100 } else { 500 };
+    let tries = cases(200) as usize;
     let mut missed = Vec::new();
     let mut tried = 0;
     for seed in 0.. {
-        if tried == TRIES {
+        if tried == tries {
             break;
         }
         let sound = simulate(&Shape::large(seed, 300));

@@ -27,7 +27,7 @@ fn shape(seed: u64, operations: usize) -> Shape {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2_000) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(testkit::cases(2_000)) })]
 
     #[test]
     fn what_has_an_order_is_not_rejected(

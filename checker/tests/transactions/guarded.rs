@@ -222,7 +222,7 @@ fn answers(records: &mut [Record]) -> impl Iterator<Item = &mut TxnResponse> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(100) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(testkit::cases(200)) })]
 
     #[test]
     fn legal_histories_are_proved(seed: u64) {

@@ -232,7 +232,7 @@ fn holds_until_it_is_changed(seed: u64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(100) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(testkit::cases(200)) })]
 
     #[test]
     fn legal_histories_hold_and_one_change_is_found(seed in any::<u64>()) {

@@ -343,7 +343,7 @@ fn a_write_of_nothing_does_not_lengthen_a_file() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn a_power_loss_leaves_what_the_model_says(

@@ -134,6 +134,12 @@ fn configurations_are_kept() {
 
 #[test]
 fn a_stop_is_noticed() {
+    // On a busy machine, an early stop may come before the search has started.
+    let mut delays = [100, 1_000, 10_000].map(Duration::from_millis).into_iter();
+    assert!(delays.any(|delay| progress_until_stopped(delay) > 0));
+}
+
+fn progress_until_stopped(delay: Duration) -> usize {
     let puts = unknown_puts();
     let stop = AtomicBool::new(false);
     let options = Options {
@@ -148,7 +154,7 @@ fn a_stop_is_noticed() {
             let verdict = check(&Revisions, &puts, &options);
             (verdict, Instant::now())
         });
-        std::thread::sleep(Duration::from_millis(300));
+        std::thread::sleep(delay);
         stop.store(true, Ordering::Relaxed);
         let stopped = Instant::now();
         let (verdict, ended) = running.join().expect("no panic");
@@ -156,5 +162,5 @@ fn a_stop_is_noticed() {
         assert!(late < Duration::from_secs(20), "{late:?}");
         verdict
     });
-    assert!(reached(verdict, "stopped") > 0);
+    reached(verdict, "stopped")
 }

@@ -162,7 +162,7 @@ fn weaken<M: Model>(model: &M, core: &mut Vec<CoreOperation<M::Op>>, spared: usi
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 2_000,
+        cases: testkit::cases(2_000),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

@@ -10,7 +10,7 @@ use foreign::import::Format;
 use testkit::Rng;
 
 /// Executions of each format where nothing else is asked for.
-const EXECUTIONS: u64 = 4_000;
+const EXECUTIONS: u32 = 4_000;
 
 /// Bytes of an input, at most.
 const BYTES_MAX: usize = 4096;
@@ -145,7 +145,9 @@ fn fuzz(format: Format, target: &str) {
         body::run(format, seed);
     }
     let executions = std::env::var("FUZZ_EXECUTIONS").ok();
-    let executions = executions.map_or(EXECUTIONS, |text| text.parse().expect("a number"));
+    let executions = executions.map_or(testkit::seeds(EXECUTIONS), |text| {
+        text.parse().expect("a number")
+    });
     let start: u64 = std::env::var("FUZZ_SEED").map_or(1, |text| text.parse().expect("a number"));
     for execution in 0..executions {
         let mut rng = Rng(start << 40 | execution);

@@ -11,10 +11,12 @@ use lzma_rust2::XzReader;
 
 const REPORTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/import/etcd-robustness");
 
+/// Unless the run is thorough, this takes one report of each verdict.
 #[test]
 fn every_report_comes_to_what_the_table_says() {
     let table = std::fs::read_to_string(format!("{REPORTS}/verdicts.tsv")).expect("a table");
-    let rows: Vec<_> = table.lines().skip(1).collect();
+    let step = if testkit::is_thorough() { 1 } else { 5 };
+    let rows: Vec<_> = table.lines().skip(1).step_by(step).collect();
     let (first, second) = rows.split_at(rows.len() / 2);
     std::thread::scope(|scope| {
         for half in [first, second] {

@@ -14,7 +14,9 @@ use proptest::prelude::ProptestConfig;
 fn config(cases: u32) -> ProptestConfig {
     let asked = std::env::var("PROPTEST_CASES").ok();
     ProptestConfig {
-        cases: asked.and_then(|n| n.parse().ok()).unwrap_or(cases),
+        cases: asked
+            .and_then(|n| n.parse().ok())
+            .unwrap_or(testkit::cases(cases)),
         failure_persistence: None,
         ..ProptestConfig::default()
     }

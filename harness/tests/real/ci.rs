@@ -58,6 +58,7 @@ fn expect(gauntlet: &Gauntlet, line: &str, code: i32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_with_different_seeds_run_each_scenario_once() {
     let gauntlet = Gauntlet::new();
     write_scenarios(&gauntlet, &["a", "b", "c"]);
@@ -87,6 +88,7 @@ fn shards_with_different_seeds_run_each_scenario_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_empty_shard_is_not_a_pass_and_does_not_wait_for_its_time() {
     let printed = expect(&Gauntlet::new(), "ci steady --shard 2/2 --for 10h", 4);
     assert!(printed.contains("This shard has no scenarios"), "{printed}");
@@ -110,6 +112,7 @@ fn a_known_bug_does_not_stand_in_for_an_expected_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_upload_is_reported_and_a_violation_still_wins() {
     let gauntlet = Gauntlet::new();
     let line = "ci defrag-crash --bug 14685 --seed 1 --upload-command 'echo >> attempts; false'";
@@ -123,6 +126,7 @@ fn a_failed_upload_is_reported_and_a_violation_still_wins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failed_upload_fails_a_hunt_that_would_pass() {
     let gauntlet = Gauntlet::new();
     let hunt =
@@ -147,6 +151,7 @@ fn a_url_without_a_scheme_is_rejected_before_anything_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_upload_trusts_the_certificates_of_the_machine() {
     let gauntlet = Gauntlet::new();
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();

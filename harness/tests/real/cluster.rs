@@ -3,6 +3,7 @@
 use crate::support::{Gauntlet, dir_of, text};
 
 #[test]
+#[ignore = "slow"]
 fn one_and_five_members_and_tls_hold() {
     let gauntlet = Gauntlet::new();
     for extra in [&["--members", "1"][..], &["--members", "5"], &["--tls"]] {

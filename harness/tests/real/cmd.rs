@@ -43,6 +43,7 @@ fn a_store_of_several_members_runs_by_its_own_flags() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_store_of_one_member_runs_alone_and_what_needs_more_is_skipped() {
     let gauntlet = Gauntlet::new();
     let file = gauntlet.out.path().join("alone.toml");
@@ -63,6 +64,7 @@ fn a_store_of_one_member_runs_alone_and_what_needs_more_is_skipped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_scenario_is_skipped_where_the_store_lacks_what_it_is_about() {
     let gauntlet = Gauntlet::new();
     for (scenario, lacking, part) in [

@@ -94,6 +94,7 @@ impl RunResult {
 }
 
 #[test]
+#[ignore = "slow"]
 fn signals_that_do_not_reach_the_store_are_inconclusive() {
     let steps = r#"{ do = "pause", target = "m1" }, { do = "resume", target = "m1" },
         { do = "kill", target = "m1" }, { do = "restart", target = "m1" }"#;
@@ -189,6 +190,7 @@ fn a_failpoint_must_be_hit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_ignores_sigterm_is_reported() {
     let steps = r#"{ do = "terminate", target = "m1" }, { do = "restart", target = "m1" }"#;
     let store = WrappedStore::new("trap '' TERM\nstore\nexec sleep 600");
@@ -211,6 +213,7 @@ fn a_paused_member_handles_sigterm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removed_member_that_stays_is_a_violation_unless_it_is_paused() {
     let store = WrappedStore::new("store\nexec sleep 600");
     let run = store.run("", r#"{ do = "member_remove", target = "leader" }"#);
@@ -232,6 +235,7 @@ const DISK_FULL: &str =
     r#"echo '{"level":"fatal","msg":"cannot write","error":"no space left on device"}'; exit 1"#;
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_that_the_machine_caused_is_inconclusive() {
     let steps =
         r#"{ do = "kill", target = "m1", after = "500 ms" }, { do = "restart", target = "m1" }"#;

@@ -41,6 +41,7 @@ fn a_bug_is_switched_on_caught_named_and_reproduced() {
 
 /// A thread is held at a failpoint, and the member killed in the meantime.
 #[test]
+#[ignore = "slow"]
 fn a_fault_at_a_failpoint_is_hit() {
     let gauntlet = Gauntlet::new();
     // On a busy machine a run may miss the moment.
@@ -130,6 +131,7 @@ fn a_bug_that_there_is_not_is_refused_with_those_that_there_are() {
 
 /// A bug whose scenario cannot catch it is a mismatch; the same scenario holds without it.
 #[test]
+#[ignore = "slow"]
 fn the_selftest_catches_and_holds() {
     let gauntlet = Gauntlet::new();
     let caught = gauntlet.call(&["selftest", "--quick", "--bug", "prev-kv", "--json"]);

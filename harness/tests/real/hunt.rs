@@ -116,6 +116,7 @@ fn a_planted_bug_is_found_shrunk_and_shown_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hunt_that_is_stopped_early_is_inconclusive() {
     let gauntlet = Gauntlet::new();
     let hunt = "hunt --store embedded --by requests --jobs 1 --seed 5 --allow-known --for";

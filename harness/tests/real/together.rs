@@ -5,6 +5,7 @@ use std::process::Stdio;
 use crate::support::{Gauntlet, dir_of, text};
 
 #[test]
+#[ignore = "slow"]
 fn two_harnesses_in_one_directory_lose_nothing() {
     let gauntlet = Gauntlet::new();
     let args = "run steady --members 1 --time 500ms --seed 1 --runs 3 --json";

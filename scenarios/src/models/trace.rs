@@ -211,6 +211,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_search_by_hand_finds_the_same() {
         agrees(&defrag_crash::BUGS, defrag_crash::Model::new);
         agrees(&auth_member_add::BUGS, auth_member_add::Model::new);

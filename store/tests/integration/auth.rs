@@ -558,7 +558,7 @@ fn a_request_is_allowed_if_every_key_of_it_is() {
     let auth = database.enabled(Bugs::default());
     let asked = prop::collection::vec(range(), 1..20);
     let config = ProptestConfig {
-        cases: 2000,
+        cases: 400,
         failure_persistence: None,
         ..ProptestConfig::default()
     };

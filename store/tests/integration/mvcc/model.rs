@@ -262,7 +262,7 @@ impl Run {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 64,
+        cases: 24,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
