@@ -27,7 +27,11 @@ pub(super) fn load(database: &Database, has_wal: bool) -> io::Result<(Contents<'
     for error in database.file_defects() {
         loader.salvaged.report(error);
     }
-    let mut buckets = loader.bucket_list(database.root());
+    let mut buckets = match database.root() {
+        // Both meta pages are lost.
+        0 => BTreeMap::new(),
+        root => loader.bucket_list(root),
+    };
     let is_list_lost = !buckets.contains_key("key") && !buckets.contains_key("meta");
     if is_list_lost && let Some(root) = newest_bucket_list(database) {
         let why = format!("the bucket list is lost; the newest copy, page {root}, is used");
@@ -330,7 +334,7 @@ impl<'d> Loader<'d> {
             let doubt = match old.count() {
                 0 => String::new(),
                 old => format!(
-                    "; {old} of them may be older than the last compaction, and belong to deleted keys"
+                    "; {old} of them may be older than the last compaction, so deleted keys can reappear"
                 ),
             };
             let why = format!(
@@ -344,7 +348,7 @@ impl<'d> Loader<'d> {
             .iter()
             .find(|range| range.revisions.start.main < compacted)
         {
-            let (from, to) = (range.revisions.start.main, compacted);
+            let (from, to) = (range.revisions.start.main.max(1), compacted);
             self.report(
                 root,
                 format!("keys last written in revisions {from} to {to} may be lost"),

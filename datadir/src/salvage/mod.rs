@@ -212,7 +212,12 @@ fn recover<'d>(
             && (!is_intact || applied.is_unambiguous)
             && rebuilt.has_written_most_keys_of(stored);
         match rebuilt.first_difference(stored)? {
-            None if is_intact => report.verification = Verification::WalReplay,
+            None if is_intact => {
+                report.verification = Verification::WalReplay;
+                if reaches_database && applied.is_unambiguous {
+                    chosen.1.doubts = applied.doubts;
+                }
+            }
             difference if is_usable => {
                 let reason = match difference.filter(|_| is_intact) {
                     Some(difference) => format!("The database does not match the WAL in {difference}"),

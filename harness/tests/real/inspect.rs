@@ -202,3 +202,43 @@ fn running_members_are_compared_by_reads() {
     let wrong = |member: usize| found["members"][member]["wrong"].is_object();
     assert_eq!([0, 1, 2].map(wrong), [false, true, false], "{found}");
 }
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn running_members_with_auth_are_reached_through_etcdctls_variables() {
+    let gauntlet = Gauntlet::new();
+    let installed = gauntlet.call(&["etcd", "install", "3.6.17"]);
+    assert!(installed.status.success(), "{installed:?}");
+    let etcd = String::from_utf8(gauntlet.call(&["etcd", "path", "3.6.17"]).stdout).unwrap();
+    let members = ["first-password", "second-password"].map(|value| {
+        let member = Alone::start(etcd.trim(), &[("/registry/secrets/mail/db", value)]);
+        for (call, body) in [
+            ("user/add", r#"{"name":"root","password":"a:b"}"#),
+            ("user/grant", r#"{"user":"root","role":"root"}"#),
+            ("enable", "{}"),
+        ] {
+            let url = format!("http://{}/v3/auth/{call}", member.address);
+            ureq::post(&url).send(body).unwrap();
+        }
+        member
+    });
+    let call = |args: &[&str], user: &str| {
+        let endpoints = format!("{},{}", members[0].address, members[1].address);
+        let mut command = gauntlet.command(args);
+        command
+            .env("ETCDCTL_ENDPOINTS", endpoints)
+            .env("ETCDCTL_USER", user);
+        let output = command.output().unwrap();
+        (
+            output.status.code().unwrap(),
+            String::from_utf8(output.stdout).unwrap(),
+        )
+    };
+    let (code, printed) = call(&["inspect", "--values"], "root:a:b");
+    assert!(code == 1 && printed.contains("Secret mail/db"), "{printed}");
+    assert!(!printed.contains("-password"), "{printed}");
+    assert_eq!(call(&["inspect"], "root:wrong").0, 64);
+    // The version needs no login.
+    let (_, printed) = call(&["audit"], "");
+    assert_eq!(printed.matches("runs etcd 3.6.17").count(), 2, "{printed}");
+}

@@ -315,6 +315,31 @@ fn inspect_rejects_an_archive_that_ends_between_two_files() {
 }
 
 #[test]
+fn a_signal_leaves_no_unpacked_file() {
+    use std::io::Write as _;
+
+    use nix::sys::signal::{Signal, kill};
+
+    let (dir, temporary) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    write_snapshot(&dir.path().join("a.db"));
+    let mut child = Command::new(env!("CARGO_BIN_EXE_gauntlet"))
+        .args(["inspect", "-"])
+        .env("TMPDIR", temporary.path())
+        .stdin(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    // This is more than a pipe holds, so gauntlet is unpacking once it is written.
+    let mut input = child.stdin.take().unwrap();
+    let snapshot = fs::read(dir.path().join("a.db")).unwrap();
+    input.write_all(&snapshot.repeat(20)).unwrap();
+    assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 1);
+    let pid = nix::unistd::Pid::from_raw(child.id().cast_signed());
+    kill(pid, Signal::SIGTERM).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(2));
+    assert_eq!(fs::read_dir(temporary.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn selftest_rejects_a_selection_that_it_would_not_test() {
     let dir = tempfile::tempdir().unwrap();
     for (selection, expected) in [

@@ -187,6 +187,9 @@ impl Applier<'_, '_> {
                 .or_default()
                 .insert(kv.key.clone());
         }
+        self.stored_leases
+            .entry(kv.lease)
+            .and_modify(|is_used| *is_used = true);
         self.contents.add_new(*revision, kv)?;
         revision.sub += 1;
         Ok(())

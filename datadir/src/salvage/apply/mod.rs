@@ -51,6 +51,8 @@ pub(super) struct Applier<'c, 'd> {
     /// already have the effect of later lease and alarm requests.
     may_be_ahead: bool,
     first_revision: i64,
+    /// The database's leases that no entry has granted yet, each with whether a put has used it.
+    stored_leases: BTreeMap<i64, bool>,
 }
 
 impl<'c, 'd> Applier<'c, 'd> {
@@ -66,9 +68,14 @@ impl<'c, 'd> Applier<'c, 'd> {
         let auth = contents.bucket_mut("auth").entry(b"authRevision".into());
         auth.or_insert(1_u64.to_be_bytes().into());
         let has_term = contents.bucket("meta").contains_key(&b"term"[..]);
+        let ids = contents
+            .bucket("lease")
+            .keys()
+            .flat_map(|id| <[u8; 8]>::try_from(id.as_slice()));
         Self {
             may_be_ahead: contents.applied_index.is_some() && !has_term,
             first_revision: contents.revision,
+            stored_leases: ids.map(|id| (i64::from_be_bytes(id), false)).collect(),
             lease_keys,
             contents,
         }
@@ -138,7 +145,7 @@ impl<'c, 'd> Applier<'c, 'd> {
     fn already_applied(&self) -> Effect {
         if self.may_be_ahead && self.contents.revision > self.first_revision {
             Effect::Ambiguous(
-                "was already applied, so the writes before it may have been rejected; they are included",
+                "may already be in the database, and then the writes before it may have been rejected; they are included",
             )
         } else {
             Effect::Unchanged
@@ -146,11 +153,11 @@ impl<'c, 'd> Applier<'c, 'd> {
     }
 
     fn grant(&mut self, grant: &LeaseGrantRequest) -> Effect {
-        if self.has_lease(grant.id) {
+        if self.stored_leases.remove(&grant.id) == Some(true) && self.has_lease(grant.id) {
             return self.already_applied();
         }
         let is_blocked = self.has_alarm(AlarmType::Corrupt) || self.has_alarm(AlarmType::Nospace);
-        if is_blocked || grant.id == 0 || grant.ttl > LEASE_TTL_MAX {
+        if is_blocked || self.has_lease(grant.id) || grant.id == 0 || grant.ttl > LEASE_TTL_MAX {
             return Effect::Unchanged;
         }
         let lease = Lease {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use checker::verdict::Exit;
 use inspect::{Files, Options, describe_wal_entry, inspect_files, inspect_running};
-use reports::inspection::{Inspection, Verdict, View};
+use reports::inspection::{InputKind, Inspection, Verdict, View};
 use runner::campaign::runtime;
 use runner::system::console::{errln, outln};
 use runner::system::output::{Messages, Output, OutputKind};
@@ -122,7 +122,14 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         Verdict::Differ | Verdict::Damaged => Exit::Violated,
         Verdict::Unknown => Exit::Inconclusive,
     };
-    let members = Coverage::some(found.members.len(), "member(s) or backup(s)");
+    let is_backups = found
+        .members
+        .iter()
+        .all(|member| member.input == InputKind::Snapshot);
+    let members = Coverage::some(
+        found.members.len(),
+        if is_backups { "backup(s)" } else { "member(s)" },
+    );
     Ok(Conclusion::new(exit, members).json(args.json || messages.is_stderr()))
 }
 
