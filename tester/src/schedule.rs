@@ -93,7 +93,12 @@ impl Schedule {
         let untested = self.untested_steps();
         let is_aimed = self.first_request_after.is_some();
         if !progress.has_met_fault && progress.tested_steps.is_empty() {
-            self.first_request_after = Some(progress.first_request_after);
+            // If the estimate has missed, the fault starts before the command does.
+            self.first_request_after = Some(if is_aimed {
+                Duration::ZERO
+            } else {
+                progress.first_request_after
+            });
             self.misses += u32::from(is_aimed);
             if self.misses < AIMED_RUNS_MAX {
                 return true;

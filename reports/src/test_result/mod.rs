@@ -240,13 +240,26 @@ impl TestResult {
         }
     }
 
-    /// The faults of this run, one per line. Long lists keep their last entries, which precede a failure.
+    /// One line for each fault that the headline counts: those of this run if the command failed in it, and otherwise
+    /// those of all runs. Long lists keep their last entries, which precede a failure.
     pub(crate) fn fault_lines(&self, max: usize) -> Vec<String> {
-        let omitted = self.run.faults.len().saturating_sub(max);
-        let earlier = (omitted > 0).then(|| count(omitted, "earlier fault"));
-        let shown = self.run.faults[omitted..].iter();
-        let shown = shown.map(|fault| format!("{}  {fault}", clock::moment(fault.at)));
-        earlier.into_iter().chain(shown).collect()
+        let has_failed = matches!(self.outcome, TestOutcome::Failed | TestOutcome::TimedOut);
+        let mut lines = Vec::new();
+        if !has_failed {
+            for (number, run) in (1..).zip(&self.other_runs) {
+                lines.extend(
+                    run.faults
+                        .iter()
+                        .map(|fault| format!("run {number}: {fault}")),
+                );
+            }
+        }
+        let faults = self.run.faults.iter();
+        lines.extend(faults.map(|fault| format!("{}  {fault}", clock::moment(fault.at))));
+        if let Some(omitted @ 1..) = lines.len().checked_sub(max) {
+            lines.splice(..omitted, [count(omitted, "earlier fault")]);
+        }
+        lines
     }
 }
 

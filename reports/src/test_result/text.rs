@@ -8,7 +8,7 @@ use crate::witness::write_story;
 use crate::{Story, clock};
 
 const FINDINGS_MAX: usize = 3;
-const FAULTS_MAX: usize = 8;
+const FAULTS_MAX: usize = 10;
 
 /// Writes the command's result, and then the store's.
 pub(crate) fn write(text: &mut Text<'_>, story: &Story, test: &TestResult) {
