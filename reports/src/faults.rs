@@ -158,7 +158,7 @@ const AFTERMATH_NS: u64 = 1_000_000_000;
 
 /// The overlap of a run's faults and its clients' requests.
 pub(crate) struct FaultExposure<'s, 'a> {
-    /// The faults during which a request was in flight, each with the number of such requests.
+    /// The faults that took effect, each with the number of requests that were in flight during it.
     pub(crate) faults: Vec<(&'s FaultSpan<'a>, usize)>,
     /// Requests that were in flight during a fault. An open watch is in flight.
     pub(crate) requests: usize,
@@ -193,7 +193,7 @@ fn exposure_between<'s, 'a>(
     let faults = disturbing.zip(count_overlaps(&intervals, requests));
     let overlaps = count_overlaps(requests, &intervals);
     FaultExposure {
-        faults: faults.filter(|(_, requests)| *requests > 0).collect(),
+        faults: faults.collect(),
         requests: overlaps.iter().filter(|faults| **faults > 0).count(),
     }
 }
@@ -260,7 +260,8 @@ mod tests {
         let exposure = |requests: &[Interval]| {
             let spans = spans(&records, 1_000);
             let found = exposure_between(&spans, requests, 50);
-            (found.faults.len(), found.requests)
+            let met = found.faults.iter().filter(|(_, requests)| *requests > 0);
+            (met.count(), found.requests)
         };
         assert_eq!(exposure(&[(90, 150), (400, 800)]), (0, 0));
         assert_eq!(exposure(&[(90, 150), (250, 260), (190, 205)]), (1, 2));

@@ -142,10 +142,9 @@ impl Execution<'_> {
         let mut command = RunningCommand::start(&words, env, self.options.reserve_stdout)?;
         let end = command.wait(self.timeout).await?;
         let (ended, ended_at) = (Instant::now(), cluster.now());
-        cluster.record_exit().await;
-        let processes = command.process_names();
         has_ended.notify_one();
-        cluster.nemesis.stop().await;
+        tokio::join!(cluster.record_exit(), cluster.nemesis.stop());
+        let processes = command.process_names();
         command.stop(TERMINATE_GRACE).await;
 
         let mut completed = cluster.nemesis.completed_client_faults();

@@ -59,6 +59,10 @@ pub fn run_command(
         omitted: schedule.omitted().to_vec(),
         ..baseline.record.clone()
     };
+    if steers_itself {
+        record.scenario.clear();
+        record.omitted.clear();
+    }
     let mut judged = execution::judge(&baseline.dir, &record, &prepared.options)?;
     on_run(&judged.result.run, false);
     if !is_baseline {

@@ -39,7 +39,7 @@ pub struct TestOptions {
 }
 
 impl TestOptions {
-    pub fn scenario_name(&self) -> &str {
+    pub(crate) fn scenario_name(&self) -> &str {
         self.scenario.as_deref().unwrap_or(DEFAULT_SCENARIO)
     }
 

@@ -108,12 +108,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
             outln!("{line}")
         }
     };
-    progress(format!(
-        "{}, {}, seed {}",
-        args.store,
-        options.scenario_name(),
-        options.seed
-    ));
+    progress(format!("{}, seed {}", args.store, options.seed));
     let judged = if args.envtest {
         match envtest::wrap_command(&options)? {
             WrappedCommand::Judged(judged) => *judged,

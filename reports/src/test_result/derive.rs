@@ -88,6 +88,15 @@ fn summarize_run(
             effect: effect.copied().unwrap_or_default().to_owned(),
         }
     };
+    // A client that cannot connect sends no request, but may fail because of that.
+    let has_passed = matches!(
+        record.end,
+        CommandEnd::Exited { code: 0 } | CommandEnd::Unknown
+    );
+    let met = exposure
+        .faults
+        .iter()
+        .filter(|(span, requests)| *requests > 0 || !has_passed && span.from < record.ended_at);
     let ineffective = spans.iter().filter_map(|span| {
         let why = span.details.last()?;
         match span.state {
@@ -102,7 +111,7 @@ fn summarize_run(
         took_ms: record.ended_at.saturating_sub(record.started_at) / 1_000_000,
         requests: run.traffic().len() as u64,
         requests_in_faults: exposure.requests as u64,
-        faults: exposure.faults.iter().map(describe).collect(),
+        faults: met.map(describe).collect(),
         findings,
         ineffective: ineffective.collect(),
         store_exit: store_exit(report).code(),

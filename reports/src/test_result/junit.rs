@@ -43,7 +43,7 @@ pub fn junit(test: &TestResult) -> String {
     let document = html! {
         (PreEscaped("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n"))
         testsuites name="gauntlet test" time=(time) {
-            testsuite name=(sanitize(&test.scenario)) tests="2" time=(time)
+            testsuite name=(sanitize(format!("test {}", test.scenario).trim_end())) tests="2" time=(time)
                 failures=(u8::from(has_failed) + u8::from(violation.is_some()))
                 errors=(u8::from(is_inconclusive) + u8::from(has_harness_failed))
                 skipped=(u8::from(is_store_skipped)) {

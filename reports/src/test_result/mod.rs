@@ -27,7 +27,7 @@ const STORE_EXIT: &str = "store_exit";
 pub struct TestRecord {
     /// The command line, with passwords masked. Empty if the clients were not started by gauntlet.
     pub command: String,
-    /// The scenario, as it was passed.
+    /// The scenario, as it was passed. Empty if only the command requested faults.
     pub scenario: String,
     /// The command line that repeats the whole test.
     pub again: String,
@@ -123,7 +123,7 @@ impl TestOutcome {
     }
 }
 
-/// A fault during which a request was in flight.
+/// A fault during which a request was in flight or, if the command failed, any fault while it ran.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetFault {
     pub action: String,
@@ -150,7 +150,10 @@ impl fmt::Display for MetFault {
         if !self.effect.is_empty() {
             write!(f, ": {}", self.effect)?;
         }
-        write!(f, "; met by {}", count(self.requests as usize, "request"))
+        match self.requests {
+            0 => f.write_str("; no request reached a member meanwhile"),
+            requests => write!(f, "; met by {}", count(requests as usize, "request")),
+        }
     }
 }
 

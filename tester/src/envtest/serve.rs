@@ -81,9 +81,8 @@ async fn serve_until_signal(
     let signalled = async {
         wait_for_signal().await;
         let ended_at = cluster.now();
-        cluster.record_exit().await;
         has_ended.notify_one();
-        cluster.nemesis.stop().await;
+        tokio::join!(cluster.record_exit(), cluster.nemesis.stop());
         Ok(ended_at)
     };
     let faults = async {
