@@ -23,8 +23,11 @@ const FLAP_RECOVERY_LIMIT: Duration = Duration::from_millis(2_500);
 /// How long a recorded response may take to be forwarded. etcd sends a new watch its old events up to 100 ms later.
 const FORWARDING_TIME: Duration = Duration::from_millis(3);
 
+/// How long after a lost response no other is lost, so that the client's reaction to it is undisturbed.
+const REACTION_TIME: Duration = Duration::from_millis(500);
+
 /// How long after a lost response another kind of write is waited for.
-const NEXT_WRITE_LIMIT: Duration = Duration::from_secs(1);
+const NEXT_WRITE_LIMIT: Duration = Duration::from_millis(1_500);
 
 /// How long events are withheld from watches before the compaction.
 const WATCH_ABSENCE: Duration = Duration::from_millis(700);
@@ -85,12 +88,15 @@ impl Nemesis {
         let (cluster, faults) = (self.admin.cluster(), &self.client_faults);
         let (sender, mut intercepted) = mpsc::channel(wanted as usize);
         let (proxied, mut kinds) = (cluster.clone(), Vec::new());
+        let mut next_loss = Instant::now();
         // A retry is of the same kind as the write that it repeats, and so gets its response.
         let interceptor = move |member: &str, kind: &'static str| {
-            if kinds.len() >= wanted as usize || kinds.contains(&kind) {
+            let is_due = Instant::now() >= next_loss;
+            if !is_due || kinds.len() >= wanted as usize || kinds.contains(&kind) {
                 return false;
             }
             kinds.push(kind);
+            next_loss = Instant::now() + REACTION_TIME;
             let silence = proxied.discard_responses(member);
             silence.is_ok_and(|silence| sender.try_send((member.to_owned(), kind, silence)).is_ok())
         };
