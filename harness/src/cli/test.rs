@@ -203,6 +203,10 @@ fn act_as_etcd(options: &TestOptions, flags: &[String]) -> anyhow::Result<Conclu
             errln!(r#"{{"level":"info","msg":"{message}","address":"{address}"}}"#);
         }
     })?;
+    if envtest::is_wrapped() {
+        // A fixture may fail its test if etcd's exit code is not 0.
+        return Ok(Conclusion::DONE);
+    }
     let text = reports::terminal_text(&judged.story, &report_path(&judged), &judged.result.again);
     errln!("gauntlet: {}", text.text(false).trim_end());
     // Standard output is etcd's, which writes nothing there.

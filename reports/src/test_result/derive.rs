@@ -44,7 +44,7 @@ impl TestResult {
             outcome,
             exit: exit.code(),
             headline: headline(record, outcome, &runs),
-            hint: hint(outcome, &run).into(),
+            hint: hint(record, outcome, &run).into(),
             command: record.command.clone(),
             scenario: record.scenario.clone(),
             again: record.again.clone(),
@@ -178,13 +178,15 @@ fn headline(record: &TestRecord, outcome: TestOutcome, runs: &[&TestRun]) -> Str
     }
 }
 
-fn hint(outcome: TestOutcome, run: &TestRun) -> &'static str {
+fn hint(record: &TestRecord, outcome: TestOutcome, run: &TestRun) -> &'static str {
     match outcome {
         TestOutcome::NoFaultMet => {
             "Nothing was tested. Choose a scenario with faults that apply to your command, lower --after, or request \
              faults with `gauntlet fault`."
         }
-        TestOutcome::NoRequests | TestOutcome::Failed if run.requests == 0 => {
+        TestOutcome::NoRequests | TestOutcome::Failed
+            if run.requests == 0 && !record.is_fixture =>
+        {
             "No request arrived. Does the command use ETCD_ENDPOINTS? If it starts its own etcd, pass --envtest."
         }
         TestOutcome::Passed if !run.findings.is_empty() => "With --strict, mistakes fail the test.",

@@ -38,6 +38,8 @@ pub struct TestRecord {
     pub ended_at: u64,
     /// Whether this run has no faults on purpose, and a run with faults follows if it passes.
     pub is_baseline: bool,
+    /// Whether a fixture started the cluster, in place of etcd.
+    pub is_fixture: bool,
     /// Whether findings about clients fail the test.
     pub strict: bool,
     /// The names of the command's processes when it was told to stop.

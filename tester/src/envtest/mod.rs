@@ -16,7 +16,7 @@ use anyhow::Context as _;
 use reports::quoted;
 
 pub use self::serve::serve;
-pub use self::wrap::{WrappedCommand, wrap_command};
+pub use self::wrap::{WrappedCommand, is_wrapped, wrap_command};
 use crate::options::{TestOptions, join};
 
 /// Writes the `etcd` program into gauntlet's cache, and returns its path. Different settings get different paths. With

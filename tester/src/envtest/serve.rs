@@ -96,6 +96,7 @@ async fn serve_until_signal(
     Ok(TestRecord {
         started_at,
         ended_at,
+        is_fixture: true,
         ..options.record(&[])
     })
 }

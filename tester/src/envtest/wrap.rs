@@ -21,6 +21,14 @@ use crate::options::TestOptions;
 /// How long processes may take to exit after SIGTERM. A cluster that was left running reads its final state first.
 const TERMINATE_GRACE: Duration = Duration::from_secs(90);
 
+/// Set for the `etcd` program of a wrapped command.
+const WRAPPED_VARIABLE: &str = "GAUNTLET_WRAPPED";
+
+/// Whether this process acts as etcd for [`wrap_command`], which reports its result.
+pub fn is_wrapped() -> bool {
+    std::env::var_os(WRAPPED_VARIABLE).is_some()
+}
+
 pub enum WrappedCommand {
     /// The run that best explains the result. It lists the others.
     Judged(Box<JudgedRun>),
@@ -36,7 +44,8 @@ pub fn wrap_command(options: &TestOptions) -> anyhow::Result<WrappedCommand> {
     let dir = tempfile::tempdir()?;
     // The name of a run directory ends in the pid that the script passes on to gauntlet.
     let pid_file = dir.path().join("pids");
-    let prelude = format!("echo $$ >> {}\n", quoted(&pid_file.display().to_string()));
+    let pid_path = quoted(&pid_file.display().to_string());
+    let prelude = format!("echo $$ >> {pid_path}\nexport {WRAPPED_VARIABLE}=1\n");
     let program = super::write_program(dir.path(), &super::script(options, true, &prelude)?)?;
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(
@@ -65,6 +74,7 @@ pub fn wrap_command(options: &TestOptions) -> anyhow::Result<WrappedCommand> {
     let command = TestRecord {
         end,
         processes,
+        is_fixture: true,
         ..options.record(&[])
     };
     Ok(WrappedCommand::Judged(Box::new(combine(
