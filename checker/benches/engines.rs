@@ -1,6 +1,6 @@
 //! Times of the checker's engines on generated histories, and of the plain search on the largest
 //! of them that it finishes. It is the thread's processor time that is measured: all engines run on
-//! one thread, and the machine may be busy with other things. What was measured where is in `docs/performance.md`.
+//! one thread, and the machine may be busy with other things.
 
 #[path = "support/plain.rs"]
 mod plain;

@@ -1,6 +1,5 @@
 //! Benchmarks the generic engine on generated histories with revisions and, if available, on recorded
-//! histories, and the naive search on those that it can finish. Measures the thread's CPU time. Results
-//! are in `docs/performance.md`.
+//! histories, and the naive search on those that it can finish. Measures the thread's CPU time.
 //!
 //! Without a filter, or with the filter `figures`, it also prints the speedup over the naive search, the
 //! growth of time with history length, and peak memory (`VmHWM` of a child process per case).
