@@ -15,6 +15,7 @@ pub use crate::steps::{
     About, Action, Arm, Binding, Clients, Cut, DiskFault, DropConnections, Event, Network, Place,
     PowerLoss, RecordPart, Shape, SlowLink, Step, StepPhase, Target, When, about,
 };
+pub use crate::steps::{Condition, ExpectStep, FirstReleases, RequestStep, Rpc};
 pub use crate::stores::pin::{StoreKind, StorePin};
 pub use crate::traffic::{
     ClientPlan, Operation, Profile, TrafficPlan, WatchOf, WatchStart, WatcherPlan, Weights,

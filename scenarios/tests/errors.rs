@@ -20,7 +20,8 @@ const ACTIONS: &str = "\
     auth_disable, auth_enable, \
     lease_churn, sorted_reads, power_cycle, force_new_cluster, rolling_restart, swap, downgrade, \
     downgrade_cancel, wait_cluster_version, gofail, \
-    power_loss, flip_bit, disk_fault, disk_heal, heal, clients_pause, clients_resume, sleep";
+    power_loss, flip_bit, corrupt_value, repair_value, restore, request, expect, token_lifetime, \
+    disk_fault, disk_heal, heal, clients_pause, clients_resume, sleep";
 
 #[test]
 fn toml_that_does_not_parse() {

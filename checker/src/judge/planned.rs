@@ -116,7 +116,11 @@ pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> b
     let names: Vec<_> = damaged.keys().collect();
     let why = format!("as the plan flipped bits in data that {} read", and(&names));
     let mut any = false;
-    for check in checks {
+    // A scenario's limits state how the store must react to the damage.
+    for check in checks
+        .iter_mut()
+        .filter(|check| check.guarantee != Guarantee::Limits)
+    {
         let ends = check.guarantee == Guarantee::ProcessStaysUp;
         let mut doubted = false;
         for finding in &mut check.findings {

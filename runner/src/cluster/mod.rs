@@ -5,6 +5,7 @@
 //! whole run, so that an outgoing connection cannot take the port of a member that is down.
 
 mod client_links;
+mod database;
 mod disks;
 mod ends;
 mod exhaustion;
@@ -46,6 +47,7 @@ use failpoints::trace::ReleasedBy;
 use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
+pub(crate) use self::database::has_valid_checksum;
 pub use self::functions::{Unfit, check_faults};
 pub use self::logs::LogTail;
 pub use self::member::Life;

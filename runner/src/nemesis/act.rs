@@ -122,6 +122,18 @@ impl Nemesis {
             }
             Action::PowerLoss(loss) => self.power_loss(step, loss, targets).await,
             Action::FlipBit { part, .. } => on.each(|member| cluster.flip_bit(member, *part)).await,
+            Action::CorruptValue { key, .. } => {
+                on.each(|member| self.corrupt_value(member, key)).await
+            }
+            Action::RepairValue { key, .. } => {
+                on.each(|member| self.repair_value(member, key)).await
+            }
+            Action::Restore { .. } => on.each(|member| self.restore(step, member)).await,
+            Action::Request(request) => on.each(|member| self.request(step, request, member)).await,
+            Action::Expect(expect) => on.each(|member| self.expect(step, expect, member)).await,
+            Action::TokenLifetime { .. } => {
+                on.each(|member| self.token_lifetime(step, member)).await
+            }
             Action::DiskFault(fault) => self.disk_fault(step, fault, targets).await,
             Action::DiskHeal { .. } => self.disk_heal(targets).await,
             Action::Heal => self.heal().await,

@@ -4,15 +4,19 @@ mod accounts;
 mod act;
 mod armed;
 mod clients;
+mod data;
 mod disk;
 mod events;
+mod expectations;
 mod inspect;
 mod members;
 mod network;
+mod probes;
 mod releases;
 mod requested;
 mod requests;
 mod targets;
+mod tokens;
 mod verify;
 
 use std::collections::HashMap;
@@ -60,6 +64,11 @@ pub struct Nemesis {
     /// Set to prevent further steps from starting.
     stopped: watch::Sender<bool>,
     client_faults: clients::ClientFaults,
+    /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
+    off_course: Arc<AtomicBool>,
+    spare_ports: probes::SparePorts,
+    /// The TTL of simple auth tokens, if the plan sets it.
+    token_ttl: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,6 +107,9 @@ impl Nemesis {
             given_up: Arc::default(),
             stopped: watch::Sender::default(),
             client_faults,
+            off_course: Arc::default(),
+            spare_ports: probes::SparePorts::default(),
+            token_ttl: (plan.auth_token_ttl()).map(|seconds| Duration::from_secs(seconds.into())),
         }
     }
 
@@ -216,6 +228,8 @@ impl Nemesis {
         targets: &[String],
         (phase, detail): (FaultPhase, String),
     ) -> Result<(), RecorderGone> {
+        let has_failed = phase == FaultPhase::Failed;
+        self.off_course.fetch_or(has_failed, Ordering::Relaxed);
         let recorder = self.admin.recorder();
         recorder
             .fault(index, action.name(), targets, phase, detail)

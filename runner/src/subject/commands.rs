@@ -87,6 +87,7 @@ fn lacks_by_command(template: &Template) -> Vec<Feature> {
     if !template.takes_etcd_flags() {
         lacks.push(Feature::ForceNewCluster);
         lacks.push(Feature::EtcdLog);
+        lacks.push(Feature::Monitoring);
     }
     if !template.uses("cert_file") {
         lacks.push(Feature::Tls);

@@ -70,6 +70,7 @@ pub fn resolve(
         lacks.add([
             Feature::Downgrade,
             Feature::EtcdLog,
+            Feature::Monitoring,
             Feature::Jwt,
             Feature::LeaseCheckpoints,
             Feature::CertificateUsers,

@@ -57,6 +57,7 @@ fn may_start(step: &Step) -> bool {
             | Action::PowerCycle { .. }
             | Action::RollingRestart { .. }
             | Action::ForceNewCluster { .. }
+            | Action::Restore { .. }
             | Action::MemberAdd { .. }
             | Action::Kill { .. }
             | Action::Terminate { .. }
@@ -69,7 +70,7 @@ fn may_exit(action: &Action) -> bool {
     match action {
         Action::Arm(arm) => !matches!(arm.act, Act::Report | Act::Hold { .. }),
         Action::DiskFault(fault) => !matches!(fault.rule.kind, Effect::SlowFsync { .. }),
-        Action::FlipBit { .. } => true,
+        Action::FlipBit { .. } | Action::CorruptValue { .. } => true,
         _ => false,
     }
 }
@@ -240,7 +241,7 @@ impl<'p> Simulation<'p> {
                 self.facts.insert(MemberRef::Member(name.clone()), fact);
                 return;
             }
-            Action::Heal | Action::PowerCycle { .. } => {
+            Action::Heal | Action::PowerCycle { .. } | Action::Restore { .. } => {
                 let up: Change = |fact| (fact.down, fact.paused) = (Some(false), Some(false));
                 self.change(&Target::All, up, !background);
                 return;

@@ -227,6 +227,36 @@ impl<'p> StepValidator<'p> {
             Action::Disarm { fault } if self.disk_faults.contains(fault.as_str()) => {}
             Action::Disarm { fault } | Action::Release { fault } => self.is_armed(fault)?,
             Action::Heal => self.lasting.clear(),
+            Action::Request(request) => {
+                request.validate()?;
+                if let Some(of) = &request.of {
+                    self.reach(of)?;
+                }
+                let user = request.user.as_deref().filter(|user| !user.is_empty());
+                if let Some(message) = user.and_then(|user| unknown_user(self.plan, user, true)) {
+                    return Err(message);
+                }
+            }
+            Action::Expect(expect) => expect.validate()?,
+            Action::TokenLifetime { .. } => {
+                self.needs_auth()?;
+                let mut flags = self.plan.cluster.flags.iter();
+                if flags.any(|flag| flag.starts_with("--auth-token=jwt")) {
+                    return Err("this needs simple tokens; remove --auth-token".into());
+                }
+                if !matches!(self.plan.auth_token_ttl(), Some(1..)) {
+                    return Err("this needs a flag such as \"--auth-token-ttl=2\"".into());
+                }
+            }
+            Action::CorruptValue { .. } | Action::Restore { .. }
+                if self.plan.cluster.disk.is_some() =>
+            {
+                return Err("this does not work on simulated disks; remove disk".into());
+            }
+            // A member waits for the Raft index in a simple token, which a restored cluster has not reached.
+            Action::Restore { .. } if self.plan.auth.is_some() => {
+                return Err("this does not work with [auth]".into());
+            }
             Action::AuthDisable | Action::AuthEnable => self.needs_auth()?,
             Action::Swap { store, .. } if store.trim().is_empty() => {
                 return Err("the store has no name; allowed: for example \"etcd@3.5.16\"".into());

@@ -4,6 +4,7 @@ mod armed;
 mod choose;
 mod disk;
 mod event;
+mod expectation;
 mod network;
 pub(crate) mod rounds;
 mod step;
@@ -19,6 +20,7 @@ pub use armed::{Arm, Binding, Place};
 pub(crate) use disk::read_disk;
 pub use disk::{DiskFault, PowerLoss, RecordPart};
 pub use event::{Event, When};
+pub use expectation::{Condition, ExpectStep, FirstReleases, RequestStep, Rpc};
 pub use network::{Clients, Cut, DropConnections, Network, Shape, SlowLink};
 pub(crate) use step::read;
 pub use step::{Step, StepPhase};
@@ -194,6 +196,26 @@ actions! { f;
         target: Target = f.target(),
         part: RecordPart = f.pick("part", "part of a record", &RecordPart::ALL)
     }
+    /// Change a key's value in a member's database, without the member's knowledge.
+    CorruptValue "corrupt_value" [one = true, needs = &[Feature::EtcdLog], until = Some("repair_value"), effect = "had a value corrupted"] {
+        target: Target = f.target(),
+        key: String = f.string("key")
+    }
+    /// Undo `corrupt_value`, and clear all CORRUPT alarms.
+    RepairValue "repair_value" [one = true, after = Some("corrupts a value of"), quiet = true] {
+        target: Target = f.target(),
+        key: String = f.string("key")
+    }
+    /// Take a snapshot of the target, and replace the cluster with a new one that starts from it.
+    Restore "restore" [one = true, needs = &[Feature::Snapshot, Feature::EtcdLog], effect = "was restored from its snapshot"] {
+        target: Target = f.target()
+    }
+    /// Send requests that must succeed, or must be rejected.
+    Request "request" (RequestStep)
+    /// Wait until a member's HTTP page, metric or log shows a condition, which it must within a time limit.
+    Expect "expect" [needs = &[Feature::Monitoring], quiet = true] (ExpectStep)
+    /// Verify that a simple token stays valid while it is in use, and expires when it is idle.
+    TokenLifetime "token_lifetime" [one = true, needs = &[Feature::Auth], quiet = true] { target: Target = f.target() }
     /// Make members' disks fail in some operations.
     DiskFault "disk_fault" [effect = "had a failing disk"] (DiskFault)
     /// Remove every disk fault.

@@ -75,6 +75,8 @@ fn reset_steps(round: &[Step]) -> Result<Vec<Step>, &'static str> {
                 others_removed += usize::from(before == added.len());
             }
             Action::ForceNewCluster { .. } => return Err("it leaves one member alone"),
+            Action::CorruptValue { .. } => return Err("it corrupts a member's data"),
+            Action::Restore { .. } => return Err("it replaces the cluster"),
             Action::Swap { .. } => return Err("its members go on as another release"),
             Action::GrantPermission { user, prefix } => {
                 permission(&mut permissions, user, prefix, true)

@@ -62,7 +62,9 @@ features! {
     /// The corruption check after each compaction.
     CompactionChecks "compaction-checks" [">=3.5.5"]
     AutoCompaction "auto-compaction"
-    /// A WAL in etcd's format and location.
+    /// etcd's metrics, health endpoints and log messages.
+    Monitoring "monitoring"
+    /// A WAL and a database in etcd's format and location.
     EtcdLog "etcd-log"
     /// Support for `--force-new-cluster`.
     ForceNewCluster "force-new-cluster"

@@ -12,6 +12,8 @@ const OMITTED: &str = "cluster.flags_omitted";
 enum SetBy {
     /// The harness sets this flag in these releases. `text` explains why a scenario cannot set it.
     Harness,
+    /// The harness sets this flag, and a scenario may override it.
+    Default,
     /// The flag is never set. `text` explains why a scenario cannot set it.
     Nobody,
     /// Scenarios may set it. It is spelled `flag` in `releases` and `text` in `others`, and omitted in any other release.
@@ -58,8 +60,9 @@ flags! {
     Harness "--election-timeout={election_ms}" "*" "use cluster.election"
     // Always passed, because the default varies: 100,000, or 10,000 since 3.6.
     Harness "--snapshot-count={snapshot_count}" "*" "use cluster.snapshot_count"
-    Harness "--max-wals=0" "*" "gauntlet needs all WAL and snapshot files for its analysis"
-    Harness "--max-snapshots=0" "*" "gauntlet needs all WAL and snapshot files for its analysis"
+    // Nothing is purged, so that a member's whole history can be inspected after a violation.
+    Default "--max-wals=0" "*" ""
+    Default "--max-snapshots=0" "*" ""
     Harness "--logger=zap" "*" "the harness sets it"
     Harness "--log-outputs=stderr" "*" "the harness sets it"
     Harness "--bcrypt-cost={bcrypt_cost}" "*" "the harness sets it"
@@ -105,7 +108,9 @@ flags! {
 
 /// The flags that the harness passes to members of this release, with placeholders.
 pub fn of_harness(release: &Version) -> impl Iterator<Item = &'static str> {
-    let flags = FLAGS.iter().filter(|row| row.by == SetBy::Harness);
+    let flags = FLAGS
+        .iter()
+        .filter(|row| matches!(row.by, SetBy::Harness | SetBy::Default));
     flags
         .filter(|row| is_in(row.releases, release))
         .map(|row| row.flag)
@@ -120,7 +125,7 @@ pub(crate) fn given(flag: &str) -> Result<(), String> {
         ));
     }
     let row = FLAGS.iter().find(|row| name(row.flag) == given);
-    match row.filter(|row| row.by != SetBy::Scenarios) {
+    match row.filter(|row| matches!(row.by, SetBy::Harness | SetBy::Nobody)) {
         Some(row) => Err(format!("flag {given:?} cannot be set here: {}", row.text)),
         None => Ok(()),
     }
@@ -188,6 +193,12 @@ pub fn name(flag: &str) -> &str {
 }
 
 impl Plan {
+    /// The TTL of simple auth tokens in seconds, if the scenario sets it.
+    pub fn auth_token_ttl(&self) -> Option<u32> {
+        let mut flags = self.cluster.flags.iter().rev();
+        flags.find_map(|flag| flag.strip_prefix("--auth-token-ttl=")?.parse().ok())
+    }
+
     /// Records that members of this store run without a flag of the scenario.
     pub fn note_omitted_flag(&mut self, flag: &str, store: &str) {
         let note = (OMITTED.to_owned(), format!("{flag} on {store}"));

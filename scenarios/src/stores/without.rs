@@ -60,6 +60,15 @@ impl Without {
             let of = |feature: &Feature| (*feature, format!("the step {}", row.name));
             needed.extend(row.needs.iter().map(of));
         }
+        for step in &plan.steps {
+            let Action::Request(request) = &step.action else {
+                continue;
+            };
+            for rpc in &request.send {
+                let of = |feature: &Feature| (*feature, format!("the request {}", rpc.name()));
+                needed.extend(rpc.needs().iter().map(of));
+            }
+        }
         let (left_out, missed) = self.leave_out(&mut plan.traffic.profile);
         if !left_out.is_empty() {
             let note = ("traffic.left_out".to_owned(), left_out.join(", "));
@@ -119,6 +128,8 @@ fn needed_by_parts(plan: &Plan) -> Vec<(Feature, &'static str)> {
         (Feature::CorruptionChecks, "--corrupt-check-time"),
         (Feature::CompactionChecks, "--compact-hash-check-time"),
         (Feature::AutoCompaction, "--auto-compaction-mode"),
+        (Feature::EtcdLog, "--max-wals"),
+        (Feature::EtcdLog, "--max-snapshots"),
     ];
     #[rustfmt::skip]
     let parts = [

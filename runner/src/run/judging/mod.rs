@@ -200,7 +200,7 @@ fn undelaying(plan: &Plan) -> Vec<usize> {
 /// The indexes of the steps that inject bit flips.
 fn flips(plan: &Plan) -> Vec<usize> {
     let flips = |action: &Action| match action {
-        Action::FlipBit { .. } => true,
+        Action::FlipBit { .. } | Action::CorruptValue { .. } => true,
         Action::DiskFault(fault) => matches!(fault.rule.kind, Effect::BitFlip { .. }),
         _ => false,
     };

@@ -61,6 +61,11 @@ impl Leftovers {
         }
     }
 
+    /// Records that the store itself may raise a CORRUPT alarm for this member, because of a fault of the plan.
+    pub(crate) fn expect_corrupt_alarm(&self, member: u64) {
+        self.lock().alarms.insert((member, true), true);
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, LeftoverState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

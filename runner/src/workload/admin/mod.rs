@@ -207,6 +207,20 @@ impl Admin {
         Ok(())
     }
 
+    /// Sends a request with `user`'s cached token, and does not log in again if the member rejects it.
+    pub(crate) async fn ask_with_cached_token(
+        &self,
+        purpose: Purpose,
+        member: &str,
+        user: &str,
+        request: Request,
+    ) -> anyhow::Result<Outcome> {
+        let session = self.session(member, user).await?;
+        let mut session = session.lock().await;
+        self.send(&mut session, purpose, 0, member, Some(user), request)
+            .await
+    }
+
     /// Sends a request with a token that no member issued.
     pub async fn ask_with_forged_token(
         &self,

@@ -1,0 +1,213 @@
+//! Edits members' bbolt databases: corrupts a value, or replaces all data with a snapshot.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use api::pb::mvccpb::KeyValue;
+use checker::history::How;
+use datadir::{Database, Writer};
+use prost::Message as _;
+use tempfile::NamedTempFile;
+
+use super::{Cluster, find, find_mut};
+
+/// The largest database in which a value is corrupted, since it is searched in memory.
+const SEARCHED_BYTES_MAX: u64 = 256 << 20;
+
+/// The bit that marks a value as corrupt. The harness writes only ASCII values.
+const CORRUPT_BIT: u8 = 0x80;
+
+/// The buckets that a restore copies, in sorted order. Those that describe the old cluster are left out.
+const RESTORED_BUCKETS: [&str; 7] = [
+    "alarm",
+    "auth",
+    "authRoles",
+    "authUsers",
+    "key",
+    "lease",
+    "meta",
+];
+
+fn database_in(data_dir: &Path) -> PathBuf {
+    data_dir.join("member/snap/db")
+}
+
+impl Cluster {
+    /// Corrupts or repairs a key's value in a member's database. A running member sees the change at once, through
+    /// its memory map.
+    pub(crate) async fn set_corrupt(
+        &self,
+        name: &str,
+        key: &str,
+        corrupt: bool,
+    ) -> anyhow::Result<()> {
+        let database = {
+            let mut members = self.inner.members.lock().await;
+            let member = find_mut(&mut members, name)?;
+            let database = database_in(&member.data_dir());
+            // Registered like a flipped bit, so that it explains an exit of this process and of later ones.
+            let flip = (database.join(key), 0);
+            if corrupt {
+                member.flipped.insert(flip);
+                if let Some(running) = &member.running {
+                    running.injected.record(How::Damaged, "corrupt_value");
+                }
+            } else {
+                member.flipped.remove(&flip);
+                member.damaged = !member.flipped.is_empty();
+            }
+            database
+        };
+        let key = key.to_owned();
+        tokio::task::spawn_blocking(move || set_corrupt_bit(&database, &key, corrupt)).await?
+    }
+
+    /// Creates a temporary file beside a member's data directory.
+    pub(crate) async fn new_snapshot_file(&self, name: &str) -> anyhow::Result<NamedTempFile> {
+        let members = self.inner.members.lock().await;
+        Ok(NamedTempFile::new_in(&find(&members, name)?.dir)?)
+    }
+
+    /// Replaces the data of all members with a snapshot, so that they start as a new cluster. They must be stopped.
+    pub(crate) async fn replace_data(&self, snapshot: &Path) -> anyhow::Result<()> {
+        let mut data_dirs = Vec::new();
+        {
+            let mut members = self.inner.members.lock().await;
+            let tls = self.inner.tls.is_some();
+            let present = members.iter().filter(|(_, member)| member.is_present());
+            let peers = present.map(|(name, member)| format!("{name}={}", member.peer_url(tls)));
+            let initial_cluster = peers.collect::<Vec<_>>().join(",");
+            for member in members.values_mut().filter(|member| member.is_present()) {
+                member.initial_cluster.clone_from(&initial_cluster);
+                (member.existing, member.learner) = (false, false);
+                data_dirs.push(member.data_dir());
+            }
+        }
+        let snapshot = snapshot.to_owned();
+        let restore = move || data_dirs.iter().try_for_each(|dir| restore(&snapshot, dir));
+        tokio::task::spawn_blocking(restore).await?
+    }
+}
+
+/// Sets or clears [`CORRUPT_BIT`] in the last byte of each stored value of a key.
+fn set_corrupt_bit(path: &Path, key: &str, corrupt: bool) -> anyhow::Result<()> {
+    let database = Database::open(path)?;
+    ensure!(
+        database.size() <= SEARCHED_BYTES_MAX,
+        "{} is too large to search for a value",
+        path.display()
+    );
+    let bytes = fs::read(path)?;
+    let file = fs::OpenOptions::new().write(true).open(path)?;
+    let mut found = false;
+    for row in database.rows("key")? {
+        let row = row?;
+        let mut pair = KeyValue::decode(row.value())?;
+        let Some(last) = pair.value.last().filter(|_| pair.key == key.as_bytes()) else {
+            continue;
+        };
+        let byte = last & !CORRUPT_BIT | if corrupt { CORRUPT_BIT } else { 0 };
+        // Only the lease is encoded after the value.
+        pair.lease = 0;
+        let offset = pair.encoded_len() - 1;
+        // Free pages may hold further copies of the row. Changing them does no harm.
+        let windows = bytes.windows(row.value().len()).enumerate();
+        for (start, _) in windows.filter(|(_, window)| *window == row.value()) {
+            file.write_all_at(&[byte], (start + offset) as u64)?;
+            found = true;
+        }
+    }
+    ensure!(found, "{} has no value of {key:?}", path.display());
+    Ok(())
+}
+
+/// Checks that a snapshot is a database followed by its SHA-256. The error describes the defect.
+pub(crate) fn has_valid_checksum(snapshot: &Path) -> Result<(), String> {
+    match Database::open(snapshot).map(|database| database.checksum) {
+        Ok(Some(true)) => Ok(()),
+        Ok(Some(false)) => Err("a wrong checksum".into()),
+        Ok(None) => Err("no checksum".into()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Replaces a data directory's content with a snapshot. Like `etcdutl snapshot restore`, this drops the old
+/// membership and resets the consistent index. The member creates its own WAL when it starts.
+fn restore(snapshot: &Path, data_dir: &Path) -> anyhow::Result<()> {
+    let (snapshot, path) = (Database::open(snapshot)?, database_in(data_dir));
+    fs::remove_dir_all(data_dir.join("member"))?;
+    fs::create_dir_all(path.parent().context("the database has no directory")?)?;
+    let mut writer = Writer::create(&path)?;
+    for bucket in RESTORED_BUCKETS {
+        writer.bucket(bucket)?;
+        for row in snapshot.rows(bucket)? {
+            let row = row?;
+            match (bucket, row.key()) {
+                ("meta", b"consistent_index") => writer.add(row.key(), &0_u64.to_be_bytes())?,
+                _ => writer.add(row.key(), row.value())?,
+            }
+        }
+    }
+    Ok(writer.finish()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes a snapshot with two keys, a member and a consistent index.
+    fn write_snapshot(path: &Path) {
+        let mut writer = Writer::create(path).unwrap();
+        writer.bucket("key").unwrap();
+        for (revision, key) in [(2, "a"), (3, "b")] {
+            let pair = KeyValue {
+                key: key.into(),
+                value: "same".into(),
+                lease: 9,
+                ..Default::default()
+            };
+            writer.add(&[revision], &pair.encode_to_vec()).unwrap();
+        }
+        writer.bucket("members").unwrap();
+        writer.add(b"1", b"old").unwrap();
+        writer.bucket("meta").unwrap();
+        writer.add(b"consistent_index", &[7; 8]).unwrap();
+        writer.finish().unwrap();
+    }
+
+    fn rows(path: &Path, bucket: &str) -> Vec<Vec<u8>> {
+        let database = Database::open(path).unwrap();
+        let rows = database.rows(bucket).unwrap();
+        rows.map(|row| row.unwrap().value().to_vec()).collect()
+    }
+
+    #[test]
+    fn only_the_named_value_is_corrupted_and_a_repair_undoes_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("db");
+        write_snapshot(&path);
+        set_corrupt_bit(&path, "b", true).unwrap();
+        let decode = |row: &Vec<u8>| KeyValue::decode(row.as_slice()).unwrap().value.to_vec();
+        let values: Vec<_> = rows(&path, "key").iter().map(decode).collect();
+        assert_eq!(values, [b"same", b"sam\xe5"]);
+        assert_eq!(has_valid_checksum(&path), Err("a wrong checksum".into()));
+        set_corrupt_bit(&path, "b", false).unwrap();
+        assert_eq!(has_valid_checksum(&path), Ok(()));
+        assert!(set_corrupt_bit(&path, "c", true).is_err());
+    }
+
+    #[test]
+    fn a_restore_keeps_the_keys_and_drops_the_old_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let (snapshot, wal) = (dir.path().join("snapshot"), dir.path().join("member/wal"));
+        write_snapshot(&snapshot);
+        fs::create_dir_all(&wal).unwrap();
+        restore(&snapshot, dir.path()).unwrap();
+        let restored = database_in(dir.path());
+        assert_eq!(rows(&restored, "key"), rows(&snapshot, "key"));
+        assert_eq!(rows(&restored, "meta"), [[0; 8]]);
+        assert!(rows(&restored, "members").is_empty() && !wal.exists());
+    }
+}

@@ -1,0 +1,134 @@
+//! Actions that change members' databases: corrupting a value, repairing it, and restoring a snapshot.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use api::pb::etcdserverpb::SnapshotResponse;
+use checker::history::{Bytes, MaintenanceRequest, Purpose, RangeRequest, Request, Response};
+use client::calls::Call;
+use client::rpc::Session;
+use prost::Message as _;
+
+use super::expectations::Claim;
+use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
+use crate::cluster::has_valid_checksum;
+
+/// How long the download of a snapshot may take.
+const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
+
+/// How many snapshots are taken at most, if the revision changes meanwhile.
+const SNAPSHOT_ATTEMPTS: u32 = 5;
+
+impl Nemesis {
+    /// Corrupts a key's value in a member's database, as a failing disk would.
+    pub(super) async fn corrupt_value(&self, member: &str, key: &str) -> anyhow::Result<String> {
+        if self.admin.cluster().is_running(member).await {
+            // Maintenance.Hash commits pending writes. A later commit could copy the page before it is changed.
+            self.admin.wait_ready(member, RESTART_LIMIT).await?;
+            self.ask_once(member, MaintenanceRequest::Hash).await?;
+        }
+        self.admin.cluster().set_corrupt(member, key, true).await?;
+        Ok(format!("{key} is corrupt on {member}"))
+    }
+
+    /// Undoes [`Nemesis::corrupt_value`], and clears the CORRUPT alarms that it caused.
+    pub(super) async fn repair_value(&self, member: &str, key: &str) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        cluster.set_corrupt(member, key, false).await?;
+        // Depending on the release, an alarm names the corrupt member, the leader, or ID 0.
+        let mut ids = vec![0];
+        for name in cluster.names().await {
+            ids.push(cluster.id(&name).await);
+        }
+        for id in ids {
+            // A check that began before the repair may still raise its alarm.
+            self.admin.left().expect_corrupt_alarm(id);
+            let clear = Request::Maintenance(MaintenanceRequest::AlarmClear {
+                member: id,
+                corrupt: true,
+            });
+            let cleared = self.admin.insist(Purpose::Nemesis, clear, STEP_LIMIT);
+            cleared.await?;
+        }
+        Ok(format!("{key} is repaired on {member}"))
+    }
+
+    /// Replaces the cluster with a new one that starts from a snapshot of `source`. Clients are paused meanwhile, so
+    /// the new cluster must have every acknowledged write.
+    pub(super) async fn restore(&self, step: usize, source: &str) -> anyhow::Result<String> {
+        self.clients.shut().await;
+        let restored = self.restore_while_paused(step, source).await;
+        self.clients.open().await;
+        restored
+    }
+
+    async fn restore_while_paused(&self, step: usize, source: &str) -> anyhow::Result<String> {
+        let cluster = self.admin.cluster();
+        let snapshot = cluster.new_snapshot_file(source).await?;
+        let revision = self.save_current_snapshot(source, snapshot.path()).await?;
+        let claim = Claim {
+            step,
+            member: source,
+            subject: "a snapshot".into(),
+            expected: "a database with a valid checksum".into(),
+        };
+        let path = snapshot.path().to_owned();
+        if let Err(defect) = tokio::task::spawn_blocking(move || has_valid_checksum(&path)).await? {
+            return self.record_claim(claim, defect, false).await;
+        }
+        self.record_claim(claim, "a valid checksum".into(), true)
+            .await?;
+        self.kill_all().await?;
+        cluster.replace_data(snapshot.path()).await?;
+        let members = cluster.names().await;
+        for member in &members {
+            cluster.restart(member, None).await?;
+        }
+        for member in &members {
+            self.admin.wait_ready(member, RESTART_LIMIT).await?;
+        }
+        // On etcd 3.4, this makes the member list current.
+        self.wait_for_commit().await?;
+        self.admin.learn_members(STEP_LIMIT).await?;
+        Ok(format!("restored revision {revision} from {source}"))
+    }
+
+    /// Saves a snapshot of the store's current revision, and returns that revision.
+    async fn save_current_snapshot(&self, member: &str, to: &Path) -> anyhow::Result<i64> {
+        let session = Session::new(&self.admin.cluster().endpoint(member).await?)?;
+        for _ in 0..SNAPSHOT_ATTEMPTS {
+            let revision = self.current_revision(member).await?;
+            let saved = tokio::time::timeout(SNAPSHOT_LIMIT, download_snapshot(&session, to));
+            saved.await.context("the snapshot timed out")??;
+            if self.current_revision(member).await? == revision {
+                return Ok(revision);
+            }
+        }
+        bail!("the revision changed during each snapshot, although clients were paused")
+    }
+
+    async fn current_revision(&self, member: &str) -> anyhow::Result<i64> {
+        // Requests that timed out may still be waiting for their commit.
+        self.wait_for_commit().await?;
+        let read = Request::Range(RangeRequest {
+            key: Bytes::from("gauntlet/ready"),
+            ..Default::default()
+        });
+        let outcome = self.admin.ask(Purpose::Nemesis, 0, member, read).await?;
+        let header = outcome.response().and_then(Response::header);
+        let header = header.with_context(|| format!("{member} did not serve a read"))?;
+        Ok(header.revision)
+    }
+}
+
+async fn download_snapshot(session: &Session, to: &Path) -> anyhow::Result<()> {
+    let mut file = std::fs::File::create(to)?;
+    let (path, request) = (Call::Snapshot.path(), tokio_stream::once(Vec::new()));
+    let mut parts = session.stream(&path, request).await?;
+    while let Some(part) = parts.message().await? {
+        file.write_all(&SnapshotResponse::decode(part.as_slice())?.blob)?;
+    }
+    Ok(())
+}

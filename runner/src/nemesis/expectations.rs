@@ -1,0 +1,253 @@
+//! Judges what a step expects of the store, and runs the `expect` action.
+//!
+//! The result is recorded as an observation, which the `limits` check reports. If the store's behaviour cannot be
+//! established, the step fails instead, and the run is inconclusive.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use checker::history::{Expectation, MaintenanceRequest, ObservationRecord, Purpose, Request};
+use scenarios::plan::{Condition, ExpectStep, FirstReleases};
+
+use super::{Nemesis, STEP_LIMIT};
+use crate::workload::http::HttpClient;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How much of a page is quoted in a finding, in characters.
+const QUOTE_MAX: usize = 120;
+
+/// What a step expects of one member.
+pub(super) struct Claim<'a> {
+    pub(super) step: usize,
+    pub(super) member: &'a str,
+    /// The request, page or metric.
+    pub(super) subject: String,
+    pub(super) expected: String,
+}
+
+/// The result of one attempt to verify a [`Claim`], with a description of what was observed.
+pub(super) enum Reading {
+    Met(String),
+    Unmet(String),
+    /// No response, or one that proves nothing.
+    Unknown(String),
+}
+
+impl Reading {
+    pub(super) fn of(is_met: bool, observed: String) -> Self {
+        if is_met {
+            Self::Met(observed)
+        } else {
+            Self::Unmet(observed)
+        }
+    }
+}
+
+impl Nemesis {
+    /// The reason not to judge a step's expectation, if there is one.
+    pub(super) async fn reason_to_skip(&self, since: &FirstReleases) -> Option<String> {
+        // An expectation relies on the state that the earlier steps were meant to create.
+        if self.off_course.load(Ordering::Relaxed) {
+            return Some("not judged, since an earlier step did not go as planned".into());
+        }
+        let release = self.admin.cluster().release().await;
+        let applies = since.is_all() || release.is_ok_and(|release| since.includes(&release));
+        (!applies).then(|| format!("not judged, since it applies only from etcd {since}"))
+    }
+
+    /// Repeats `read` until the claim is met or `within` has passed, and records the result.
+    ///
+    /// A stalled disk or a paused machine can use up the time. So before a missed deadline counts, the cluster must
+    /// commit an entry, and then gets another quarter of the time.
+    pub(super) async fn verify_claim<F>(
+        &self,
+        claim: Claim<'_>,
+        within: Duration,
+        read: impl Fn() -> F,
+    ) -> anyhow::Result<String>
+    where
+        F: Future<Output = anyhow::Result<Reading>>,
+    {
+        let waits = self.admin.cluster().waits().await;
+        let mut deadline = Instant::now() + within;
+        let mut is_final = within.is_zero();
+        loop {
+            let is_late = Instant::now() >= deadline;
+            match read().await? {
+                Reading::Met(observed) => return self.record_claim(claim, observed, true).await,
+                Reading::Unmet(observed) if is_late && is_final => {
+                    ensure!(
+                        within.is_zero() || waits.starved().is_empty(),
+                        "{}: observed {observed}, but the machine starved members of CPU",
+                        claim.subject
+                    );
+                    return self.record_claim(claim, observed, false).await;
+                }
+                Reading::Unmet(_) if is_late => {
+                    self.wait_for_commit().await?;
+                    (deadline, is_final) = (Instant::now() + within / 4, true);
+                }
+                Reading::Unknown(why) if Instant::now() > deadline + STEP_LIMIT => {
+                    bail!("{} on {}: {why}", claim.subject, claim.member);
+                }
+                Reading::Unmet(_) | Reading::Unknown(_) => {}
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the cluster commits an entry that changes nothing, unless the plan has taken away its quorum.
+    pub(super) async fn wait_for_commit(&self) -> anyhow::Result<()> {
+        let cluster = self.admin.cluster();
+        if 2 * cluster.serving().await.len() > cluster.voters().await.len() {
+            let request = Request::Maintenance(MaintenanceRequest::AlarmList);
+            let committed = self.admin.insist(Purpose::Watchdog, request, STEP_LIMIT);
+            committed.await?;
+        }
+        Ok(())
+    }
+
+    /// Records whether a claim was met, and returns the detail for the step's record.
+    pub(super) async fn record_claim(
+        &self,
+        claim: Claim<'_>,
+        observed: String,
+        met: bool,
+    ) -> anyhow::Result<String> {
+        self.off_course.fetch_or(!met, Ordering::Relaxed);
+        let detail = format!("{} on {}: {observed}", claim.subject, claim.member);
+        let recorder = self.admin.recorder();
+        let expectation = Expectation {
+            at: recorder.clock().now(),
+            step: claim.step,
+            member: claim.member.to_owned(),
+            subject: claim.subject,
+            expected: claim.expected,
+            observed,
+            met,
+        };
+        let record = ObservationRecord::Expectation(expectation);
+        recorder.observe(record).await?;
+        Ok(detail)
+    }
+
+    /// Runs an `expect` step on one member.
+    pub(super) async fn expect(
+        &self,
+        step: usize,
+        expect: &ExpectStep,
+        member: &str,
+    ) -> anyhow::Result<String> {
+        if let Some(reason) = self.reason_to_skip(&expect.since).await {
+            return Ok(reason);
+        }
+        let (subject, expected) = describe(&expect.condition);
+        let claim = Claim {
+            step,
+            member,
+            subject,
+            expected,
+        };
+        let within = Duration::from_millis(expect.within_ms);
+        let http = HttpClient::new(&self.admin.cluster().endpoint(member).await?)?;
+        match &expect.condition {
+            Condition::Page {
+                path,
+                status,
+                contains,
+            } => {
+                let read = || read_page(&http, path, *status, contains);
+                self.verify_claim(claim, within, read).await
+            }
+            Condition::Metric { name, min, max } => {
+                let read = || read_metric(&http, name, *min, *max);
+                self.verify_claim(claim, within, read).await
+            }
+            Condition::Log { text } => {
+                self.verify_claim(claim, within, || self.read_log(member, text))
+                    .await
+            }
+            Condition::NoLog { text } => {
+                let mut log = self.admin.cluster().log_tail(member).await?;
+                log.each_line(|_| {})?;
+                tokio::time::sleep(within).await;
+                let is_logged = log.finds(text)?;
+                self.record_claim(claim, log_result(is_logged), !is_logged)
+                    .await
+            }
+        }
+    }
+
+    async fn read_log(&self, member: &str, text: &str) -> anyhow::Result<Reading> {
+        let is_logged = self.admin.cluster().log_tail(member).await?.finds(text)?;
+        Ok(Reading::of(is_logged, log_result(is_logged)))
+    }
+}
+
+fn log_result(is_logged: bool) -> String {
+    if is_logged { "such a line" } else { "none" }.to_owned()
+}
+
+/// The subject of a condition, and what is expected of it.
+fn describe(condition: &Condition) -> (String, String) {
+    match condition {
+        Condition::Page {
+            path,
+            status,
+            contains,
+        } => {
+            let expected = if contains.is_empty() {
+                format!("status {status}")
+            } else {
+                format!("status {status} with {contains:?}")
+            };
+            (format!("GET {path}"), expected)
+        }
+        Condition::Metric { name, min, max } => {
+            let expected = match (*min, *max) {
+                (min, None) => format!("at least {min}"),
+                (min, Some(max)) if min == max => min.to_string(),
+                (0, Some(max)) => format!("at most {max}"),
+                (min, Some(max)) => format!("{min} to {max}"),
+            };
+            (name.clone(), expected)
+        }
+        Condition::Log { text } => ("the log".into(), format!("a line with {text:?}")),
+        Condition::NoLog { text } => ("the log".into(), format!("no line with {text:?}")),
+    }
+}
+
+async fn read_page(
+    http: &HttpClient,
+    path: &str,
+    status: u16,
+    contains: &str,
+) -> anyhow::Result<Reading> {
+    // The slash keeps a path from changing the URL's host.
+    let path = format!("/{}", path.trim_start_matches('/'));
+    let Some(response) = http.get(&path).await else {
+        return Ok(Reading::Unknown("no response".into()));
+    };
+    let quote: String = response.body.trim().chars().take(QUOTE_MAX).collect();
+    let is_met = response.status == status && response.body.contains(contains);
+    let observed = format!("status {} with {quote:?}", response.status);
+    Ok(Reading::of(is_met, observed))
+}
+
+async fn read_metric(
+    http: &HttpClient,
+    name: &str,
+    min: u64,
+    max: Option<u64>,
+) -> anyhow::Result<Reading> {
+    let Some(response) = http.get("/metrics").await else {
+        return Ok(Reading::Unknown("no response".into()));
+    };
+    let bounds = min as f64..=max.map_or(f64::INFINITY, |max| max as f64);
+    Ok(match measure::parse_metrics(&response.body).get(name) {
+        Some(value) => Reading::of(bounds.contains(value), value.to_string()),
+        None => Reading::Unmet("no such metric".into()),
+    })
+}

@@ -1,0 +1,352 @@
+//! Steps that state how the store must behave: `request` and `expect`.
+
+use std::fmt;
+
+use semver::Version;
+use serde::{Deserialize, Serialize};
+
+use super::Target;
+use crate::draw::{HOUR, SECOND};
+use crate::fields::Fields;
+use crate::stores::Feature;
+
+/// Defines [`Rpc`]. Each row has a variant, its name in scenario files, and the features that it needs.
+macro_rules! rpcs {
+    ($($variant:ident $name:literal $($feature:ident)|*;)*) => {
+        /// A request that a `request` step can send.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Rpc { $(#[serde(rename = $name)] $variant,)* }
+
+        impl Rpc {
+            /// Every request, with its name in scenario files.
+            pub const ALL: &[(&str, Self)] = &[$(($name, Self::$variant),)*];
+
+            /// The name in scenario files.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            pub(crate) fn needs(self) -> &'static [Feature] {
+                match self { $(Self::$variant => &[$(Feature::$feature),*],)* }
+            }
+        }
+    };
+}
+
+rpcs! {
+    Get "get";
+    GetFirstRevision "get_first_revision" Compact;
+    Put "put";
+    PutLarge "put_large";
+    Delete "delete";
+    TxnPut "txn_put" Txn;
+    TxnLarge "txn_large" Txn;
+    TxnDuplicate "txn_duplicate" Txn;
+    Compact "compact" Compact;
+    LeaseGrant "lease_grant" Lease;
+    MemberList "member_list" Membership;
+    MemberAdd "member_add" Membership | Clusters;
+    MemberAddDuplicate "member_add_duplicate" Membership | Clusters;
+    LearnerAdd "learner_add" Membership | Learner;
+    MemberPromote "member_promote" Membership | Learner;
+    MemberRemove "member_remove" Membership;
+    MemberUpdate "member_update" Membership;
+    MemberUpdateDuplicate "member_update_duplicate" Membership;
+    MoveLeader "move_leader" MoveLeader;
+    Status "status";
+    Defragment "defragment" Defragment;
+    Hash "hash" HashKv;
+    HashKv "hash_kv" HashKv;
+    Snapshot "snapshot" Snapshot;
+    AlarmList "alarm_list" Alarm;
+    AlarmRaise "alarm_raise" Alarm;
+    AlarmClear "alarm_clear" Alarm;
+    DowngradeValidate "downgrade_validate";
+    AuthEnable "auth_enable" Auth;
+    AuthDisable "auth_disable" Auth;
+    UserAdd "user_add" Auth;
+    UserGet "user_get" Auth;
+    UserList "user_list" Auth;
+    UserChangePassword "user_change_password" Auth;
+    UserGrantRole "user_grant_role" Auth;
+    UserRevokeRole "user_revoke_role" Auth;
+    UserDelete "user_delete" Auth;
+    RoleAdd "role_add" Auth;
+    RoleGet "role_get" Auth;
+    RoleList "role_list" Auth;
+    RoleGrantPermission "role_grant_permission" Auth;
+    RoleRevokePermission "role_revoke_permission" Auth;
+    RoleDelete "role_delete" Auth;
+}
+
+/// Sends requests that must succeed, or must be rejected.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RequestStep {
+    pub target: Target,
+    /// The requests, in order.
+    pub send: Vec<Rpc>,
+    /// The user to log in as, or `""` for no login. The default is root if auth is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The member that membership requests and `move_leader` refer to. The default is a learner, or else an unknown ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub of: Option<Target>,
+    /// Text that the error must contain. If `None`, the requests must succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<String>,
+    /// How long each request is repeated until it has the expected result.
+    pub within_ms: u64,
+    #[serde(default, skip_serializing_if = "FirstReleases::is_all")]
+    pub since: FirstReleases,
+}
+
+impl RequestStep {
+    pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
+        let target = f.target();
+        let send = f.require("send", "an array of requests, such as [\"put\"]");
+        let send = send.map(|field| field.known(&field.strings(), "request", Rpc::ALL));
+        Self {
+            target,
+            send: send.unwrap_or_default(),
+            user: f.optional("user"),
+            of: f.optional_target("of"),
+            rejected: f.optional("rejected"),
+            within_ms: f.millis("within", 0..=HOUR, 0),
+            since: FirstReleases::read(f),
+        }
+    }
+
+    /// Checks what does not depend on other steps.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        if self.send.is_empty() {
+            return Err("\"send\" is empty; list at least one request".into());
+        }
+        if self.rejected.as_deref() == Some("") {
+            return Err("\"rejected\" is empty; quote part of the expected error".into());
+        }
+        // The run tracks the effects of these requests only if their own actions send them.
+        let has_own_action = |rpc: &&Rpc| match rpc {
+            Rpc::MemberAdd | Rpc::MemberAddDuplicate | Rpc::MemberPromote => true,
+            Rpc::AuthEnable | Rpc::AuthDisable | Rpc::Compact => true,
+            Rpc::MemberRemove => self.of.is_some(),
+            _ => false,
+        };
+        match self.send.iter().find(has_own_action) {
+            Some(rpc) if self.rejected.is_none() => Err(format!(
+                "the request {} needs \"rejected\"; to perform it, use the action of that name",
+                rpc.name()
+            )),
+            _ => self.since.validate(),
+        }
+    }
+}
+
+/// Waits until a member's monitoring shows a condition.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ExpectStep {
+    pub target: Target,
+    pub condition: Condition,
+    /// The time limit. For [`Condition::NoLog`], how long the log is followed.
+    pub within_ms: u64,
+    #[serde(default, skip_serializing_if = "FirstReleases::is_all")]
+    pub since: FirstReleases,
+}
+
+/// What an `expect` step waits for.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "on", rename_all = "snake_case")]
+pub enum Condition {
+    /// An HTTP GET on the client port returns this status, and a body that contains the text.
+    Page {
+        path: String,
+        status: u16,
+        contains: String,
+    },
+    /// The sum of a Prometheus metric's samples is within these bounds.
+    Metric {
+        name: String,
+        min: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        max: Option<u64>,
+    },
+    /// The member has logged this text since its process started.
+    Log { text: String },
+    /// The member does not log this text during the step.
+    NoLog { text: String },
+}
+
+/// The largest bound of a metric. Prometheus's floating-point values are exact up to here.
+const METRIC_MAX: u64 = 1 << 53;
+
+impl ExpectStep {
+    pub(super) fn read(f: &mut Fields<'_, '_>) -> Self {
+        let target = f.target();
+        let mut conditions = Vec::new();
+        if let Some(path) = f.optional("page") {
+            conditions.push(Condition::Page {
+                path,
+                status: f.count("status", 100..=599, 200) as u16,
+                contains: f.optional("contains").unwrap_or_default(),
+            });
+        }
+        if let Some(name) = f.optional("metric") {
+            let min = f.count("min", 0..=METRIC_MAX, 0);
+            let max = f.take("max").map(|_| f.count("max", 0..=METRIC_MAX, 0));
+            conditions.push(Condition::Metric { name, min, max });
+        }
+        conditions.extend(f.optional("log").map(|text| Condition::Log { text }));
+        conditions.extend(f.optional("no_log").map(|text| Condition::NoLog { text }));
+        if conditions.len() != 1 {
+            f.problem("name one condition; allowed: page, metric, log, no_log");
+        }
+        let placeholder = Condition::Log { text: "?".into() };
+        Self {
+            target,
+            condition: conditions.pop().unwrap_or(placeholder),
+            within_ms: f.millis("within", 0..=HOUR, 10 * SECOND),
+            since: FirstReleases::read(f),
+        }
+    }
+
+    /// Checks what does not depend on other steps.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        match &self.condition {
+            Condition::Page { path, .. }
+                if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) =>
+            {
+                Err(format!(
+                    "{path:?} is not a path; allowed: for example \"/health\""
+                ))
+            }
+            Condition::Metric { min, max, .. } if max.is_some_and(|max| max < *min) => {
+                Err("\"min\" is greater than \"max\"".into())
+            }
+            Condition::Log { text } | Condition::NoLog { text } if text.is_empty() => {
+                Err("the text is empty; quote part of a log line".into())
+            }
+            _ => self.since.validate(),
+        }
+    }
+}
+
+/// The first release of each etcd branch to which a step applies. Later branches are included. Empty means all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstReleases(Vec<String>);
+
+impl FirstReleases {
+    fn read(f: &mut Fields<'_, '_>) -> Self {
+        Self(f.strings("since").unwrap_or_default())
+    }
+
+    fn validate(&self) -> Result<(), String> {
+        match self.0.iter().find(|text| Version::parse(text).is_err()) {
+            Some(text) => Err(format!(
+                "since: {text:?} is not a release; allowed: for example [\"3.5.12\", \"3.6.0\"]"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub fn is_all(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the step applies to this release. A pre-release counts as the release that it leads to.
+    pub fn includes(&self, release: &Version) -> bool {
+        let branch = |version: &Version| (version.major, version.minor);
+        let firsts = self.0.iter().filter_map(|text| Version::parse(text).ok());
+        let nearest = firsts
+            .filter(|first| branch(first) <= branch(release))
+            .max();
+        self.is_all()
+            || nearest.is_some_and(|first| {
+                branch(&first) < branch(release) || first.patch <= release.patch
+            })
+    }
+}
+
+impl fmt::Display for FirstReleases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Plan;
+    use crate::{Overrides, Scenario, plan};
+
+    fn parse(step: &str) -> Result<Scenario, String> {
+        let text = format!("name = \"s\"\ntitle = \"S\"\n[[step]]\ntarget = \"m1\"\n{step}\n");
+        Scenario::parse("s.toml", &text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_step_applies_from_the_first_release_of_each_branch() {
+        let since = FirstReleases(vec!["3.5.12".into(), "3.6.2".into()]);
+        for (release, applies) in [
+            ("3.4.40", false),
+            ("3.5.11", false),
+            ("3.5.12", true),
+            ("3.6.1", false),
+            ("3.6.2-rc.0", true),
+            ("3.8.0-alpha.0", true),
+        ] {
+            let release = release.parse().unwrap();
+            assert_eq!(since.includes(&release), applies, "{release}");
+            assert!(FirstReleases::default().includes(&release));
+        }
+    }
+
+    #[test]
+    fn invalid_steps_are_rejected_with_the_reason() {
+        for (step, reason) in [
+            ("do = 'request'\nsend = ['putt']", "did you mean \"put\""),
+            ("do = 'request'\nsend = []", "\"send\" is empty"),
+            (
+                "do = 'request'\nsend = ['member_add']",
+                "needs \"rejected\"",
+            ),
+            (
+                "do = 'request'\nsend = ['member_remove']\nof = 'm2'",
+                "needs \"rejected\"",
+            ),
+            ("do = 'request'\nsend = ['get']\nuser = 'eve'", "needs auth"),
+            ("do = 'expect'", "name one condition"),
+            (
+                "do = 'expect'\npage = '/a'\nlog = 'b'",
+                "name one condition",
+            ),
+            ("do = 'expect'\npage = 'health'", "is not a path"),
+            ("do = 'expect'\nlog = 'a'\nmax = 1", "unknown field \"max\""),
+            ("do = 'expect'\nmetric = 'a'\nmin = 2\nmax = 1", "greater"),
+            ("do = 'expect'\nlog = 'a'\nsince = ['3.6']", "not a release"),
+            ("do = 'token_lifetime'", "needs auth"),
+            ("do = 'repair_value'\nkey = 'k'", "no earlier step corrupts"),
+        ] {
+            let error = parse(step).map(drop).unwrap_err();
+            assert!(error.contains(reason), "{step}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_step_survives_in_a_stored_plan() {
+        for step in [
+            "do = 'request'\nsend = ['get', 'member_remove']\nof = 'm2'\nrejected = 'no'\nsince = ['3.6.0']",
+            "do = 'expect'\nmetric = 'up'\nmax = 3",
+            "do = 'expect'\npage = '/health?exclude=NOSPACE'\nstatus = 503",
+        ] {
+            let plan = plan(&parse(step).unwrap(), 1, &Overrides::default()).unwrap();
+            assert_eq!(Plan::from_toml("plan.toml", &plan.to_toml()).unwrap(), plan);
+        }
+    }
+
+    #[test]
+    fn the_manual_names_every_request() {
+        let manual = include_str!("../../../docs/scenarios.md");
+        for (name, _) in Rpc::ALL {
+            assert!(manual.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+}
