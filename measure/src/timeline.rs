@@ -6,8 +6,9 @@ use crate::seconds;
 use crate::traffic::{Call, RequestKind, calls, percentile};
 use crate::windows::traffic_interval;
 
-/// Shorter buckets would show the gaps between single requests.
+/// Buckets that are shorter, or have fewer requests on average, would mostly show noise.
 const BUCKET_NS_MIN: u64 = 100_000_000;
+const BUCKET_CALLS_MIN: u64 = 8;
 
 /// The traffic phase, divided into buckets of equal length. A request belongs to the bucket of its response.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +45,10 @@ impl Timeline {
         if calls.is_empty() || traffic.length() == 0 {
             return None;
         }
-        let count = (traffic.length() / BUCKET_NS_MIN).min(buckets_max).max(1);
+        let count = (traffic.length() / BUCKET_NS_MIN)
+            .min(calls.len() as u64 / BUCKET_CALLS_MIN)
+            .min(buckets_max)
+            .max(1);
         let length = traffic.length() / count;
         let mut remaining = calls.as_slice();
         let buckets = (1..=count).map(|number| {

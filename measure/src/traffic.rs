@@ -166,24 +166,58 @@ fn pauses(calls: &[Call<'_>], kind: RequestKind, suspensions: &[u64]) -> Vec<Int
         .iter()
         .filter(|call| is_success(call) || is_failure(call))
         .collect();
+    let mut members: BTreeMap<&str, MemberWaits> = BTreeMap::new();
+    for call in calls {
+        let member = members.entry(call.member).or_insert(MemberWaits {
+            active: call.interval,
+            earliest: u64::MAX,
+        });
+        member.active = Interval::new(
+            member.active.from.min(call.interval.from),
+            call.interval.until,
+        );
+    }
     // Walks backwards, to know the earliest start among the requests that have not returned yet.
     let mut pauses = Vec::new();
-    let mut earliest = u64::MAX;
     let mut end = None;
     for call in waits.into_iter().rev() {
         let returned = call.interval.until;
         let next_suspension = suspensions.get(suspensions.partition_point(|at| *at < returned));
         let is_suspended = next_suspension.is_some_and(|at| end.is_some_and(|end| *at < end));
         if is_success(call) || is_suspended {
-            pauses.extend(end.map(|end| Interval::new(earliest.max(returned), end)));
+            pauses.extend(end.map(|end| pause_within(Interval::new(returned, end), &members)));
             end = None;
         }
         end.get_or_insert(returned);
-        earliest = earliest.min(call.interval.from);
+        if let Some(member) = members.get_mut(call.member) {
+            member.earliest = member.earliest.min(call.interval.from);
+        }
     }
-    pauses.extend(end.map(|end| Interval::new(earliest, end)));
+    pauses.extend(end.map(|end| pause_within(Interval::new(0, end), &members)));
     pauses.reverse();
     pauses
+}
+
+struct MemberWaits {
+    /// From the first request of the member's clients to their last response.
+    active: Interval,
+    /// When the earliest of their outstanding requests was sent.
+    earliest: u64,
+}
+
+/// The part of a gap between successes in which clients of two members were waiting, or of the only member that had
+/// clients. One member that is down thus does not turn every gap into a pause of the cluster.
+fn pause_within(gap: Interval, members: &BTreeMap<&str, MemberWaits>) -> Interval {
+    let is_active =
+        |member: &&MemberWaits| member.active.from <= gap.until && member.active.until >= gap.from;
+    let active = members.values().filter(is_active);
+    let mut starts: Vec<_> = active.map(|member| member.earliest).collect();
+    starts.sort_unstable();
+    let start = starts.get(1).or(starts.first()).copied();
+    Interval::new(
+        start.unwrap_or(gap.until).clamp(gap.from, gap.until),
+        gap.until,
+    )
 }
 
 /// The parts of ordered, disjoint intervals that lie in a window.

@@ -80,6 +80,33 @@ fn serving_within_the_limit_holds_and_later_does_not() {
     }
 }
 
+#[test]
+fn a_hang_is_a_violation_even_if_liveness_was_never_probed() {
+    use checker::history::{Hang, HangStage};
+    for (during, text) in [
+        (
+            HangStage::Startup,
+            "m2 of the new cluster did not serve for 50 s",
+        ),
+        (
+            HangStage::Shutdown,
+            "m2 did not exit within 50 s of SIGTERM",
+        ),
+    ] {
+        let mut recorded = Recorded::default();
+        recorded
+            .observations
+            .list
+            .push(ObservationRecord::Hang(Hang {
+                since: 1_000_000_000,
+                at: 51_000_000_000,
+                member: "m2".into(),
+                during,
+            }));
+        says(&expect(&recorded, Live, Violated), &[text]);
+    }
+}
+
 fn starved(mut recorded: Recorded) -> Recorded {
     let members = vec!["m1".into()];
     let starved = ObservationRecord::Starved { at: 1, members };

@@ -18,6 +18,7 @@ mod embedded;
 mod hunt;
 mod inspect;
 mod killed;
+mod limits;
 mod links;
 mod mistakes;
 mod recipes;

@@ -44,11 +44,11 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
             None => (first::section(&recorded, story)),
         }
         (frame(&recorded, story, &run))
+        (plots::section(&recorded))
         div.last {
             (end::section(&recorded, story))
             (checks::section(&recorded))
         }
-        (plots::section(&recorded))
         (folded::section(&recorded, story))
     };
     around(&recorded, story, &body, &run.packed())

@@ -49,7 +49,7 @@ const LATENCY: [Series; 4] = [
     ("first-line thin", "slowest", |bucket| {
         Some(bucket.writes?.max)
     }),
-    ("second-line", "linearizable reads, median", |bucket| {
+    ("second-line", "reads, median", |bucket| {
         Some(bucket.reads?.median)
     }),
     ("second-line thin", "slowest", |bucket| {
@@ -85,7 +85,7 @@ pub(super) fn section(recorded: &Recorded<'_>) -> Markup {
             h2 #plots-head { "Latency and throughput" }
             div { @for plot in plots.into_iter().flatten() { (plot) } }
             p.small {
-                "Client requests, by the time of their response. "
+                "Client requests, by the time of their response. Latency is that of successful writes and linearizable reads. "
                 @if !bands.is_empty() { "Shaded bands are faults." }
             }
         }

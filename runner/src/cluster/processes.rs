@@ -13,7 +13,7 @@ use super::ends::InjectedFaults;
 use super::flags::Flags;
 use super::flip_bit::tear_at_sector;
 use super::member::{Life, Member, Running};
-use super::{Cluster, LogTail, find, find_mut, logs, points};
+use super::{Cluster, LogTail, find, find_mut, logs, points, starved};
 
 /// How long a member may take to exit after SIGTERM, in addition to four election timeouts. etcd waits for open
 /// streams and then for the transfer of its leadership, each for up to 5 s and two election timeouts.
@@ -202,19 +202,24 @@ impl Cluster {
         }
         let election = Duration::from_millis(self.inner.options.plan.election_ms);
         let (start, limit) = (Instant::now(), TERMINATE_LIMIT + 4 * election);
-        let mut is_excused = self.may_delay_shutdown(name).await?;
-        for attempt in 1..=STARVED_LIMITS_MAX {
+        let had_fault = self.may_delay_shutdown(name).await?;
+        let mut is_machine_slow = false;
+        for _ in 0..STARVED_LIMITS_MAX {
             let waits = self.waits().await;
             if tokio::time::timeout(limit, handle.exit()).await.is_ok() {
                 return Ok(handle.pid());
             }
-            if attempt == STARVED_LIMITS_MAX
-                || !waits.starved().iter().any(|starved| starved == name)
-            {
-                is_excused |= waits.blames_machine() || self.may_delay_shutdown(name).await?;
+            let is_starved = waits.starved().iter().any(|starved| starved == name);
+            is_machine_slow =
+                (is_starved || handle.waits_for_io()) && !starved::is_idle(&handle).await;
+            if !is_machine_slow || !is_starved {
                 break;
             }
         }
+        if !handle.is_running() {
+            return Ok(handle.pid());
+        }
+        let is_excused = had_fault || is_machine_slow || self.may_delay_shutdown(name).await?;
         let (seconds, clock) = (start.elapsed().as_secs(), self.inner.recorder.clock());
         let hang = ObservationRecord::Hang(Hang {
             since: clock.at(start),

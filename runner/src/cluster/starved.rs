@@ -77,6 +77,22 @@ impl Waits {
     }
 }
 
+/// Whether a process is repeatedly seen with nothing to do within a second. It then waits for something other than the
+/// machine, although on a busy machine even its timers make it look starved.
+pub(super) async fn is_idle(process: &Handle) -> bool {
+    const LOOKS: u32 = 50;
+    const ASLEEP_MIN: u32 = 3;
+    let mut asleep = 0;
+    for _ in 0..LOOKS {
+        asleep += u32::from(usage::is_asleep(process.pid()));
+        if asleep == ASLEEP_MIN {
+            return true;
+        }
+        tokio::time::sleep(Duration::from_secs(1) / LOOKS).await;
+    }
+    false
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

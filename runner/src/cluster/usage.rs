@@ -70,9 +70,18 @@ pub(crate) fn threads(pid: i32) -> BTreeMap<PathBuf, ThreadTimes> {
 
 /// Whether a thread is in uninterruptible sleep, which usually means that it waits for a disk.
 pub(crate) fn waits_for_io(thread: &Path) -> bool {
-    let stat = read_to_string(thread.join("stat")).unwrap_or_default();
-    let after_name = stat.rsplit_once(") ");
-    after_name.is_some_and(|(_, fields)| fields.starts_with('D'))
+    state(thread) == Some('D')
+}
+
+/// Whether no thread of a process is running, or waiting for a CPU or a disk.
+pub(super) fn is_asleep(pid: i32) -> bool {
+    let mut threads = threads(pid).into_keys();
+    threads.all(|thread| !matches!(state(&thread), Some('R' | 'D')))
+}
+
+fn state(thread: &Path) -> Option<char> {
+    let stat = read_to_string(thread.join("stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
 }
 
 pub(crate) fn open_files(pid: i32) -> Option<u64> {

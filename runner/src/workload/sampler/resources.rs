@@ -11,9 +11,12 @@ use scenarios::plan::{Plan, StoreKind};
 
 use crate::cluster::{LogTail, usage};
 use crate::workload::admin::Admin;
-use crate::workload::http::HttpClient;
+use crate::workload::http::{HttpClient, HttpResponse};
 
 const DB_SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
+
+/// How often a request is sent to etcd before it counts as unanswered. On a busy machine, one may time out.
+const ATTEMPTS: u32 = 3;
 
 /// The length to which a matching log line is cut.
 const LINE_CHARS_MAX: usize = 1_000;
@@ -72,7 +75,13 @@ async fn sample_member(
 
 /// Reads `/metrics` and the status codes of other paths. Stops at the first request without a response.
 async fn read_endpoints(http: &HttpClient, plan: &Plan, sample: &mut ResourceSample) {
-    let Some(response) = http.get("/metrics").await else {
+    // Another store may not speak HTTP at all.
+    let attempts = if plan.store.kind == StoreKind::Etcd {
+        ATTEMPTS
+    } else {
+        1
+    };
+    let Some(response) = get(http, "/metrics", attempts).await else {
         return;
     };
     sample.http.insert("/metrics".into(), response.status);
@@ -95,11 +104,20 @@ async fn read_endpoints(http: &HttpClient, plan: &Plan, sample: &mut ResourceSam
         HEALTH_PATHS.map(|(path, _)| path).into()
     };
     for path in paths {
-        let Some(response) = http.get(path).await else {
+        let Some(response) = get(http, path, attempts).await else {
             return;
         };
         sample.http.insert(path.to_owned(), response.status);
     }
+}
+
+async fn get(http: &HttpClient, path: &str, attempts: u32) -> Option<HttpResponse> {
+    for _ in 0..attempts {
+        if let Some(response) = http.get(path).await {
+            return Some(response);
+        }
+    }
+    None
 }
 
 /// What follows `prefix` in the names of the measurements that have a limit.

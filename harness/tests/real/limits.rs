@@ -1,0 +1,100 @@
+//! Measurements and limits on real clusters.
+
+use serde_json::Value;
+
+use crate::support::{Gauntlet, dir_of, text};
+
+/// Runs a short scenario with this text appended, and returns its `--json` line and exit code.
+fn run(gauntlet: &Gauntlet, store: &str, rest: &str) -> (Value, i32) {
+    let scenario = format!(
+        "name = \"s\"\ntitle = \"S\"\n[traffic]\nprofile = \"writes\"\ntime = \"1 s\"\nclients = 1\nrate = 20\n\
+         request_timeout = \"10 s\"\n[cluster]\nmembers = 1\n{rest}"
+    );
+    std::fs::write(gauntlet.out.path().join("s.toml"), scenario).unwrap();
+    let (mut lines, code) = gauntlet.run(&["./s.toml", "--store", store, "--seed", "1"]);
+    (lines.remove(0), code)
+}
+
+/// The value of a measurement for the whole cluster and run.
+fn value(line: &Value, name: &str) -> Option<f64> {
+    let mut list = line["measurements"].as_array()?.iter();
+    let found = list.find(|entry| {
+        entry["name"] == name && entry["member"].is_null() && entry["step"].is_null()
+    });
+    found?["value"].as_f64()
+}
+
+#[test]
+fn limits_are_checked_in_the_run_and_again_from_its_directory() {
+    let gauntlet = Gauntlet::new();
+    let rest = r#"
+        [[step]]
+        do = "terminate"
+        after = "300 ms"
+        target = "m1"
+        [[step]]
+        do = "restart"
+        target = "m1"
+        [[limit]]
+        log = "level"
+        max = 0
+        why = "the store is <silent>"
+        [[limit]]
+        measure = "goroutines"
+        max = 100
+        [[limit]]
+        measure = "open_files"
+        min = 3
+    "#;
+    let (line, code) = run(&gauntlet, "embedded", rest);
+    assert_eq!((code, &line["broken"]), (1, &["limits"].into()), "{line}");
+    assert_eq!(value(&line, "forced_exits"), Some(0.0));
+    for name in ["exit_time", "memory", "db_size", "data_files"] {
+        assert!(
+            value(&line, name).is_some_and(|value| value > 0.0),
+            "{name}: {line}"
+        );
+    }
+    assert_eq!(value(&line, "goroutines"), None);
+    let dir = dir_of(&line);
+    assert!(text(&dir.join("verdict.json")).contains("goroutines of m1 was not measured"));
+    let page = text(&dir.join("report.html"));
+    for part in [
+        "Latency and throughput",
+        "<title>terminate m1</title>",
+        "is &lt;silent&gt;",
+    ] {
+        assert!(page.contains(part), "{part}");
+    }
+
+    std::fs::remove_dir_all(dir.join("members")).unwrap();
+    std::fs::remove_file(dir.join("measurements.json")).unwrap();
+    let checked = gauntlet.call(&["check", "runs/latest", "--json"]);
+    assert_eq!(checked.status.code(), Some(1));
+    let checked: Value = serde_json::from_slice(&checked.stdout).unwrap();
+    for name in ["exit_time", "memory", "throughput"] {
+        let (first, again) = (value(&line, name).unwrap(), value(&checked, name).unwrap());
+        assert!((first - again).abs() < 1e-9, "{name}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.6.17"]
+fn etcd_is_measured_over_tls() {
+    let gauntlet = Gauntlet::new();
+    let rest = r#"
+        tls = true
+        [[traffic.watchers]]
+        start = "now"
+        [[limit]]
+        measure = "watchers"
+        max = 0
+        [[limit]]
+        measure = "goroutines_growth"
+        max = 100
+    "#;
+    let (line, code) = run(&gauntlet, "etcd@3.6.17", rest);
+    assert_eq!(code, 0, "{line}");
+    assert_eq!(value(&line, "http_status:/readyz"), Some(200.0));
+    assert_eq!(value(&line, "wal_files"), Some(1.0));
+}
