@@ -98,3 +98,27 @@ fn etcd_is_measured_over_tls() {
     assert_eq!(value(&line, "http_status:/readyz"), Some(200.0));
     assert_eq!(value(&line, "wal_files"), Some(1.0));
 }
+
+#[test]
+#[ignore = "needs a minute"]
+fn a_store_that_freezes_ends_a_long_run_with_a_verdict() {
+    let gauntlet = Gauntlet::new();
+    // The member's working directory is `members/m1` in the run directory.
+    let script = format!(
+        "(until grep -q '\"scheduler\"' ../../observations.jsonl; do sleep 0.1; done; kill -STOP $$) &\n\
+         exec '{}' store --name m1 --data-dir \"$1\" --listen-client-urls \"$2\" --advertise-client-urls \"$2\" \
+         --listen-peer-urls \"$3\" --initial-advertise-peer-urls \"$3\" --initial-cluster \"m1=$3\"\n",
+        env!("CARGO_BIN_EXE_gauntlet")
+    );
+    let path = gauntlet.out.path().join("member.sh");
+    std::fs::write(&path, script).unwrap();
+    let store = format!(
+        "cmd:/bin/sh {} {{data_dir}} {{client_url}} {{peer_url}}",
+        path.display()
+    );
+    let (lines, code) = gauntlet.run(&["steady", "--members=1", "--time=10m", "--store", &store]);
+    let line = &lines[0];
+    assert_eq!((code, &line["guarantee"]), (3, &"live".into()), "{line}");
+    let faults = text(&dir_of(line).join("faults.jsonl"));
+    assert!(faults.contains("traffic was stopped early"), "{faults}");
+}
