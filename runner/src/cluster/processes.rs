@@ -306,6 +306,20 @@ impl Cluster {
         self.spawn(name, flag).await
     }
 
+    /// Treats members that another process has terminated as down, so that healing restarts them.
+    pub(crate) async fn mark_terminated_members_down(&self) {
+        for member in self.inner.members.lock().await.values_mut() {
+            if let Some(running) = member.running.as_ref().filter(|_| member.life == Life::Up)
+                && running
+                    .end()
+                    .await
+                    .is_some_and(|end| end.is_termination_request())
+            {
+                member.life = Life::Down;
+            }
+        }
+    }
+
     /// Follows a member's log from the start of its current process.
     pub async fn log_tail(&self, name: &str) -> anyhow::Result<LogTail> {
         let mut members = self.inner.members.lock().await;

@@ -8,10 +8,13 @@ use flate2::read::GzDecoder;
 use loona_hpack::Decoder;
 use prost::bytes::{Buf as _, Bytes, BytesMut};
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+use super::calls::Payload;
+
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
-/// Maximum size of a decompressed gRPC message, in bytes. Larger than etcd's own limit.
-const MESSAGE_MAX: usize = 64 << 20;
+const MESSAGE_HEADER: usize = 5;
+/// The maximum size of a header block, in bytes.
+const HEADER_BLOCK_MAX: usize = 16 << 20;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -25,10 +28,12 @@ const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
 /// The headers that identify a call, its user and its final status.
-const TRACKED_HEADERS: [&[u8]; 5] = [
+const TRACKED_HEADERS: [&[u8]; 7] = [
     b":path",
     b"token",
     b"authorization",
+    b"hasleader",
+    b"grpc-timeout",
     b"grpc-status",
     b"grpc-message",
 ];
@@ -144,7 +149,7 @@ impl FrameReader {
         block: Vec<u8>,
         flags: u8,
     ) -> Result<Option<StreamEvent>, ParseError> {
-        if block.len() > MESSAGE_MAX {
+        if block.len() > HEADER_BLOCK_MAX {
             return Err(ParseError::Damaged);
         }
         if flags & END_HEADERS == 0 {
@@ -173,42 +178,58 @@ fn unpadded(mut payload: Bytes, flags: u8) -> Result<Bytes, ParseError> {
 }
 
 /// Reassembles gRPC messages, each of which is a compression flag, a length and a payload.
-#[derive(Default)]
-pub(super) struct MessageDecoder(BytesMut);
+pub(super) struct MessageDecoder {
+    buffer: BytesMut,
+    bytes_max: usize,
+    /// The remaining bytes of a message that is too large.
+    skipping: usize,
+}
 
 impl MessageDecoder {
-    /// Consumes the next bytes and returns the messages that are now complete.
-    pub(super) fn read(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, ParseError> {
-        self.0.extend_from_slice(bytes);
-        let mut messages = Vec::new();
-        while let Some(&[compressed, a, b, c, d]) = self.0.first_chunk() {
-            let length = u32::from_be_bytes([a, b, c, d]) as usize;
-            if length > MESSAGE_MAX {
-                return Err(ParseError::Damaged);
-            }
-            if self.0.len() < 5 + length {
-                break;
-            }
-            self.0.advance(5);
-            let message = self.0.split_to(length).freeze();
-            messages.push(match compressed {
-                0 => message,
-                _ => decompress(&message)?.into(),
-            });
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            buffer: BytesMut::new(),
+            bytes_max,
+            skipping: 0,
         }
-        Ok(messages)
+    }
+
+    /// Consumes the next bytes and returns the messages that are now complete or known to be unreadable.
+    pub(super) fn read(&mut self, bytes: &[u8]) -> Vec<Payload> {
+        self.buffer.extend_from_slice(bytes);
+        let mut messages = Vec::new();
+        loop {
+            let skipped = self.skipping.min(self.buffer.len());
+            self.buffer.advance(skipped);
+            self.skipping -= skipped;
+            let Some(&[compressed, a, b, c, d]) = self.buffer.first_chunk() else {
+                return messages;
+            };
+            let length = u32::from_be_bytes([a, b, c, d]) as usize;
+            if length > self.bytes_max {
+                self.skipping = MESSAGE_HEADER + length;
+                messages.push(None);
+            } else if self.buffer.len() >= MESSAGE_HEADER + length {
+                self.buffer.advance(MESSAGE_HEADER);
+                let message = self.buffer.split_to(length).freeze();
+                messages.push(if compressed == 0 {
+                    Some(message)
+                } else {
+                    decompress(&message, self.bytes_max)
+                });
+            } else {
+                return messages;
+            }
+        }
     }
 }
 
-/// Decompresses a message. Of gRPC's compression algorithms, etcd clients use only gzip.
-fn decompress(message: &[u8]) -> Result<Vec<u8>, ParseError> {
+/// Decompresses a message. Of gRPC's compression algorithms, etcd supports only gzip.
+fn decompress(message: &[u8], bytes_max: usize) -> Payload {
     let mut plain = Vec::new();
-    let mut decoder = GzDecoder::new(message).take(MESSAGE_MAX as u64 + 1);
-    let read = decoder.read_to_end(&mut plain);
-    match read {
-        Ok(length) if length <= MESSAGE_MAX => Ok(plain),
-        _ => Err(ParseError::Damaged),
-    }
+    let mut decoder = GzDecoder::new(message).take(bytes_max as u64 + 1);
+    let length = decoder.read_to_end(&mut plain).ok()?;
+    (length <= bytes_max).then(|| plain.into())
 }
 
 #[cfg(test)]
@@ -270,19 +291,22 @@ mod tests {
 
     #[test]
     fn messages_are_put_together_and_unpacked() {
-        let mut messages = MessageDecoder::default();
-        assert!(messages.read(&[0, 0, 0, 0, 2, 5]).unwrap().is_empty());
+        let mut messages = MessageDecoder::new(64);
+        assert!(messages.read(&[0, 0, 0, 0, 2, 5]).is_empty());
         assert_eq!(
-            messages.read(&[6, 0, 0, 0, 0, 0]).unwrap(),
-            [vec![5, 6], vec![]]
+            messages.read(&[6, 0, 0, 0, 0, 0]),
+            [Some(vec![5, 6].into()), Some(Bytes::new())]
         );
         let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         std::io::Write::write_all(&mut packer, b"abc").unwrap();
         let compressed = packer.finish().unwrap();
         let length = u32::try_from(compressed.len()).unwrap().to_be_bytes();
         let bytes = [&[1][..], &length, &compressed].concat();
-        assert_eq!(messages.read(&bytes).unwrap(), [b"abc".to_vec()]);
-        assert!(messages.read(&[0, 255, 255, 255, 255]).is_err());
+        assert_eq!(messages.read(&bytes), [Some("abc".into())]);
+        // An oversized message and one that is not gzip are skipped, and the next is read.
+        assert_eq!(messages.read(&[0, 0, 0, 0, 65, 7]), [None]);
+        let rest = [&[7; 64][..], &[1, 0, 0, 0, 1, 7], &[0, 0, 0, 0, 1, 9]].concat();
+        assert_eq!(messages.read(&rest), [None, Some(vec![9].into())]);
     }
 
     /// Arbitrary client input is parsed or rejected, without a panic.
@@ -308,7 +332,7 @@ mod tests {
             }
             for (_, decoded) in FrameReader::of_client().read(&bytes).unwrap_or_default() {
                 if let StreamEvent::Data { bytes, .. } = decoded {
-                    let _ = MessageDecoder::default().read(&bytes);
+                    let _ = MessageDecoder::new(64).read(&bytes);
                 }
             }
         }

@@ -1,55 +1,91 @@
 //! Records the traffic of external clients without changing it.
 //!
-//! The client proxies forward bytes unchanged, and this module parses a copy into HTTP/2 frames ([`http2`]) and gRPC
-//! calls ([`conversation`]). An invocation is recorded before its bytes are forwarded, so these histories are as
-//! sound as those of gauntlet's own clients. [`Secrets`] redacts values and passwords.
+//! The client proxies forward bytes unchanged, and this module parses a copy. A [`connection`] carries gRPC ([`grpc`])
+//! or the JSON gateway ([`gateway`]), and both are reduced to the same [`calls`]. An invocation is recorded before its
+//! bytes are forwarded, so these histories are as sound as those of gauntlet's own clients. [`Secrets`] redacts values
+//! and passwords.
 //!
-//! Requests through the JSON gateway or to the Lock and Election services modify keys in ways that cannot be
-//! recorded. Recording stops at the first such request, since later responses could not be explained. The history up
-//! to that point is checked as a prefix.
+//! A request that the history cannot represent is recorded as [`ClientEventKind::Unmodelled`], which limits the checks
+//! that it can affect.
 
-mod conduct;
-mod conversation;
+mod calls;
+mod cluster_changes;
+mod connection;
 pub mod drive;
+mod gateway;
+mod grpc;
 mod http2;
+mod processes;
+#[cfg(test)]
+mod tests;
+mod value_order;
+mod watches;
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use checker::history::{Outcome, Request, Response, WatchResponse};
+use checker::history::{ClientEvent, ClientEventKind, ObservationRecord, UnmodelledEffect};
 use client::recorder::Recorder;
 use client::secrets::Secrets;
 use failpoints::network::{Conversation, Observer};
+use tokio::task::JoinHandle;
 
-pub(crate) use self::conduct::Conduct;
-use self::conversation::Connection;
+use self::connection::Connection;
+use self::processes::ClientProcesses;
+use crate::workload::admin::Admin;
 
-pub(crate) struct Tap {
+/// The interval at which client processes are checked for having exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The largest message that is decoded, in bytes. etcd limits the size of requests, but not of responses.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+/// The same limit if values are recorded, since the message must then fit into one line of the history.
+const RECORDED_BYTES_MAX: usize = 8 << 20;
+
+/// The maximum number of passwords to remember.
+const PASSWORDS_MAX: usize = 1_000;
+
+/// Records the clients of one run.
+pub struct Tap {
     recorder: Recorder,
     secrets: Arc<Secrets>,
+    records_values: bool,
+    processes: ClientProcesses,
     state: Mutex<TapState>,
-    /// Why recording stopped, if it did.
-    ended: OnceLock<&'static str>,
 }
 
 #[derive(Default)]
 struct TapState {
-    /// Idle client IDs, and the highest ID allocated. Each request in flight gets its own ID, because a client in a
-    /// history has only one request in flight at a time.
-    free: BTreeSet<u32>,
+    /// Set while the tap is attached. The cluster's proxies hold the tap, so a permanent reference would be a cycle.
+    admin: Option<Admin>,
+    connections: u32,
+    /// The highest client number so far, and the numbers that no connection is using.
     clients: u32,
+    unused_clients: BTreeSet<u32>,
     /// User names by token.
     users: HashMap<String, String>,
-    conduct: Conduct,
+    passwords: BTreeSet<String>,
     /// Granted leases, which are revoked at the end of the run.
     leases: Vec<i64>,
+    /// The events that are recorded only once, and have been.
+    recorded_once: Vec<ClientEventKind>,
+    /// When a client first made a membership change whose result the harness must look up.
+    members_changed_at: Option<u64>,
 }
 
-/// A request in flight.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Operation {
-    id: u64,
-    client: u32,
+/// Keeps a tap attached to a cluster until it is dropped.
+pub struct Attachment {
+    tap: Arc<Tap>,
+    poller: JoinHandle<()>,
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.poller.abort();
+        self.tap.state().admin = None;
+    }
 }
 
 /// The observer that the client proxies call.
@@ -62,115 +98,122 @@ impl Observer for TapObserver {
 }
 
 impl Tap {
-    /// Creates a tap that redacts values unless `values` is true. From now on the harness's own requests are redacted
-    /// in the same way, so that the members' final state can be compared with the history.
-    pub(crate) fn new(recorder: Recorder, values: bool) -> Arc<Self> {
-        let secrets = Arc::new(Secrets::new(values));
+    /// Creates a tap that redacts values unless `records_values` is set. From now on the harness's own requests are
+    /// redacted in the same way, so that the members' final state can be compared with the history.
+    pub fn new(recorder: Recorder, records_values: bool) -> Arc<Self> {
+        let secrets = Arc::new(Secrets::new(records_values));
         recorder.hide(secrets.clone());
         Arc::new(Self {
             recorder,
             secrets,
+            records_values,
+            processes: ClientProcesses::default(),
             state: Mutex::default(),
-            ended: OnceLock::new(),
         })
     }
 
-    pub(crate) fn observer(self: &Arc<Self>) -> Arc<dyn Observer> {
-        Arc::new(TapObserver(self.clone()))
+    /// Starts recording at the cluster's client proxies. While the result lives, the harness also follows the changes
+    /// that clients make to auth and membership.
+    pub async fn attach(self: &Arc<Self>, admin: &Admin) -> Attachment {
+        self.state().admin = Some(admin.clone());
+        self.record(self.now(), ClientEventKind::RecordingStarted)
+            .await;
+        admin
+            .cluster()
+            .observe_clients(Arc::new(TapObserver(self.clone())));
+        let tap = self.clone();
+        let poller = tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                tap.record_exits().await;
+            }
+        });
+        Attachment {
+            tap: self.clone(),
+            poller,
+        }
     }
 
-    /// Why recording stopped early, if it did.
-    pub(crate) fn ended(&self) -> Option<&'static str> {
-        self.ended.get().copied()
+    /// Records that the command has exited or is being stopped, and catches up with what it did to the members.
+    pub async fn command_exited(&self) {
+        self.record_exits().await;
+        self.forget_processes().await;
+        if let Some(admin) = self.admin() {
+            admin.cluster().mark_terminated_members_down().await;
+            self.reconcile_members(&admin).await;
+        }
     }
 
-    pub(crate) fn conduct(&self) -> Conduct {
-        self.state().conduct.clone()
-    }
-
-    pub(crate) fn leases(&self) -> Vec<i64> {
+    /// The leases that clients have been granted.
+    pub fn leases(&self) -> Vec<i64> {
         self.state().leases.clone()
+    }
+
+    /// The passwords that clients have sent. They are kept only in memory.
+    pub fn passwords(&self) -> Vec<String> {
+        self.state().passwords.iter().cloned().collect()
     }
 
     fn state(&self) -> MutexGuard<'_, TapState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops recording.
-    fn end(&self, why: &'static str) {
-        let _ = self.ended.set(why);
+    fn admin(&self) -> Option<Admin> {
+        self.state().admin.clone()
+    }
+
+    fn now(&self) -> u64 {
+        self.recorder.clock().now()
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        if self.records_values {
+            RECORDED_BYTES_MAX
+        } else {
+            MESSAGE_BYTES_MAX
+        }
+    }
+
+    async fn record(&self, at: u64, event: ClientEventKind) {
+        let record = ObservationRecord::Client(ClientEvent { at, event });
+        // If the recorder has failed, the run aborts and reports the reason.
+        let _ = self.recorder.observe(record).await;
+    }
+
+    async fn record_once(&self, at: u64, event: ClientEventKind) {
+        {
+            let recorded = &mut self.state().recorded_once;
+            if recorded.contains(&event) {
+                return;
+            }
+            recorded.push(event.clone());
+        }
+        self.record(at, event).await;
+    }
+
+    /// Records that a client sent a request at `at` that is not in the history.
+    async fn record_unmodelled(&self, at: u64, what: &str, affects: UnmodelledEffect) {
+        let what = what.to_owned();
+        self.record_once(at, ClientEventKind::Unmodelled { what, affects })
+            .await;
     }
 
     fn user_of(&self, token: &str) -> Option<String> {
+        let token = token.strip_prefix("Bearer ").unwrap_or(token);
         self.state().users.get(token).cloned()
     }
 
     /// Remembers which user owns a token, and returns the token's number.
-    fn token(&self, token: String, user: String) -> u64 {
+    fn remember_token(&self, token: String, user: String) -> u64 {
         let mut state = self.state();
         state.users.insert(token, user);
         state.users.len() as u64
     }
 
-    fn take_client(&self) -> u32 {
-        let mut state = self.state();
-        state.free.pop_first().unwrap_or_else(|| {
-            state.clients += 1;
-            state.clients
-        })
-    }
-
-    /// Records a request before it is forwarded. Returns `None` if recording has stopped.
-    async fn on_request(
-        &self,
-        client: Option<u32>,
-        member: &str,
-        user: Option<&str>,
-        mut request: Request,
-    ) -> Option<Operation> {
-        if self.ended().is_some() {
-            return None;
-        }
-        if self.secrets.hide(&mut request).is_err() {
-            self.end("a request depends on the order of values, which are recorded as hashes; --values records them");
-            return None;
-        }
-        let client = client.unwrap_or_else(|| self.take_client());
-        let invoked = self.recorder.invoke(client, member, user, request.clone());
-        let id = invoked.await.ok()?;
-        self.state().conduct.on_request(id, request);
-        Some(Operation { id, client })
-    }
-
-    async fn on_outcome(&self, operation: Operation, mut outcome: Outcome) {
-        if self.ended().is_some() {
-            return;
-        }
-        if let Outcome::Ok { response } = &mut outcome {
-            self.secrets.hide_response(response);
-        }
-        self.note(operation, &outcome);
-        // If the recorder has failed, the run aborts and reports the reason.
-        let _ = self.recorder.returned(operation.id, outcome).await;
-    }
-
-    fn note(&self, operation: Operation, outcome: &Outcome) {
-        let mut state = self.state();
-        if let Outcome::Ok {
-            response: Response::LeaseGrant { id, .. },
-        } = outcome
-        {
-            state.leases.push(*id);
-        }
-        state.conduct.on_outcome(operation.id, outcome);
-        state.free.insert(operation.client);
-    }
-
-    async fn on_watch_response(&self, watch: u64, mut message: WatchResponse) {
-        if self.ended().is_none() {
-            self.secrets.hide_events(&mut message);
-            self.state().conduct.on_watch_response(watch, &message);
-            let _ = self.recorder.delivered(watch, message).await;
+    fn remember_password(&self, password: &str) {
+        let passwords = &mut self.state().passwords;
+        if !password.is_empty() && passwords.len() < PASSWORDS_MAX {
+            passwords.insert(password.to_owned());
         }
     }
 }

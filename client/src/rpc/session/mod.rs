@@ -111,7 +111,7 @@ fn password_by_name(name: &str) -> String {
 pub struct Session {
     channel: Channel,
     token: Option<MetadataValue<Ascii>>,
-    /// The password for logins, if the harness did not assign it.
+    /// The password for the next login, if the harness did not assign it.
     password: Option<String>,
 }
 
@@ -191,7 +191,7 @@ impl Session {
         self.token = None;
     }
 
-    /// Uses `password` for later logins, instead of the one that the request names.
+    /// Uses `password` for the next login, instead of the one that the request names.
     pub fn set_password(&mut self, password: String) {
         self.password = Some(password);
     }
@@ -234,7 +234,10 @@ impl Session {
     ) -> ResponseFuture<'a, Outcome> {
         let login = Login {
             user: user.to_owned(),
-            password: (self.password.clone()).unwrap_or_else(|| password_by_name(password)),
+            password: self
+                .password
+                .take()
+                .unwrap_or_else(|| password_by_name(password)),
         };
         Box::pin(async move {
             match tokio::time::timeout(limit, self.authenticate(&login)).await {

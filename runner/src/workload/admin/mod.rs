@@ -1,6 +1,7 @@
 //! Sends the harness's own requests: for setup, for the nemesis and for the final checks. They are recorded with
 //! their responses as observations, not as client traffic.
 
+mod client_auth;
 mod leftovers;
 mod responsiveness;
 mod tokens;
@@ -20,6 +21,7 @@ use client::recorder::Recorder;
 use client::rpc::{Credentials, Session};
 use tokio::sync::Mutex;
 
+use self::client_auth::ClientAuth;
 use self::leftovers::Leftovers;
 pub(crate) use self::responsiveness::Responsiveness;
 use crate::cluster::Cluster;
@@ -40,6 +42,7 @@ pub struct Admin {
     cluster: Cluster,
     recorder: Recorder,
     auth_on: Arc<AtomicBool>,
+    client_auth: Arc<ClientAuth>,
     sessions: Sessions,
     left: Leftovers,
     /// The ID of the leader that a member last reported.
@@ -54,6 +57,7 @@ impl Admin {
             cluster,
             recorder,
             auth_on: Arc::default(),
+            client_auth: Arc::default(),
             sessions: Arc::default(),
             left: Leftovers::default(),
             last_leader: Arc::default(),
@@ -108,8 +112,16 @@ impl Admin {
         member: &str,
         request: Request,
     ) -> anyhow::Result<Outcome> {
-        let user = self.auth_is_on().then_some("root");
-        self.ask_as(purpose, round, member, user, request).await
+        let user = || self.auth_is_on().then_some("root");
+        if self.clients_may_change_auth() {
+            let outcome = self
+                .ask_as(purpose, round, member, user(), request.clone())
+                .await?;
+            if !self.learn_auth_state(&outcome) {
+                return Ok(outcome);
+            }
+        }
+        self.ask_as(purpose, round, member, user(), request).await
     }
 
     /// Sends a request as `user`, authenticating first if there is no cached token. If the member rejects the token
@@ -243,8 +255,9 @@ impl Admin {
         round: u32,
         member: &str,
         user: Option<&str>,
-        request: Request,
+        mut request: Request,
     ) -> anyhow::Result<Outcome> {
+        self.use_root_password(session, &mut request);
         let limit = match request {
             Request::Maintenance(MaintenanceRequest::Defragment | MaintenanceRequest::Snapshot) => {
                 FULL_SCAN_LIMIT
@@ -353,6 +366,7 @@ impl Admin {
                 Outcome::Error { code, message, .. } => {
                     if api::errors::is_invalid_auth_token(code, &message)
                         || api::errors::is_permission_denied(code, &message)
+                        || self.is_locked_out(code, &message)
                     {
                         return Ok(());
                     }
