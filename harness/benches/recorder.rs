@@ -1,99 +1,186 @@
-//! What it costs clients of `gauntlet test` that their requests are recorded: writes of 16 clients in five seconds,
-//! recorded and only carried in turns.
+//! Measures how much write throughput recording costs the clients of `gauntlet test`, for gRPC and for the JSON gateway.
 //!
-//! `cargo bench -p gauntlet --bench recorder`; etcd is installed on first use.
+//! One cluster serves two groups of 16 clients per protocol. One group connects before the tap is attached, so the
+//! proxies only forward its traffic. The groups take turns, so that other load on the machine affects both alike.
+//!
+//! `cargo bench -p gauntlet --bench recorder`; etcd is installed on first use. `GAUNTLET_BENCH_ROUNDS` sets the number
+//! of turns per group.
 
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, ensure};
 use api::pb::etcdserverpb::PutRequest;
 use api::pb::etcdserverpb::kv_client::KvClient;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use runner::campaign::{Cell, resolve};
+use runner::run::progress::Progress;
+use runner::run::{record, runtime};
+use runner::tap::Tap;
+use runner::workload::admin::Admin;
+use runner::workload::setup::set_up;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tonic::transport::Channel;
 
 const CLIENTS: usize = 16;
-const TIME: Duration = Duration::from_secs(5);
-const ROUNDS: usize = 5;
+const TURN: Duration = Duration::from_millis(500);
+const DEFAULT_ROUNDS: usize = 30;
 const VALUE_BYTES: usize = 64;
 
-/// Which clients this process is: [`RECORDED`] or [`CARRIED`].
-const ROLE: &str = "GAUNTLET_BENCH_CLIENTS";
-const RECORDED: &str = "recorded";
-const CARRIED: &str = "carried";
-
-fn main() {
-    // Tests build it, too, and have nothing to measure.
-    if !std::env::args().any(|word| word == "--bench") && std::env::var(ROLE).is_err() {
-        return;
-    }
-    match (std::env::var(ROLE), std::env::var("ETCD_ENDPOINTS")) {
-        (Ok(role), Ok(endpoints)) => write(&role, &endpoints),
-        _ => compare(),
-    }
+#[derive(Clone, Copy, Debug)]
+enum Protocol {
+    Grpc,
+    Gateway,
 }
 
-fn compare() {
-    let mut writes = [RECORDED, CARRIED].map(|role| (role, Vec::new()));
-    for _ in 0..ROUNDS {
-        for (role, counts) in &mut writes {
-            counts.push(run(role));
+enum Client {
+    Grpc(KvClient<Channel>),
+    Gateway(TcpStream),
+}
+
+fn main() -> anyhow::Result<()> {
+    let rounds = match std::env::var("GAUNTLET_BENCH_ROUNDS") {
+        Ok(rounds) => rounds
+            .parse()
+            .context("GAUNTLET_BENCH_ROUNDS is not a number")?,
+        Err(_) if std::env::args().any(|word| word == "--bench") => DEFAULT_ROUNDS,
+        // `cargo test` also runs this program.
+        Err(_) => return Ok(()),
+    };
+    let out = tempfile::tempdir()?;
+    let (scenario, subject) = (scenarios::find("steady")?, resolve("etcd@3.7.4", &[])?);
+    let mut run = Cell::new(&scenario, &subject, 1, out.path()).prepare()?;
+    run.plan.cluster.client_proxies = true;
+    run.options.launcher = env!("CARGO_BIN_EXE_gauntlet").into();
+    let clients = tokio::runtime::Runtime::new()?;
+    let phases = async |admin: &Admin| {
+        set_up(admin, &run.plan).await?;
+        compare(admin, clients.handle(), rounds).await
+    };
+    // As in `gauntlet test`, the proxies and the tap share one thread.
+    runtime(1)?.block_on(record(
+        &run.plan,
+        &run.options,
+        &Progress::new("", true),
+        phases,
+    ))?;
+    Ok(())
+}
+
+async fn compare(
+    admin: &Admin,
+    clients: &tokio::runtime::Handle,
+    rounds: usize,
+) -> anyhow::Result<()> {
+    let mut addresses = Vec::new();
+    for member in admin.cluster().names().await {
+        addresses.push(admin.cluster().client_endpoint(&member).await?.address);
+    }
+    let connect = async |protocol| clients.spawn(connect(protocol, addresses.clone())).await?;
+    let forwarded = [
+        connect(Protocol::Grpc).await?,
+        connect(Protocol::Gateway).await?,
+    ];
+    let tap = Tap::new(admin.recorder().clone(), false);
+    let _attachment = tap.attach(admin).await;
+
+    for (protocol, forwarded) in [Protocol::Grpc, Protocol::Gateway]
+        .into_iter()
+        .zip(forwarded)
+    {
+        let mut groups = [forwarded, connect(protocol).await?];
+        let (mut writes, before) = ([0; 2], admin.recorder().operations());
+        for round in 0..rounds {
+            for group in [round % 2, 1 - round % 2] {
+                let turns = std::mem::take(&mut groups[group]).into_iter().enumerate();
+                for turn in Vec::from_iter(
+                    turns.map(|(number, client)| clients.spawn(client.write(number))),
+                ) {
+                    let (client, count) = turn.await??;
+                    groups[group].push(client);
+                    writes[group] += count;
+                }
+            }
         }
-    }
-    let medians = writes.map(|(role, mut counts)| {
-        counts.sort_unstable();
-        println!("{role}: {counts:?} writes");
-        counts[ROUNDS / 2] as f64
-    });
-    println!("recorded : carried = {:.2}", medians[0] / medians[1]);
-}
-
-/// The writes of clients in an undisturbed run.
-fn run(role: &str) -> u64 {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let own = std::env::current_exe().expect("this program");
-    let output = Command::new(env!("CARGO_BIN_EXE_gauntlet"))
-        .args(["test", "steady", "--store", "etcd@3.7.4", "--"])
-        .arg(own)
-        .env(ROLE, role)
-        .current_dir(dir.path())
-        .stderr(Stdio::inherit())
-        .output()
-        .expect("gauntlet runs");
-    let output = String::from_utf8_lossy(&output.stdout).into_owned();
-    let count = output
-        .lines()
-        .find_map(|line| line.strip_prefix("writes: "));
-    let count = count.and_then(|count| count.parse().ok());
-    count.unwrap_or_else(|| panic!("no writes:\n{output}"))
-}
-
-fn write(role: &str, endpoints: &str) {
-    let members: Vec<_> = endpoints.split(',').collect();
-    if role == CARRIED {
-        // From a request of the JSON gateway on nothing is recorded.
-        let address = members[0].trim_start_matches("http://");
-        let mut gateway = std::net::TcpStream::connect(address).expect("a member");
-        let request = format!(
-            "POST /v3/kv/range HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: 14\r\n\r\n{{\"key\":\"Zm9v\"}}"
+        let [forwarded, recorded] = writes;
+        let operations = admin.recorder().operations() - before;
+        ensure!(
+            operations == recorded,
+            "the history has {operations} of {recorded} writes"
         );
-        std::io::Write::write_all(&mut gateway, request.as_bytes()).expect("a request");
-        std::io::copy(&mut gateway, &mut std::io::sink()).expect("an answer");
+        let cost = 100.0 * (1.0 - recorded as f64 / forwarded as f64);
+        println!(
+            "{protocol:?}: {forwarded} writes forwarded, {recorded} recorded: recording costs {cost:.1} %"
+        );
     }
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let clients = (0..CLIENTS).map(async |number| {
-        let member = members[number % members.len()].to_owned();
-        let mut kv = KvClient::connect(member).await.expect("a member");
-        let began = Instant::now();
-        let mut count = 0;
-        while began.elapsed() < TIME {
-            let put = PutRequest {
-                key: format!("k{number}").into_bytes(),
-                value: format!("{count:0VALUE_BYTES$}").into_bytes(),
-                ..PutRequest::default()
-            };
-            kv.put(put).await.expect("an acknowledged put");
-            count += 1_u64;
+    Ok(())
+}
+
+async fn connect(protocol: Protocol, addresses: Vec<String>) -> anyhow::Result<Vec<Client>> {
+    let mut clients = Vec::new();
+    for address in addresses.iter().cycle().take(CLIENTS) {
+        let mut client = match protocol {
+            Protocol::Grpc => Client::Grpc(KvClient::connect(format!("http://{address}")).await?),
+            Protocol::Gateway => Client::Gateway(TcpStream::connect(address).await?),
+        };
+        // A response shows that the proxy has accepted the connection.
+        client.put("ready".into(), String::new()).await?;
+        clients.push(client);
+    }
+    Ok(clients)
+}
+
+impl Client {
+    /// Writes for one turn, and returns the number of writes.
+    async fn write(mut self, number: usize) -> anyhow::Result<(Self, u64)> {
+        let (start, mut count) = (Instant::now(), 0);
+        while start.elapsed() < TURN {
+            self.put(format!("k{number}"), format!("{count:0VALUE_BYTES$}"))
+                .await?;
+            count += 1;
         }
-        count
-    });
-    let counts = runtime.block_on(futures_util::future::join_all(clients));
-    println!("writes: {}", counts.iter().sum::<u64>());
+        Ok((self, count))
+    }
+
+    async fn put(&mut self, key: String, value: String) -> anyhow::Result<()> {
+        let stream = match self {
+            Self::Grpc(kv) => {
+                kv.put(PutRequest {
+                    key: key.into(),
+                    value: value.into(),
+                    ..Default::default()
+                })
+                .await?;
+                return Ok(());
+            }
+            Self::Gateway(stream) => stream,
+        };
+        let body = format!(
+            r#"{{"key":"{}","value":"{}"}}"#,
+            STANDARD.encode(key),
+            STANDARD.encode(value)
+        );
+        let head = format!(
+            "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
+            body.len()
+        );
+        stream
+            .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+            .await?;
+        // The body is `{"header":{…}}`, and is not chunked.
+        let mut response = Vec::with_capacity(1024);
+        while !response.trim_ascii_end().ends_with(b"}") {
+            ensure!(
+                stream.read_buf(&mut response).await? > 0,
+                "the gateway closed the connection"
+            );
+        }
+        ensure!(
+            response.starts_with(b"HTTP/1.1 200"),
+            "{}",
+            String::from_utf8_lossy(&response)
+        );
+        Ok(())
+    }
 }

@@ -1,13 +1,12 @@
 //! The top of a test's report: how the user's command did, which faults it met, and how to run it again.
 
 use checker::history::words::printable;
-use harm::ClientFinding;
 use maud::{Markup, html};
 
-use super::first;
+use super::{clients, first};
 use crate::recorded::Recorded;
 use crate::test_result::{TestResult, TestRun};
-use crate::{Story, clip, clock, document};
+use crate::{Story, clip, document};
 
 const FAULTS_MAX: usize = 8;
 const OTHER_RUNS_MAX: usize = 50;
@@ -28,7 +27,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, test: &TestResult)
             div {
                 @if !test.hint.is_empty() { p.lede { (clip(&test.hint)) } }
                 (list("What it was waiting for", &test.waiting_for))
-                @for finding in &test.run.findings { (mistake(finding)) }
+                @for finding in &test.run.findings { (clients::finding(finding)) }
                 @if test.run.findings.is_empty() { (list("Requests that failed", &test.failed_requests)) }
                 (other_runs(&test.other_runs))
             }
@@ -45,16 +44,6 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, test: &TestResult)
         }
         @if test.is_store_at_fault() {
             section.figure { (first::section(recorded, &story.of_store(test))) }
-        }
-    }
-}
-
-fn mistake(finding: &ClientFinding) -> Markup {
-    html! {
-        h2.odd { (clip(&finding.title)) }
-        p { (clip(&finding.detail)) " " (clip(&finding.advice)) }
-        ul {
-            @for evidence in &finding.evidence { li { (clock::moment(evidence.at)) " " (clip(&evidence.text)) } }
         }
     }
 }

@@ -4,6 +4,7 @@
 //! final state, the checks and the collapsed details follow.
 
 mod checks;
+mod clients;
 mod command;
 mod end;
 mod first;
@@ -34,7 +35,10 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
         .flat_map(|check| &check.findings);
     let named = findings.flat_map(|finding| finding.operations.iter().copied());
     let proved = story.proof.iter().flat_map(|proof| &proof.requests);
+    let harms = story.test.iter().flat_map(|test| &test.run.findings);
+    let cited = harms.flat_map(|finding| &finding.evidence);
     let named: Vec<u64> = named
+        .chain(cited.filter_map(|evidence| evidence.operation))
         .chain(proved.filter_map(|request| request.operation))
         .collect();
     let run = drawn::of(&recorded, story, &named);
@@ -126,6 +130,7 @@ const STYLE: &str = concat!(
     include_str!("../../assets/layout.css"),
     include_str!("../../assets/parts.css"),
     include_str!("../../assets/command.css"),
+    include_str!("../../assets/clients.css"),
     include_str!("../../assets/plots.css"),
 );
 

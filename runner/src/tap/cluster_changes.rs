@@ -109,7 +109,7 @@ impl Tap {
                 }
             }
             ClusterChange::MemberRemove { .. } => {
-                drop(self.state().members_changed_at.get_or_insert(now))
+                self.state().members_changed_at.get_or_insert(now);
             }
             ClusterChange::MemberAdd => {
                 self.state().members_changed_at.get_or_insert(now);

@@ -10,7 +10,7 @@ use crate::nemesis::Nemesis;
 use crate::run::judging::VALUES_NOTE;
 use crate::run::progress::Progress;
 use crate::run::{Driven, RunOptions, come_to_rest, record};
-use crate::tap::Tap;
+use crate::tap::{Attachment, Tap};
 use crate::workload::admin::Admin;
 use crate::workload::traffic::Gate;
 use crate::workload::{setup, wind_down};
@@ -23,6 +23,7 @@ pub struct TestCluster {
     pub admin: Admin,
     pub nemesis: Nemesis,
     tap: Arc<Tap>,
+    _attachment: Attachment,
 }
 
 impl TestCluster {
@@ -44,12 +45,12 @@ impl TestCluster {
 
     /// Records that the clients have exited or are being stopped, so that their watches and leases may end.
     pub async fn record_exit(&self) {
-        let _ = self.admin.recorder().note("The clients have exited.").await;
+        self.tap.command_exited().await;
     }
 
     /// The passwords that clients have sent.
     pub fn passwords(&self) -> Vec<String> {
-        Vec::new()
+        self.tap.passwords()
     }
 }
 
@@ -67,12 +68,7 @@ pub async fn drive<T>(
         let result = clients(&cluster).await?;
         tokio::time::sleep(DRAIN_TIME).await;
         cluster.nemesis.disarm_all().await?;
-        if cluster.tap.ended().is_some() {
-            // With an incomplete history, the members' final state cannot be checked.
-            admin.recorder().abandon();
-        } else {
-            come_to_rest(plan, admin, &progress, &cluster.tap.leases()).await?;
-        }
+        come_to_rest(plan, admin, &progress, &cluster.tap.leases()).await?;
         Ok(result)
     };
     record(plan, options, &progress, phases).await
@@ -96,11 +92,12 @@ async fn set_up(plan: &Plan, admin: &Admin, record_values: bool) -> anyhow::Resu
         nemesis.walk(plan, StepPhase::Setup, Instant::now(), |_| ()),
         setup::set_up(admin, plan)
     )?;
-    admin.cluster().observe_clients(tap.observer());
+    let attachment = tap.attach(admin).await;
     wind_down::enter(admin, Phase::Traffic).await?;
     Ok(TestCluster {
         admin: admin.clone(),
         nemesis,
         tap,
+        _attachment: attachment,
     })
 }

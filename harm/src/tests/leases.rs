@@ -1,0 +1,119 @@
+use checker::history::Request;
+
+use super::NOTHING;
+use super::script::{Connection, Script, if_created_at, leased_put, put};
+
+fn lock(script: &mut Script, client: Connection, lease: i64) -> i64 {
+    let key = format!("mutex/{lease:x}");
+    script.grant(client, lease);
+    script.send(client, if_created_at(&key, 0, leased_put(&key, lease)))
+}
+
+/// Two clients of one process contend for a lock. The holder's lease expires, and the other takes over and writes.
+/// Returns the former holder and the create revision of its key.
+fn takeover(writes_while_waiting: bool) -> (Script, Connection, i64) {
+    let mut script = Script::default();
+    let (holder, rival) = (script.connect(1, "m1"), script.connect(1, "m2"));
+    let locked_at = lock(&mut script, holder, 0xa1);
+    script.send(holder, put("balance", "1"));
+    lock(&mut script, rival, 0xb2);
+    if writes_while_waiting {
+        script.send(rival, put("balance", "0"));
+    }
+    script.wait(1_500);
+    script.send(rival, Request::LeaseKeepAlive { id: 0xb2 });
+    script.wait(1_000);
+    script.expire(0xa1);
+    script.send(rival, put("balance", "2"));
+    (script, holder, locked_at)
+}
+
+#[test]
+fn a_former_lock_holder_must_not_write_protected_keys() {
+    let (mut script, holder, _) = takeover(false);
+    script.disconnect(holder, false);
+    let holder = script.connect(1, "m1");
+    script.send(holder, put("balance", "3"));
+    let report = script.report();
+    let [finding] = &report.findings[..] else {
+        panic!("{report:?}")
+    };
+    assert_eq!(
+        finding.title,
+        "A client wrote balance after its lease on the lock mutex/ had expired"
+    );
+    assert!(
+        finding
+            .detail
+            .contains("held the lock, which deleted mutex/a1"),
+        "{finding}"
+    );
+}
+
+#[test]
+fn fenced_and_unrelated_writes_after_an_expiry_are_correct() {
+    let (mut script, holder, locked_at) = takeover(false);
+    script.send(
+        holder,
+        if_created_at("mutex/a1", locked_at, put("balance", "3")),
+    );
+    script.send(holder, put("metrics", "1"));
+    script.wait(10_000);
+    assert_eq!(script.titles(), NOTHING);
+
+    // Clients write this key whether or not they hold the lock.
+    let (mut script, holder, _) = takeover(true);
+    script.send(holder, put("balance", "3"));
+    assert_eq!(script.titles(), NOTHING);
+}
+
+/// A service announces itself and renews its lease twice.
+fn registered() -> (Script, Connection) {
+    let mut script = Script::default();
+    let service = script.connect(1, "m1");
+    script.grant(service, 5);
+    script.send(service, leased_put("nodes/east", 5));
+    for _ in 0..2 {
+        script.wait(600);
+        script.send(service, Request::LeaseKeepAlive { id: 5 });
+    }
+    (script, service)
+}
+
+const UNREGISTERED: [&str; 1] = ["A lease expired, and its owner never put nodes/east again"];
+
+#[test]
+fn a_service_that_learns_of_an_expiry_must_register_again() {
+    let titles = |registers_again, run_ms| {
+        let (mut script, service) = registered();
+        script.lose_request(service, Request::LeaseKeepAlive { id: 5 });
+        script.wait(2_500);
+        script.expire(5);
+        script.send(service, Request::LeaseKeepAlive { id: 5 });
+        if registers_again {
+            script.grant(service, 6);
+            script.send(service, leased_put("nodes/east", 6));
+        }
+        script.wait(run_ms);
+        script.titles()
+    };
+    assert_eq!(titles(false, 3_000), UNREGISTERED);
+    assert_eq!(titles(false, 500), NOTHING);
+    assert_eq!(titles(true, 3_000), NOTHING);
+}
+
+#[test]
+fn a_lease_may_expire_on_purpose_but_not_because_its_connection_broke() {
+    for (breaks, expected) in [(true, UNREGISTERED.to_vec()), (false, vec![])] {
+        let (mut script, service) = registered();
+        if breaks {
+            script.disconnect(service, false);
+        }
+        script.wait(2_500);
+        script.expire(5);
+        let other = script.connect(2, "m2");
+        script.send(other, put("other", "1"));
+        script.wait(5_000);
+        assert_eq!(script.titles(), expected);
+    }
+}

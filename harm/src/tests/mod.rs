@@ -1,0 +1,8 @@
+//! Each test runs a faulty program and its nearest correct variants.
+
+mod leases;
+mod script;
+mod watches;
+mod writes;
+
+const NOTHING: [&str; 0] = [];

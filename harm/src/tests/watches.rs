@@ -1,0 +1,194 @@
+use checker::history::{ClientEventKind, UnmodelledEffect, WatchRequest};
+
+use super::NOTHING;
+use super::script::{
+    Connection, Script, delete, if_created_at, leased_put, list, prefix_watch, put,
+};
+
+const WATCHER: u32 = 1;
+const WRITER: u32 = 2;
+
+/// A watcher receives revision 2 and loses its connection. Revisions 3 to 6 then change its keys in four different
+/// ways.
+fn interrupted(request: WatchRequest, by_client: bool) -> (Script, Connection) {
+    let mut script = Script::default();
+    let (watcher, writer) = (script.connect(WATCHER, "m1"), script.connect(WRITER, "m2"));
+    script.watch(watcher, request);
+    script.grant(writer, 7);
+    script.send(writer, leased_put("job/a", 7));
+    script.wait(2_500);
+    script.disconnect(watcher, by_client);
+    script.send(writer, put("job/b", "1"));
+    script.send(writer, if_created_at("job/c", 0, put("job/c", "1")));
+    script.send(writer, delete("job/b"));
+    script.expire(7);
+    script.send(writer, put("other", "1"));
+    (script, writer)
+}
+
+fn broken() -> (Script, Connection) {
+    interrupted(prefix_watch("job/", 0), false)
+}
+
+fn reopen(mut script: Script, process: u32, start_revision: i64) -> Script {
+    let watcher = script.connect(process, "m1");
+    script.watch(watcher, prefix_watch("job/", start_revision));
+    script
+}
+
+#[test]
+fn a_watch_that_resumes_too_late_misses_events_of_every_origin() {
+    let report = reopen(broken().0, WATCHER, 0).report();
+    let [finding] = &report.findings[..] else {
+        panic!("{report:?}")
+    };
+    assert_eq!(finding.title, "A watch of job/* missed 4 events");
+    assert_eq!(finding.client, "app (pid 101), connection 3");
+    assert!(
+        finding
+            .detail
+            .contains("revisions 3 to 6 (job/b, job/c and job/a)"),
+        "{finding}"
+    );
+    let cited = Vec::from_iter(finding.evidence.iter().map(|evidence| evidence.operation));
+    assert_eq!(cited, [Some(1), Some(1), Some(4), None, Some(8)]);
+
+    assert_eq!(
+        reopen(broken().0, WATCHER, 4).titles(),
+        ["A watch of job/* missed 1 event"]
+    );
+    assert_eq!(reopen(broken().0, WATCHER, 3).titles(), NOTHING);
+}
+
+#[test]
+fn only_the_same_process_resumes_a_watch_that_it_did_not_cancel() {
+    let (mut script, _) = broken();
+    script.exit(WATCHER);
+    assert_eq!(reopen(script, 3, 0).titles(), NOTHING);
+    let (canceled, _) = interrupted(prefix_watch("job/", 0), true);
+    assert_eq!(reopen(canceled, WATCHER, 0).titles(), NOTHING);
+}
+
+#[test]
+fn filtered_events_are_not_missed() {
+    let deletes = |start| WatchRequest {
+        filter_put: true,
+        ..prefix_watch("job/", start)
+    };
+    for (start, expected) in [(5, vec![]), (6, vec!["A watch of job/* missed 1 event"])] {
+        let (mut script, _) = interrupted(deletes(0), false);
+        let watcher = script.connect(WATCHER, "m1");
+        script.watch(watcher, deletes(start));
+        assert_eq!(script.titles(), expected);
+    }
+}
+
+#[test]
+fn a_new_list_makes_up_for_missed_events_but_a_final_assertion_does_not() {
+    for (process, delay_ms, findings) in [(WATCHER, 10, 0), (WATCHER, 5_000, 1), (WRITER, 10, 1)] {
+        let mut script = reopen(broken().0, WATCHER, 0);
+        script.wait(delay_ms);
+        let reader = script.connect(process, "m2");
+        script.send(reader, list("job/"));
+        assert_eq!(script.titles().len(), findings, "{process} {delay_ms}");
+    }
+}
+
+#[test]
+fn continuing_at_the_compact_revision_misses_events() {
+    for (lists, expected) in [
+        (true, vec![]),
+        (
+            false,
+            vec!["A watch of job/* missed 4 events after a compaction"],
+        ),
+    ] {
+        let (mut script, _) = broken();
+        let watcher = script.connect(WATCHER, "m1");
+        script.watch_compacted(watcher, prefix_watch("job/", 3));
+        if lists {
+            script.send(watcher, list("job/"));
+        }
+        script.watch(watcher, prefix_watch("job/", script.revision()));
+        assert_eq!(script.titles(), expected);
+    }
+}
+
+#[test]
+fn two_watchers_of_one_process_are_not_confused() {
+    let mut script = Script::default();
+    let [first, second, writer] = ["m1", "m2", "m3"].map(|member| script.connect(WATCHER, member));
+    script.watch(first, prefix_watch("job/", 2));
+    script.watch(second, prefix_watch("job/", 2));
+    script.disconnect(first, false);
+    script.send(writer, put("job/a", "1"));
+    script.disconnect(second, false);
+    // Only the second watcher has reconnected when the run ends.
+    assert_eq!(reopen(script, WATCHER, 3).titles(), NOTHING);
+}
+
+#[test]
+fn a_watch_is_abandoned_only_if_its_process_could_have_reopened_it() {
+    let titles = |run_ms, is_unreachable, exits| {
+        let (mut script, writer) = broken();
+        if exits {
+            script.exit(WATCHER);
+        }
+        if is_unreachable {
+            script.fail_to_connect(WATCHER, "m1");
+        }
+        script.wait(run_ms);
+        script.send(writer, put("job/z", "1"));
+        script.titles()
+    };
+    assert_eq!(
+        titles(3_000, false, false),
+        ["A watch of job/* broke and was never reopened"]
+    );
+    assert_eq!(titles(500, false, false), NOTHING);
+    assert_eq!(titles(3_000, true, false), NOTHING);
+    assert_eq!(titles(3_000, false, true), NOTHING);
+}
+
+#[test]
+fn a_watch_stalls_if_it_stays_on_a_member_that_is_cut_off() {
+    let titles = |outage_ms, requires_leader, gives_up| {
+        let mut script = Script::default();
+        let (watcher, writer) = (script.connect(WATCHER, "m1"), script.connect(WRITER, "m2"));
+        let operation = script.watch(watcher, prefix_watch("job/", 0));
+        if requires_leader {
+            script.record(ClientEventKind::RequiresLeader { operation });
+        }
+        script.cut_off("m1");
+        script.send(writer, put("job/a", "1"));
+        script.wait(outage_ms);
+        if gives_up {
+            script.disconnect(watcher, true);
+        }
+        script.heal();
+        script.wait(1_000);
+        script.titles()
+    };
+    assert_eq!(
+        titles(5_000, false, false),
+        ["A watch of job/* on m1 fell 5.00 s behind"]
+    );
+    assert_eq!(titles(3_000, false, false), NOTHING);
+    assert_eq!(titles(5_000, true, false), NOTHING);
+    assert_eq!(titles(5_000, false, true), NOTHING);
+}
+
+#[test]
+fn acknowledged_writes_prove_missed_events_without_an_order() {
+    let (mut script, _) = broken();
+    script.record(ClientEventKind::Unmodelled {
+        what: "the Lock service".into(),
+        affects: UnmodelledEffect::Keys,
+    });
+    let report = reopen(script, WATCHER, 0).report();
+    assert_eq!(report.findings[0].title, "A watch of job/* missed 3 events");
+    assert!(
+        report.limits[0].ends_with("linearizable, durable, watch and lease."),
+        "{report:?}"
+    );
+}
