@@ -40,8 +40,6 @@ pub enum ClientEventKind {
     },
     /// From now on, invocations with this [`client`](super::Invoke::client) number belong to this connection.
     Assigned { client: u32, connection: u32 },
-    /// This watch asked to be canceled if its member has no leader.
-    RequiresLeader { operation: u64 },
     /// A request depends on the order of values, which hashes do not preserve, and was recorded in a weaker form.
     /// Only the first such request has this event.
     ValueOrderHidden,

@@ -152,13 +152,16 @@ fn a_watch_is_abandoned_only_if_its_process_could_have_reopened_it() {
 
 #[test]
 fn a_watch_stalls_if_it_stays_on_a_member_that_is_cut_off() {
-    let titles = |outage_ms, requires_leader, gives_up| {
+    let titles = |outage_ms, require_leader, gives_up| {
         let mut script = Script::default();
         let (watcher, writer) = (script.connect(WATCHER, "m1"), script.connect(WRITER, "m2"));
-        let operation = script.watch(watcher, prefix_watch("job/", 0));
-        if requires_leader {
-            script.record(ClientEventKind::RequiresLeader { operation });
-        }
+        script.watch(
+            watcher,
+            WatchRequest {
+                require_leader,
+                ..prefix_watch("job/", 0)
+            },
+        );
         script.cut_off("m1");
         script.send(writer, put("job/a", "1"));
         script.wait(outage_ms);

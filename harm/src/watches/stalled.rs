@@ -1,6 +1,6 @@
 //! A watch stayed open on a member that a fault had cut off, and delivered nothing while its keys changed.
 
-use checker::history::{ClientEventKind, FaultPhase, FaultRecord};
+use checker::history::{FaultPhase, FaultRecord};
 use checker::run::Run;
 
 use super::{ClientWatch, WatchEnd, WatchEvent, delivered_revision};
@@ -60,18 +60,13 @@ fn describe(
     event: &WatchEvent<'_, '_>,
     (from, until): (u64, u64),
 ) -> Option<ClientFinding> {
-    let (member, operation) = (watch.request.member, watch.request.id.number());
-    let requires_leader = ClientEventKind::RequiresLeader { operation };
+    let member = watch.request.member;
     let member_was_current = run.traffic().iter().any(|op| {
         op.member == member
             && op.revision() >= Some(event.revision.number)
             && op.latest() < from + STALL_TIME / 2
     });
-    if member_was_current
-        || run
-            .client_events()
-            .any(|record| record.event == requires_leader)
-    {
+    if member_was_current || watch.watch.request.require_leader {
         return None;
     }
     let mut faults = run.recorded.faults.list.iter().rev();

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::watch_request::RequestUnion;
-use checker::history::{
-    ClientEventKind, Meanwhile, Outcome, Request, Response, UnmodelledEffect, WatchResponse,
-};
+use checker::history::{Meanwhile, Outcome, Request, Response, UnmodelledEffect, WatchResponse};
 use client::calls::Call;
 use client::rpc::{recorded, watch_response};
 use prost::Message as _;
@@ -89,13 +87,10 @@ impl Watches {
         if let Some(Request::Watch(mut watch)) =
             recorded::request(Call::Watch, &message.encode_to_vec())
         {
+            watch.require_leader = self.requires_leader;
             watch.stream = self.first.map(|first| first.id);
             let client = self.first.map(|first| first.client);
             operation = recorder.invoke(client, user, Request::Watch(watch)).await;
-        }
-        if let Some(Operation { id, .. }) = operation.filter(|_| self.requires_leader) {
-            let event = ClientEventKind::RequiresLeader { operation: id };
-            recorder.tap.record(recorder.tap.now(), event).await;
         }
         self.first = self.first.or(operation);
         self.requests.push_back(operation);
