@@ -221,6 +221,11 @@ fn needs_scenario(action: &Action) -> bool {
             | Action::Arm(_)
             | Action::Gofail { .. }
             | Action::FlipBit { .. }
+            | Action::CorruptValue { .. }
+            | Action::RepairValue { .. }
+            | Action::Request(_)
+            | Action::Expect(_)
+            | Action::TokenLifetime { .. }
             | Action::DiskFault(_)
             | Action::ClientsPause
             | Action::ClientsResume
