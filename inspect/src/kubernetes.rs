@@ -47,6 +47,9 @@ impl<'k> ObjectKey<'k> {
     /// Under an unusual prefix, only the value shows that a key is Kubernetes's.
     pub(crate) fn parse(key: &'k [u8], value: &[u8]) -> Option<Self> {
         let path = std::str::from_utf8(key).ok()?.strip_prefix('/')?;
+        if path.contains(char::is_control) {
+            return None;
+        }
         let after_first = |path: &'k str| Some(path.split_once('/')?.1);
         let is_prefix = |path: &&str| {
             path.split('/')

@@ -83,3 +83,60 @@ pub fn describe_wal_entry(
     }
     Ok(format!("none of these WALs has entry {index}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::FileExt as _;
+
+    use reports::inspection::View;
+
+    use super::*;
+
+    /// The data directory of etcd 3.6.17 under kube-apiserver 1.34.3. Its Secrets have a made-up password.
+    const STORE: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/testdata/kube-apiserver.tar.gz"
+    );
+    /// The objects that the API server listed, by kind.
+    const COUNTS: &str = include_str!("../testdata/kube-apiserver-counts.txt");
+
+    #[test]
+    fn a_kubernetes_store_is_counted_as_its_api_server_does_and_keeps_its_secrets() {
+        let files = Files::find(&[STORE.into(), STORE.into()]).unwrap();
+        let database = files.members[1].path.join("member/snap/db");
+        let bytes = fs::read(&database).unwrap();
+        let file = fs::File::options().write(true).open(database).unwrap();
+        let windows = bytes[..1 << 20].windows(9).enumerate();
+        for (offset, _) in windows.filter(|(_, part)| *part == b"swordfish") {
+            file.write_all_at(b"X", offset as u64 + 8).unwrap();
+        }
+        let options = Options::default();
+        let found = inspect_files(&files, &options).unwrap();
+
+        let rows = found.usage.as_ref().unwrap().kinds.iter();
+        let mut counts = Vec::from_iter(
+            rows.filter_map(|row| Some(format!("{} {}", row.kind.as_ref()?, row.keys))),
+        );
+        counts.sort();
+        assert_eq!(counts, Vec::from_iter(COUNTS.lines()));
+
+        let view = View {
+            all_keys: true,
+            values: true,
+        };
+        let entry = found.since.as_ref().unwrap().entry.unwrap();
+        for output in [
+            found.text_with(view),
+            found.html_with(view),
+            serde_json::to_string(&found).unwrap(),
+            describe_wal_entry(&files, &options, entry, true).unwrap(),
+        ] {
+            assert!(
+                output.contains("shop/db0") && !output.contains("swordf"),
+                "{output}"
+            );
+            assert!(!output.contains("gauntlet-unpacked"), "{output}");
+        }
+    }
+}

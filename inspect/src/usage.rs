@@ -101,8 +101,7 @@ impl UsageCounter {
     }
 
     fn classify(&mut self, kv: &KeyValue) -> CurrentKey {
-        let is_plain = !kv.key.iter().any(u8::is_ascii_control);
-        let (kind, namespace) = match ObjectKey::parse(&kv.key, &kv.value).filter(|_| is_plain) {
+        let (kind, namespace) = match ObjectKey::parse(&kv.key, &kv.value) {
             Some(object) => {
                 let position = self.kinds.position(object.resource);
                 let row = &mut self.kinds.rows[position];

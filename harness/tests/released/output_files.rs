@@ -265,32 +265,16 @@ fn salvage_calls_only_a_proven_copy_complete() {
 
 #[test]
 fn salvage_of_a_data_directory_names_what_it_did_not_verify() {
-    /// The first record of a WAL: its length with padding, its type, and the checksum 0.
-    const CRC_RECORD: [u8; 12] = [4, 0, 0, 0, 0, 0, 0, 0x84, 8, 4, 16, 0];
     let dir = tempfile::tempdir().unwrap();
-    let (snap, wal) = (
-        dir.path().join("m/member/snap"),
-        dir.path().join("m/member/wal"),
+    let member = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../inspect/testdata/kube-apiserver.tar.gz"
     );
-    fs::create_dir_all(&snap).unwrap();
-    fs::create_dir_all(&wal).unwrap();
-    let mut writer = datadir::Writer::create(&snap.join("db")).unwrap();
-    writer.bucket("key").unwrap();
-    writer.bucket("meta").unwrap();
-    writer.finish().unwrap();
-    // Without its checksum, a snapshot is a member's database.
-    let database = fs::read(snap.join("db")).unwrap();
-    fs::write(snap.join("db"), &database[..database.len() - 32]).unwrap();
-    fs::write(
-        wal.join("0000000000000000-0000000000000000.wal"),
-        [&CRC_RECORD[..], &[0; 4096]].concat(),
-    )
-    .unwrap();
-    let printed = reported(dir.path(), &words("inspect m --salvage new.db"), 0);
+    let printed = reported(dir.path(), &["inspect", member, "--salvage", "new.db"], 0);
     let unverified = printed
         .lines()
         .find(|line| line.starts_with("Not verified"));
-    for part in ["keys and values", "passwords", "roles", "leases"] {
+    for part in ["password hashes", "lease TTLs", "alarms"] {
         assert!(
             unverified.is_some_and(|line| line.contains(part)),
             "{printed}"
