@@ -13,6 +13,8 @@
 
 mod bolt;
 mod compare;
+#[cfg(test)]
+mod fuzz;
 mod layout;
 mod log;
 mod member;
@@ -35,7 +37,7 @@ pub use membership::{Membership, Peer};
 pub use salvage::{SalvageReport, Salvaged, Verification, salvage, salvage_files};
 pub use snap::{SnapFile, snap_files};
 pub use tree::{Defect, DefectKind};
-pub use wal::{SnapshotRecord, Wal, WalEnd, WalFile, wal_files};
+pub use wal::{SnapshotRecord, WAL_FILE_BYTES, Wal, WalEnd, WalFile, WalWriter, wal_files};
 pub use writer::Writer;
 
 /// Why files cannot be read.

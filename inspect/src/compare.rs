@@ -190,18 +190,13 @@ fn choose_wal<'m>(
 /// Returns the index of the first committed entry that differs between two WALs.
 fn find_split(members: &[InspectedMember]) -> Result<Option<u64>, Error> {
     let in_cluster = members.iter().filter(|member| member.is_in_cluster);
-    let wals: Vec<&Wal> = in_cluster
-        .filter_map(|member| member.wal.as_ref())
-        .collect();
+    let wals = in_cluster.filter_map(|member| Some((member.wal.as_ref()?, member.committed())));
+    let wals: Vec<_> = wals.collect();
     let mut splits = Vec::new();
-    for (number, left) in wals.iter().enumerate() {
-        for right in &wals[number + 1..] {
+    for (number, (left, left_committed)) in wals.iter().enumerate() {
+        for (right, right_committed) in &wals[number + 1..] {
             let first = left.first().max(right.first());
-            let last = left
-                .commit
-                .min(right.commit)
-                .min(left.last())
-                .min(right.last());
+            let last = *left_committed.min(right_committed);
             let first_difference = |from: u64| {
                 for (ours, theirs) in left.entries(from..=last).zip(right.entries(from..=last)) {
                     let ours = ours?;

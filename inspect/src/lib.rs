@@ -16,6 +16,8 @@ mod keys;
 mod known;
 mod kubernetes;
 mod member;
+#[cfg(test)]
+mod oracle;
 mod overview;
 mod release;
 mod replay;
@@ -23,6 +25,8 @@ mod rights;
 mod running;
 mod salvage;
 mod startup;
+#[cfg(test)]
+mod tests;
 mod usage;
 mod values;
 
@@ -101,19 +105,4 @@ fn names(paths: &[PathBuf]) -> Vec<String> {
         _ => joined(path),
     };
     all.iter().map(name).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_are_called_by_what_their_paths_differ_in() {
-        let names =
-            |paths: &[&str]| super::names(&paths.iter().map(PathBuf::from).collect::<Vec<_>>());
-        assert_eq!(names(&["m1/data", "m2/data"]), ["m1", "m2"]);
-        assert_eq!(names(&["/a/x", "/a/y/z", "/a/w"]), ["x", "y/z", "w"]);
-        assert_eq!(names(&["/var/lib/etcd"]), ["/var/lib/etcd"]);
-        assert_eq!(names(&["a", "a"]), ["a", "a"]);
-    }
 }

@@ -20,6 +20,8 @@ pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Versi
         return;
     };
     let branch = (release.major, release.minor);
+    // A new cluster has version 3.0 until all its members have started.
+    let is_agreed = (major, minor) != (3, 0);
     if branch < (major, minor) {
         let text =
             format!("its files are of etcd {major}.{minor}, and {release} does not start on them");
@@ -30,7 +32,7 @@ pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Versi
         } else {
             Answer::Unknown
         });
-    } else if branch > (major, minor.saturating_add(1)) {
+    } else if is_agreed && member.is_data_dir() && branch > (major, minor.saturating_add(1)) {
         member.doubt(format_args!(
             "its files are of etcd {major}.{minor}, and etcd supports upgrades of only one minor release at a time"
         ));

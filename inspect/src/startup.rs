@@ -5,7 +5,8 @@
 use std::path::Path;
 
 use datadir::{
-    Database, DefectKind, Error, Member, Membership, Meta, SnapFile, Wal, WalEnd, snap_files,
+    Database, DefectKind, Error, Member, Membership, Meta, SnapFile, WAL_FILE_BYTES, Wal, WalEnd,
+    snap_files,
 };
 use reports::inspection::{Answer, FindingKind, InputKind};
 use semver::Version;
@@ -13,8 +14,6 @@ use semver::Version;
 use crate::member::{Branch, InspectedMember, describe_error, parse_branch};
 use crate::release;
 
-/// The size at which etcd starts a new WAL file.
-const WAL_FILE_BYTES: u64 = 64_000_000;
 const PAGE_BYTES: u64 = 4096;
 const SECTOR_BYTES: u64 = 512;
 

@@ -3,6 +3,9 @@
 //! Source: `ReadAll` and `ValidSnapshotEntries` in etcd's `wal/wal.go`.
 
 mod frames;
+#[cfg(test)]
+mod tests;
+mod writer;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -11,6 +14,7 @@ use api::pb::storagepb::{self, Record};
 use prost::Message as _;
 
 use self::frames::{FrameError, FrameReader};
+pub use self::writer::{WAL_FILE_BYTES, WalWriter};
 use crate::{Entry, Error};
 
 /// WAL record types.

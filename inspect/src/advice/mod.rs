@@ -1,14 +1,18 @@
 //! Chooses a recovery procedure by quorum and alarms, and writes its commands.
 
+mod steps;
+
 use std::cmp::Reverse;
 use std::path::Path;
 
 use api::pb::etcdserverpb::AlarmType;
 use checker::history::words::and;
 use datadir::Peer;
-use reports::inspection::{Advice, AdviceKind, AdviceStep, Answer, FindingKind};
-use reports::quoted;
+use reports::inspection::{Advice, AdviceKind, AdviceStep, Answer, FindingKind, InputKind};
 
+use self::steps::{
+    add_member, advice, command, etcdctl, identity_flags, peer_name, quoted_path, set_aside, step,
+};
 use crate::cluster::Cluster;
 use crate::member::InspectedMember;
 
@@ -70,97 +74,6 @@ fn needs_new_data(member: &InspectedMember) -> bool {
         .findings
         .iter()
         .any(|finding| !REPAIRABLE.contains(&finding.kind))
-}
-
-fn step(text: impl Into<String>) -> AdviceStep {
-    AdviceStep {
-        text: text.into(),
-        command: None,
-    }
-}
-
-fn command(text: impl Into<String>, command: String) -> AdviceStep {
-    AdviceStep {
-        text: text.into(),
-        command: Some(command),
-    }
-}
-
-fn advice(kind: AdviceKind, title: String, steps: Vec<AdviceStep>) -> Advice {
-    Advice {
-        kind,
-        title,
-        steps,
-        kubeadm: None,
-        k3s: None,
-    }
-}
-
-/// Quotes a path, and keeps it from being read as a flag.
-fn quoted_path(path: &Path) -> String {
-    let text = path.display().to_string();
-    quoted(&if text.starts_with('-') {
-        format!("./{text}")
-    } else {
-        text
-    })
-}
-
-fn peer_name(peer: &Peer) -> String {
-    if peer.name.is_empty() {
-        format!("{:x}", peer.id)
-    } else {
-        peer.name.clone()
-    }
-}
-
-/// The flags that tell `etcd` or `etcdutl snapshot restore` who the member and its peers are.
-fn identity_flags(peer: &Peer, peers: &[Peer], dir: &Path) -> String {
-    let urls = |peer: &Peer| {
-        peer.peer_urls
-            .iter()
-            .map(|url| format!("{}={url}", peer_name(peer)))
-            .collect::<Vec<_>>()
-    };
-    format!(
-        "--name {} --data-dir {} --initial-advertise-peer-urls {} --initial-cluster {}",
-        quoted(&peer_name(peer)),
-        quoted_path(dir),
-        quoted(&peer.peer_urls.join(",")),
-        quoted(&peers.iter().flat_map(urls).collect::<Vec<_>>().join(","))
-    )
-}
-
-fn etcdctl(peers: &[Peer]) -> String {
-    let urls: Vec<_> = peers
-        .iter()
-        .filter_map(|peer| peer.client_urls.first().cloned())
-        .collect();
-    if urls.is_empty() {
-        "etcdctl".into()
-    } else {
-        format!("etcdctl --endpoints {}", quoted(&urls.join(",")))
-    }
-}
-
-/// Steps that move a member's files out of etcd's way, and keep them.
-fn set_aside(member: &InspectedMember) -> Vec<AdviceStep> {
-    let rename = |from: &Path| format!("mv {0} {0}.broken", quoted_path(from));
-    let mut steps = Vec::new();
-    if member.layout.is_some() {
-        let text = format!(
-            "Stop {}, and move its files aside on its machine. If you inspected a copy, use the original's path:",
-            member.name()
-        );
-        steps.push(command(text, rename(&member.shown.join("member"))));
-    }
-    if let Some(dir) = member.wal_dir.as_ref().filter(|_| member.has_own_wal_dir) {
-        steps.push(command(
-            "Move its WAL aside too:",
-            rename(&dir.components().collect::<std::path::PathBuf>()),
-        ));
-    }
-    steps
 }
 
 struct Advisor<'m> {
@@ -385,9 +298,7 @@ impl Advisor<'_> {
         } else {
             let name = backup.map_or("a backup", InspectedMember::name);
             let file = backup.map_or("BACKUP".into(), |backup| quoted_path(&backup.shown));
-            let skip = backup.is_some_and(|backup| {
-                backup.report.input != reports::inspection::InputKind::Snapshot
-            });
+            let skip = backup.is_some_and(|backup| backup.report.input != InputKind::Snapshot);
             let file = if skip {
                 file + " --skip-hash-check"
             } else {
@@ -496,37 +407,6 @@ impl Advisor<'_> {
         advice.k3s = Some(format!("{K3S_ETCDCTL}."));
         Some(advice)
     }
-}
-
-/// Steps that add a member through the `running` members. `peers` is the member list, which gains the new member.
-fn add_member(
-    member: &InspectedMember,
-    peer: &Peer,
-    running: &[Peer],
-    peers: &mut Vec<Peer>,
-) -> [AdviceStep; 2] {
-    peers.push(peer.clone());
-    let (name, urls) = (quoted(&peer_name(peer)), quoted(&peer.peer_urls.join(",")));
-    let learner = if peer.is_learner { " --learner" } else { "" };
-    [
-        command(
-            format!(
-                "Add {} again. If etcd responds \"unhealthy cluster\", retry after five seconds:",
-                member.name()
-            ),
-            format!(
-                "{} member add {name} --peer-urls {urls}{learner}",
-                etcdctl(running)
-            ),
-        ),
-        command(
-            "Start it with its usual flags and these:",
-            format!(
-                "etcd {} --initial-cluster-state existing",
-                identity_flags(peer, peers, &member.shown)
-            ),
-        ),
-    ]
 }
 
 fn replacement(member: &InspectedMember, title: String, steps: Vec<AdviceStep>) -> Advice {

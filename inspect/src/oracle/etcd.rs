@@ -1,0 +1,338 @@
+//! Starts real etcd members on loopback, and sends them requests.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use api::pb::etcdserverpb as pb;
+use api::pb::mvccpb::KeyValue;
+use failpoints::ports::{PortLease, lease};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use semver::Version;
+use tokio::runtime::Runtime;
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
+
+/// Only a failing test waits this long.
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
+/// The key that tests whether a member takes writes. It is not part of the data.
+const PROBE_KEY: &[u8] = b"~probe";
+pub(super) const PASSWORD: &str = "secret";
+
+/// Polls until `attempt` returns a value, or gives up after [`WAIT_LIMIT`].
+pub(super) fn wait_for<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + WAIT_LIMIT;
+    loop {
+        let result = attempt();
+        if result.is_some() || Instant::now() > deadline {
+            return result;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+pub(super) fn install(release: &str) -> install::Installed {
+    let options = install::Options::from_env().unwrap();
+    install::install(&release.parse().unwrap(), &options, &mut |_| {}).unwrap()
+}
+
+pub(super) fn member_dir(dir: &Path, member: usize) -> PathBuf {
+    dir.join(format!("m{}", member + 1))
+}
+
+/// A release, and the addresses of three members. Data directories store these, so only one cluster runs at a time.
+pub(super) struct Testbed {
+    pub(super) release: Version,
+    pub(super) binary: PathBuf,
+    /// An etcdctl that can also restore snapshots.
+    pub(super) etcdctl: PathBuf,
+    client_ports: [PortLease; 3],
+    peer_ports: [PortLease; 3],
+    runtime: Runtime,
+}
+
+impl Testbed {
+    pub(super) fn new(release: &str) -> Self {
+        let tools = install(if release.starts_with("3.4.") {
+            release
+        } else {
+            "3.5.16"
+        });
+        Self {
+            release: release.parse().unwrap(),
+            binary: install(release).binary,
+            etcdctl: tools
+                .etcdctl
+                .expect("etcdctl is installed with this release"),
+            client_ports: [(); 3].map(|()| lease().unwrap()),
+            peer_ports: [(); 3].map(|()| lease().unwrap()),
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap(),
+        }
+    }
+
+    pub(super) fn client_url(&self, member: usize) -> String {
+        self.client_ports[member].url()
+    }
+
+    /// The flags that name a member and the `peers` of its cluster.
+    pub(super) fn identity(&self, member: usize, peers: &[usize]) -> Vec<String> {
+        let peers = peers
+            .iter()
+            .map(|peer| format!("m{}={}", peer + 1, self.peer_ports[*peer].url()));
+        vec![
+            format!("--name=m{}", member + 1),
+            format!("--data-dir=m{}", member + 1),
+            format!(
+                "--initial-advertise-peer-urls={}",
+                self.peer_ports[member].url()
+            ),
+            format!("--initial-cluster={}", peers.collect::<Vec<_>>().join(",")),
+        ]
+    }
+
+    /// Starts a member of a cluster of `size` members. Later flags override earlier ones.
+    pub(super) fn start(&self, dir: &Path, member: usize, size: usize, flags: &[&str]) -> Process {
+        self.start_binary(&self.binary, dir, member, size, flags)
+    }
+
+    pub(super) fn start_binary(
+        &self,
+        binary: &Path,
+        dir: &Path,
+        member: usize,
+        size: usize,
+        flags: &[&str],
+    ) -> Process {
+        let log = member_dir(dir, member).with_extension("log");
+        let output = File::create(&log).unwrap();
+        let child = Command::new(binary)
+            .current_dir(dir)
+            .env("GOMAXPROCS", "2")
+            .args(self.identity(member, &Vec::from_iter(0..size)))
+            .arg(format!(
+                "--listen-peer-urls={}",
+                self.peer_ports[member].url()
+            ))
+            .arg(format!("--listen-client-urls={}", self.client_url(member)))
+            .arg(format!(
+                "--advertise-client-urls={}",
+                self.client_url(member)
+            ))
+            .args([
+                "--heartbeat-interval=30",
+                "--election-timeout=300",
+                "--bcrypt-cost=4",
+            ])
+            .args(["--unsafe-no-fsync", "--logger=zap", "--log-level=warn"])
+            .args(flags)
+            .stdout(output.try_clone().unwrap())
+            .stderr(output)
+            .spawn()
+            .unwrap();
+        Process { child, log }
+    }
+
+    pub(super) fn start_all(&self, dir: &Path, size: usize, flags: &[&str]) -> Vec<Process> {
+        (0..size)
+            .map(|member| self.start(dir, member, size, flags))
+            .collect()
+    }
+
+    /// Whether the member has read its files and serves its peers. It does so without a quorum.
+    pub(super) fn serves_peers(&self, member: usize) -> bool {
+        let request = || {
+            let mut stream = TcpStream::connect(("127.0.0.1", self.peer_ports[member].port()))?;
+            stream.set_read_timeout(Some(Duration::from_millis(200)))?;
+            stream.write_all(b"GET /version HTTP/1.0\r\n\r\n")?;
+            stream.read_exact(&mut [0])
+        };
+        request().is_ok()
+    }
+
+    /// Connects to a member, and logs in if auth is enabled.
+    pub(super) fn connect(
+        &self,
+        member: usize,
+        user: &str,
+        timeout: Duration,
+    ) -> Result<Client<'_>, Status> {
+        let _context = self.runtime.enter();
+        let channel = Endpoint::from_shared(self.client_url(member))
+            .unwrap()
+            .connect_lazy();
+        let mut client = Client {
+            runtime: &self.runtime,
+            channel,
+            token: None,
+            timeout,
+        };
+        let login = pb::AuthenticateRequest {
+            name: user.into(),
+            password: PASSWORD.into(),
+        };
+        match client.send(client.auth().authenticate(client.request(login))) {
+            Ok(response) => client.token = Some(response.token),
+            Err(status) if status.message().contains("authentication is not enabled") => {}
+            Err(status) => return Err(status),
+        }
+        Ok(client)
+    }
+
+    /// Waits until a member has a leader and has caught up with it.
+    pub(super) fn client(&self, member: usize) -> Client<'_> {
+        let mut last_error = None;
+        let client = wait_for(|| {
+            let client = self.connect(member, "root", Duration::from_secs(1));
+            let client = client.and_then(|client| client.range(PROBE_KEY, b"").map(|_| client));
+            client.map_err(|status| last_error = Some(status)).ok()
+        });
+        let client = client.unwrap_or_else(|| {
+            panic!(
+                "m{} of {} does not serve: {last_error:?}",
+                member + 1,
+                self.release
+            )
+        });
+        Client {
+            timeout: Duration::from_secs(10),
+            ..client
+        }
+    }
+
+    /// Writes through a member, and then reads all keys from it.
+    pub(super) fn probe(&self, member: usize) -> Result<Vec<KeyValue>, Status> {
+        let client = self.connect(member, "root", Duration::from_secs(1))?;
+        client.put(pb::PutRequest {
+            key: PROBE_KEY.into(),
+            ..Default::default()
+        })?;
+        client.data()
+    }
+}
+
+pub(super) struct Process {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Process {
+    pub(super) fn has_exited(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
+    }
+
+    pub(super) fn signal(&mut self, signal: Signal) {
+        if !self.has_exited() {
+            kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
+        }
+    }
+
+    /// Shuts the member down. A leader first tries to transfer its leadership.
+    pub(super) fn stop(mut self) {
+        self.signal(Signal::SIGTERM);
+        wait_for(|| self.has_exited().then_some(()));
+    }
+
+    /// The log line that explains an exit.
+    pub(super) fn fatal_line(&self) -> String {
+        let log = String::from_utf8_lossy(&std::fs::read(&self.log).unwrap()).into_owned();
+        let is_fatal = |line: &&str| {
+            ["panic", "fatal", "permanently removed"]
+                .iter()
+                .any(|word| line.contains(word))
+        };
+        let line = log.lines().find(is_fatal).or(log.lines().last());
+        line.unwrap_or_default().chars().take(400).collect()
+    }
+}
+
+/// Kills the member.
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+pub(super) struct Client<'t> {
+    runtime: &'t Runtime,
+    channel: Channel,
+    token: Option<String>,
+    timeout: Duration,
+}
+
+impl Client<'_> {
+    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(token) = &self.token {
+            request
+                .metadata_mut()
+                .insert("token", token.parse().unwrap());
+        }
+        request
+    }
+
+    pub(super) fn send<T>(
+        &self,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        let response = self
+            .runtime
+            .block_on(async { tokio::time::timeout(self.timeout, call).await });
+        let response = response.map_err(|_| Status::deadline_exceeded("no response"))?;
+        response.map(tonic::Response::into_inner)
+    }
+
+    pub(super) fn kv(&self) -> pb::kv_client::KvClient<Channel> {
+        pb::kv_client::KvClient::new(self.channel.clone())
+    }
+
+    pub(super) fn auth(&self) -> pb::auth_client::AuthClient<Channel> {
+        pb::auth_client::AuthClient::new(self.channel.clone())
+    }
+
+    pub(super) fn leases(&self) -> pb::lease_client::LeaseClient<Channel> {
+        pb::lease_client::LeaseClient::new(self.channel.clone())
+    }
+
+    pub(super) fn cluster(&self) -> pb::cluster_client::ClusterClient<Channel> {
+        pb::cluster_client::ClusterClient::new(self.channel.clone())
+    }
+
+    pub(super) fn maintenance(&self) -> pb::maintenance_client::MaintenanceClient<Channel> {
+        pb::maintenance_client::MaintenanceClient::new(self.channel.clone())
+    }
+
+    pub(super) fn put(&self, put: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+        self.send(self.kv().put(self.request(put)))
+    }
+
+    pub(super) fn txn(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        self.send(self.kv().txn(self.request(txn)))
+    }
+
+    pub(super) fn range(&self, key: &[u8], range_end: &[u8]) -> Result<pb::RangeResponse, Status> {
+        let range = pb::RangeRequest {
+            key: key.into(),
+            range_end: range_end.into(),
+            ..Default::default()
+        };
+        self.send(self.kv().range(self.request(range)))
+    }
+
+    pub(super) fn data(&self) -> Result<Vec<KeyValue>, Status> {
+        Ok(self.range(b"\0", PROBE_KEY)?.kvs)
+    }
+
+    pub(super) fn member_id(&self) -> u64 {
+        wait_for(|| self.range(PROBE_KEY, b"").ok()?.header)
+            .unwrap()
+            .member_id
+    }
+}

@@ -1,0 +1,243 @@
+//! Real etcd is the oracle: `inspect` must predict what a release does with generated files.
+//!
+//! For each release, a cluster of one member and one of three are built once. Healthy states continue from a copy of
+//! them, and damaged states change one member of a healthy state. The seed fixes the requests and the damage, though
+//! not etcd's timing, so the files of a failed state are kept.
+//!
+//! | variable | meaning | default |
+//! | --- | --- | --- |
+//! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | 24 |
+//! | `ORACLE_SEED` | the seed | 1 |
+//! | `ORACLE_RELEASES` | releases, separated by commas | the newest of each branch |
+
+mod damage;
+mod etcd;
+mod healthy;
+mod judge;
+mod recovery;
+mod states;
+mod workload;
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Mutex;
+
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use reports::inspection::Verdict;
+
+use self::damage::Damage;
+use self::etcd::Testbed;
+use self::healthy::Variation;
+use self::judge::Behaviour;
+use self::recovery::OUTAGES;
+use self::states::State;
+use crate::inspect;
+
+const RELEASES: &str = "3.4.23,3.5.37,3.6.17,3.7.4";
+const QUICK_STATES: usize = 24;
+/// A quick run follows this many outages, which include every kind of advice that has commands.
+const QUICK_OUTAGES: usize = 6;
+
+#[derive(Default)]
+struct Tally {
+    counts: Mutex<BTreeMap<String, usize>>,
+    failures: Mutex<Vec<String>>,
+}
+
+impl Tally {
+    fn count(&self, what: impl Into<String>) {
+        *self.counts.lock().unwrap().entry(what.into()).or_default() += 1;
+    }
+
+    fn fail(&self, failure: String) {
+        eprintln!("FAILED {failure}");
+        self.failures.lock().unwrap().push(failure);
+    }
+
+    /// Records a failure, and keeps a copy of the files as they were before etcd ran.
+    fn fail_with(&self, state: &State, error: &str) {
+        let kept = state.fork("").dir.keep();
+        self.fail(format!("{} ({}): {error}", state.history, kept.display()));
+    }
+}
+
+/// The states of one release.
+struct Generator<'t> {
+    testbed: Testbed,
+    /// Healthy states. The first of each size are those of [`states::build`].
+    bases: Vec<State>,
+    rng: ChaCha8Rng,
+    verified_salvages: HashSet<u64>,
+    tally: &'t Tally,
+}
+
+impl Generator<'_> {
+    /// Picks a base, and prefers those with a purged WAL. Those with two WAL files are slow to copy.
+    fn pick_base(&mut self, needs_peers: bool) -> usize {
+        loop {
+            let index = self.rng.random_range(0..self.bases.len());
+            let base = &self.bases[index];
+            let weight = match (base.is_purged(0), base.wal_files(0).len()) {
+                (true, _) => 6,
+                (false, 1) => 4,
+                (false, _) => 2,
+            };
+            if (base.size > 1 || !needs_peers) && self.rng.random_ratio(weight, 6) {
+                return index;
+            }
+        }
+    }
+
+    fn check_salvage(&mut self, state: &State, member: usize) {
+        match judge::check_salvage(&self.testbed, state, member, &mut self.verified_salvages) {
+            Ok(true) => self
+                .tally
+                .count("salvages without loss, equal to the acknowledged data"),
+            Ok(false) => self.tally.count("salvages that report a loss or doubt"),
+            Err(error) => self
+                .tally
+                .fail_with(state, &format!("m{}: {error}", member + 1)),
+        }
+    }
+
+    fn run_healthy(&mut self, variation: Variation) {
+        let base = self.pick_base(variation == Variation::Lagging);
+        let (state, paths) =
+            healthy::generate(&self.testbed, &self.bases[base], variation, &mut self.rng);
+        self.tally.count("healthy states");
+        if let Err(error) = judge::check_healthy(&paths) {
+            return self.tally.fail_with(&state, &error);
+        }
+        if variation.is_complete() {
+            let member = self.rng.random_range(0..state.size);
+            self.check_salvage(&state, member);
+        }
+        let is_plain = matches!(
+            variation,
+            Variation::Stopped | Variation::Killed | Variation::Defragmented
+        );
+        if is_plain && state.wal_files(0).len() == 1 && self.bases.len() < 24 {
+            self.bases.push(state);
+        }
+    }
+
+    fn run_damaged(&mut self, damage: Damage) {
+        let base = self.pick_base(damage.needs_peers());
+        let member = self.rng.random_range(0..self.bases[base].size);
+        let state = self.bases[base].fork(&format!("{damage:?} on m{}", member + 1));
+        self.tally.count("damaged states");
+        if state.is_purged(member) {
+            self.tally.count("damaged states with a purged WAL");
+        }
+        // In this base, m3 is far behind.
+        let is_behind = member == 2 && state.wal_files(0).len() > 1;
+        damage.apply(&self.testbed, &state, member, &mut self.rng);
+        let is_alone = !damage.needs_peers() && self.rng.random_ratio(1, 4);
+        let paths = if is_alone {
+            vec![state.member(member)]
+        } else {
+            state.members()
+        };
+        let found = match inspect(&paths, None, false) {
+            Ok(found) => found,
+            Err(error) => return self.tally.fail_with(&state, &error.to_string()),
+        };
+        // What the cluster acknowledged is not what a member of another cluster, or one that lags, has to hold.
+        if damage != Damage::OwnCluster && !is_behind {
+            self.check_salvage(&state, member);
+        }
+        let original = state.fork("before etcd ran");
+        let verdict = if found.verdict == Verdict::Same {
+            "passes"
+        } else {
+            "does not pass"
+        };
+        match judge::check_damaged(&self.testbed, &state, member, &found) {
+            Ok(Behaviour::Exits(_)) => self.tally.count(format!("inspect {verdict}, etcd exits")),
+            Ok(Behaviour::Runs) => self.tally.count(format!("inspect {verdict}, etcd starts")),
+            Ok(Behaviour::RejectsWrites) => self
+                .tally
+                .count(format!("inspect {verdict}, etcd rejects writes")),
+            Ok(Behaviour::Serves(_)) => self
+                .tally
+                .count(format!("inspect {verdict}, etcd takes writes")),
+            Err(error) => self.tally.fail_with(
+                &original,
+                &format!("{error}\n  {}", judge::summarize(&found)),
+            ),
+        }
+    }
+
+    fn run_outage(&mut self, outage: &recovery::Outage) {
+        let fits = |base: &&State| {
+            base.size == outage.size && !base.has_auth && base.is_purged(0) != outage.is_young
+        };
+        let base = self.bases.iter().find(fits).unwrap();
+        match recovery::follow(&self.testbed, base, outage, &mut self.rng) {
+            Ok(()) => self
+                .tally
+                .count("outages recovered by following the advice"),
+            Err(error) => self.tally.fail(format!("{}: {error}", base.history)),
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs etcd releases"]
+fn inspect_predicts_what_etcd_does() {
+    let number =
+        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
+    let (states, seed): (usize, usize) = (
+        number("ORACLE_STATES", QUICK_STATES),
+        number("ORACLE_SEED", 1),
+    );
+    let releases = std::env::var("ORACLE_RELEASES").unwrap_or(RELEASES.into());
+    let testbeds: Vec<_> = releases.split(',').map(Testbed::new).collect();
+    let (tally, count) = (&Tally::default(), testbeds.len());
+    std::thread::scope(|scope| {
+        for (position, testbed) in testbeds.into_iter().enumerate() {
+            scope.spawn(move || {
+                let mut rng = ChaCha8Rng::seed_from_u64((seed * count + position) as u64);
+                let bases = [1, 3]
+                    .into_iter()
+                    .flat_map(|size| states::build(&testbed, size, &mut rng))
+                    .collect();
+                let mut generator = Generator {
+                    testbed,
+                    bases,
+                    rng,
+                    verified_salvages: HashSet::new(),
+                    tally,
+                };
+                // The releases take turns, and each continues through the list from its own position.
+                let share = |total: usize| {
+                    (position..total)
+                        .step_by(count)
+                        .map(move |turn| turn / count + position * total / count)
+                };
+                for number in share((states * 3).div_ceil(10)) {
+                    generator.run_healthy(Variation::ALL[number % Variation::ALL.len()]);
+                }
+                for number in share(states) {
+                    generator.run_damaged(Damage::ALL[number % Damage::ALL.len()]);
+                }
+                for (number, outage) in OUTAGES.iter().enumerate() {
+                    if states > QUICK_STATES
+                        || number < QUICK_OUTAGES && (number + 2) % count == position
+                    {
+                        generator.run_outage(outage);
+                    }
+                }
+            });
+        }
+    });
+    for (what, count) in tally.counts.lock().unwrap().iter() {
+        println!("{count:6} {what}");
+    }
+    let failures = tally.failures.lock().unwrap();
+    assert!(
+        failures.is_empty(),
+        "{} states failed; see above",
+        failures.len()
+    );
+}

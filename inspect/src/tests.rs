@@ -1,0 +1,364 @@
+//! Diagnoses of synthetic members of etcd 3.7, which needs no snapshot files. `oracle` tests real ones.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use api::pb::authpb::User;
+use api::pb::etcdserverpb::PutRequest;
+use api::pb::mvccpb::KeyValue;
+use api::pb::storagepb::InternalRequest;
+use datadir::{WalWriter, Writer};
+use prost::Message as _;
+use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, Wrong};
+
+use crate::{Options, inspect, inspect_with};
+
+/// Entry N puts a key of its own, at revision N + 1. The WAL is purged up to entry 10, and has a snapshot at 15.
+#[derive(Clone, Copy)]
+struct Files {
+    /// The number of entries that the database has the writes of, and its consistent index.
+    writes: u64,
+    applied: u64,
+    logged: u64,
+    compacted: i64,
+    changed_value: u64,
+    user: &'static str,
+    cluster_id: u64,
+}
+
+const HEALTHY: Files = Files {
+    writes: 30,
+    applied: 30,
+    logged: 30,
+    compacted: 0,
+    changed_value: 0,
+    user: "alice",
+    cluster_id: 0xc1,
+};
+
+fn put(index: u64) -> PutRequest {
+    PutRequest {
+        key: format!("k{index}").into(),
+        value: format!("v{index}").into(),
+        ..Default::default()
+    }
+}
+
+fn revision_key(revision: i64) -> Vec<u8> {
+    [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat()
+}
+
+impl Files {
+    fn write(self, dir: &Path, id: u64) -> std::io::Result<()> {
+        let mut wal = WalWriter::create(&dir.join("member/wal"), id, self.cluster_id, 11)?;
+        for index in 11..=self.logged {
+            wal.request(
+                2,
+                index,
+                InternalRequest {
+                    put: Some(put(index)),
+                    ..Default::default()
+                },
+            )?;
+        }
+        wal.snapshot(2, 15)?;
+        wal.commit(2, self.logged)?;
+        wal.finish()?;
+
+        fs::create_dir(dir.join("member/snap"))?;
+        let mut writer = Writer::create(&dir.join("member/snap/db"))?;
+        writer.bucket("authUsers")?;
+        writer.add(
+            self.user.as_bytes(),
+            &User {
+                name: self.user.into(),
+                ..Default::default()
+            }
+            .encode_to_vec(),
+        )?;
+        writer.bucket("cluster")?;
+        writer.add(b"clusterVersion", b"3.7.0")?;
+        writer.bucket("key")?;
+        for index in 1..=self.writes {
+            let (PutRequest { key, mut value, .. }, revision) =
+                (put(index), index.cast_signed() + 1);
+            value.extend((index == self.changed_value).then_some(b'!'));
+            let kv = KeyValue {
+                key,
+                value,
+                create_revision: revision,
+                mod_revision: revision,
+                version: 1,
+                lease: 0,
+            };
+            writer.add(&revision_key(revision), &kv.encode_to_vec())?;
+        }
+        writer.bucket("members")?;
+        for id in 0xa1..=0xa3 {
+            let number = id - 0xa0;
+            let urls = format!(
+                r#""peerURLs":["http://h{number}:2380"],"clientURLs":["http://h{number}:2379"]"#
+            );
+            writer.add(
+                format!("{id:x}").as_bytes(),
+                format!(r#"{{"id":{id},"name":"m{number}",{urls}}}"#).as_bytes(),
+            )?;
+        }
+        writer.bucket("meta")?;
+        writer.add(b"consistent_index", &self.applied.to_be_bytes())?;
+        writer.add(b"finishedCompactRev", &revision_key(self.compacted))?;
+        writer.add(b"term", &2_u64.to_be_bytes())?;
+        writer.finish()
+    }
+}
+
+fn write_members(dir: &Path, members: &[Files]) -> Vec<PathBuf> {
+    let write = |(number, files): (u64, &Files)| {
+        let path = dir.join(format!("m{number}"));
+        files.write(&path, 0xa0 + number).unwrap();
+        path
+    };
+    (1..).zip(members).map(write).collect()
+}
+
+/// Inspects the members, and checks that the order of the arguments does not change who is accused.
+fn diagnose(members: &[Files]) -> Inspection {
+    let dir = tempfile::tempdir().unwrap();
+    let mut paths = write_members(dir.path(), members);
+    let found = inspect(&paths, None, false).unwrap();
+    paths.reverse();
+    let reversed = inspect(&paths, None, false).unwrap();
+    assert!(kinds(&found).iter().eq(kinds(&reversed).iter().rev()));
+    assert_eq!(
+        (found.verdict, &found.advice),
+        (reversed.verdict, &reversed.advice)
+    );
+    found
+}
+
+fn kinds(found: &Inspection) -> Vec<Option<FindingKind>> {
+    found
+        .members
+        .iter()
+        .map(|member| member.findings.first().map(|finding| finding.kind))
+        .collect()
+}
+
+fn commands(found: &Inspection) -> Vec<&str> {
+    let steps = found.advice.iter().flat_map(|advice| &advice.steps);
+    steps.filter_map(|step| step.command.as_deref()).collect()
+}
+
+#[test]
+fn lag_and_a_live_copy_pass_and_absent_voters_are_named() {
+    let lagging = Files {
+        writes: 20,
+        applied: 20,
+        logged: 22,
+        ..HEALTHY
+    };
+    let live_copy = Files {
+        logged: 27,
+        compacted: 25,
+        ..HEALTHY
+    };
+    let found = diagnose(&[HEALTHY, lagging, live_copy]);
+    assert_eq!(
+        (found.verdict, found.replayed),
+        (Verdict::Same, 3),
+        "{found:?}"
+    );
+    assert!(found.members[1].notes[0].contains("lags 8 entries"));
+
+    let found = diagnose(&[HEALTHY]);
+    assert_eq!(
+        (
+            found.verdict,
+            found.coverage.voters_read,
+            found.coverage.voters
+        ),
+        (Verdict::Same, 1, 3)
+    );
+    assert_eq!(found.coverage.absent, ["m2 (a2)", "m3 (a3)"]);
+    assert_eq!(found.members[0].answers.takes_writes, Answer::Unknown);
+}
+
+#[test]
+fn a_purged_wal_proves_a_lost_or_changed_write_without_other_members() {
+    for compacted in [0, 20, 30] {
+        let found = diagnose(&[Files {
+            writes: 29,
+            compacted,
+            ..HEALTHY
+        }]);
+        assert_eq!(
+            found.members[0].wrong,
+            Some(Wrong::Lost { entry: 30 }),
+            "compacted at {compacted}"
+        );
+        for changed_value in [11, 17, 30] {
+            let found = diagnose(&[Files {
+                changed_value,
+                compacted,
+                ..HEALTHY
+            }]);
+            assert_eq!(
+                found.members[0].answers.right_data,
+                Answer::No,
+                "{changed_value}, {compacted}"
+            );
+        }
+    }
+    let found = diagnose(&[Files {
+        applied: 27,
+        ..HEALTHY
+    }]);
+    assert_eq!(
+        found.members[0].wrong,
+        Some(Wrong::Twice {
+            from: 28,
+            to: 30,
+            becomes: 34,
+            instead: 31
+        })
+    );
+}
+
+#[test]
+fn a_majority_decides_what_the_wal_cannot() {
+    let changed = Files {
+        changed_value: 3,
+        ..HEALTHY
+    };
+    let found = diagnose(&[
+        HEALTHY,
+        changed,
+        Files {
+            writes: 20,
+            applied: 20,
+            ..HEALTHY
+        },
+    ]);
+    assert_eq!(kinds(&found), [None, Some(FindingKind::DataDiffers), None]);
+    assert_eq!((found.keys_differ, found.keys[0].key.as_str()), (1, "k3"));
+    assert_eq!(
+        commands(&found)[0],
+        "etcdctl --endpoints http://h1:2379,http://h3:2379 member remove a2"
+    );
+
+    let found = diagnose(&[HEALTHY, changed]);
+    assert_eq!(
+        (found.verdict, kinds(&found)),
+        (Verdict::Differ, vec![None, None])
+    );
+    assert_eq!(found.advice[0].kind, AdviceKind::KeepAll);
+
+    let found = diagnose(&[
+        Files {
+            user: "mallory",
+            ..HEALTHY
+        },
+        HEALTHY,
+        HEALTHY,
+    ]);
+    assert_eq!(
+        kinds(&found),
+        [Some(FindingKind::BucketDiffers), None, None]
+    );
+}
+
+#[test]
+fn without_a_quorum_the_advice_starts_from_the_sound_member() {
+    let stale = Files {
+        writes: 12,
+        applied: 12,
+        ..HEALTHY
+    };
+    let found = diagnose(&[
+        stale,
+        HEALTHY,
+        Files {
+            cluster_id: 0xc2,
+            ..HEALTHY
+        },
+    ]);
+    assert_eq!(
+        kinds(&found),
+        [
+            Some(FindingKind::DatabaseStale),
+            None,
+            Some(FindingKind::OtherCluster)
+        ]
+    );
+    assert_eq!(found.members[1].answers.takes_writes, Answer::No);
+    let commands = commands(&found);
+    assert!(
+        commands[0].starts_with("etcd --name m2 ") && commands[0].ends_with("--force-new-cluster")
+    );
+    assert!(
+        commands
+            .iter()
+            .all(|command| !command.contains("member remove"))
+    );
+}
+
+#[test]
+fn a_separate_wal_directory_is_asked_for_and_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = write_members(
+        dir.path(),
+        &[Files {
+            writes: 29,
+            ..HEALTHY
+        }],
+    );
+    let wal_dir = dir.path().join("fast disk");
+    fs::rename(paths[0].join("member/wal"), &wal_dir).unwrap();
+    let found = inspect(&paths, None, false).unwrap();
+    assert!(found.verdict == Verdict::Unknown && found.missing[0].contains("--wal-dir"));
+
+    let options = Options {
+        wal_dirs: vec![wal_dir],
+        ..Options::default()
+    };
+    assert_eq!(
+        inspect_with(&paths, &options).unwrap().verdict,
+        Verdict::Differ
+    );
+    let options = Options {
+        wal_dirs: vec![dir.path().to_owned()],
+        ..Options::default()
+    };
+    assert!(
+        inspect_with(&paths, &options)
+            .unwrap_err()
+            .to_string()
+            .contains("no WAL file")
+    );
+}
+
+#[test]
+fn an_older_release_does_not_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let paths = write_members(dir.path(), &[HEALTHY]);
+    let found = inspect(&paths, Some(&"3.6.17".parse().unwrap()), false).unwrap();
+    assert!(
+        found.members[0]
+            .findings
+            .iter()
+            .any(|finding| finding.kind == FindingKind::WrongRelease)
+    );
+    assert_eq!(
+        (found.members[0].answers.starts, found.advice[0].kind),
+        (Answer::No, AdviceKind::ChangeRelease)
+    );
+}
+
+#[test]
+fn members_are_named_by_the_parts_of_their_paths_that_differ() {
+    let names = |paths: &[&str]| crate::names(&Vec::from_iter(paths.iter().map(PathBuf::from)));
+    assert_eq!(names(&["m1/data", "m2/data"]), ["m1", "m2"]);
+    assert_eq!(names(&["/a/x", "/a/y/z", "/a/w"]), ["x", "y/z", "w"]);
+    assert_eq!(names(&["/var/lib/etcd"]), ["/var/lib/etcd"]);
+    assert_eq!(names(&["a", "a"]), ["a", "a"]);
+}
