@@ -1,10 +1,12 @@
 //! Takes apart the requests in WAL entries, and applies them to the model.
 
+use std::rc::Rc;
+
 use api::pb::etcdserverpb as pb;
 use api::pb::etcdserverpb::compare::{CompareResult, TargetUnion};
 use api::pb::etcdserverpb::request_op::Request as Op;
 use api::pb::storagepb::InternalRequest;
-use checker::history::Request;
+use checker::history::{KeyValue, Request};
 use checker::model::Store;
 use client::rpc::recorded;
 use datadir::Entry;
@@ -50,11 +52,29 @@ impl<'r> Operations<'r> {
         self.ranges.iter().any(|range| range.revision > 0)
     }
 
-    /// Whether the outcome depends on the order of long values, which abbreviation does not preserve.
-    pub(super) fn orders_long_values(&self) -> bool {
+    /// Whether the outcome depends on the order of two long values with the same prefix, which abbreviation loses.
+    pub(super) fn orders_similar_values(&self, store: &Store) -> bool {
         self.compares.iter().any(|compare| {
-            matches!(compare.result(), CompareResult::Less | CompareResult::Greater)
-                && matches!(&compare.target_union, Some(TargetUnion::Value(value)) if value.len() >= VALUE_PREFIX)
+            let Some(TargetUnion::Value(operand)) = &compare.target_union else {
+                return false;
+            };
+            let is_ordering = matches!(
+                compare.result(),
+                CompareResult::Less | CompareResult::Greater
+            );
+            let is_similar = |kv: &Rc<KeyValue>| {
+                let value = kv.value.as_slice();
+                value != operand && value.get(..VALUE_PREFIX) == operand.get(..VALUE_PREFIX)
+            };
+            if !is_ordering || operand.len() < VALUE_PREFIX {
+                false
+            } else if compare.range_end.is_empty() {
+                store
+                    .get(&compare.key.as_slice().into())
+                    .is_some_and(is_similar)
+            } else {
+                store.key_values().any(is_similar)
+            }
         })
     }
 }

@@ -108,7 +108,7 @@ pub(super) fn run(
             stored = cursor.next().transpose()?;
         }
         if let Some(request) = abbreviated_request(&entry) {
-            if Operations::of(&request).orders_long_values() {
+            if Operations::of(&request).orders_similar_values(&store) {
                 return Ok(None);
             }
             let mut applied = admit(entry.index, &request, &store);
