@@ -108,7 +108,12 @@ impl Files {
         writer.add(b"consistent_index", &self.applied.to_be_bytes())?;
         writer.add(b"finishedCompactRev", &revision_key(self.compacted))?;
         writer.add(b"term", &2_u64.to_be_bytes())?;
-        writer.finish()
+        writer.finish()?;
+        // A member's database has no checksum at its end.
+        let database = fs::File::options()
+            .write(true)
+            .open(dir.join("member/snap/db"))?;
+        database.set_len(database.metadata()?.len() - 32)
     }
 }
 
