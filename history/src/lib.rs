@@ -31,7 +31,8 @@ pub use ended::{Cause, ExitObstacle, How, NoExit, ProcessEvent, ProcessEventKind
 pub use file::{Folder, in_either_form, open, open_lines, read_text, text_of};
 pub use machine::{Exhaustion, MachineProblem};
 pub use observed::{
-    Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, Phase, Purpose,
+    Asked, FaultPhase, FaultRecord, LogLine, MemberInfo, ObservationRecord, OwnRevisions, Phase,
+    Purpose,
 };
 pub use operation_id::OperationId;
 pub use plain::{is_tar, plain, truncated_at};

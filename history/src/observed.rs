@@ -77,12 +77,27 @@ pub enum ObservationRecord {
     LogMatches(LogMatches),
     Expectation(Expectation),
     Hang(Hang),
+    /// The revisions that changed the run's keys, in a cluster that has other writers.
+    OwnRevisions(OwnRevisions),
     /// A remark by the harness, for example why something could not be judged.
     Note {
         at: u64,
         text: String,
     },
     Footer(Footer),
+}
+
+/// The revisions that changed keys under the run's prefix since the previous such record, according to a watch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct OwnRevisions {
+    pub at: u64,
+    /// The prefix of the run's keys in the cluster. The other records omit it.
+    pub prefix: String,
+    pub revisions: Vec<i64>,
+    /// The records so far list every such revision up to this one.
+    pub until: i64,
+    /// Whether they list every such revision of the run.
+    pub complete: bool,
 }
 
 /// One of the harness's own requests. It is not part of the traffic, but the store treats it the same: a put creates a

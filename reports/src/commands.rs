@@ -45,7 +45,9 @@ pub fn typed(plan: &Plan) -> String {
         None => (&plan.scenario, &[][..]),
     };
     let mut words = vec!["gauntlet", "run", scenario];
-    if !plan.store.spec.is_empty() {
+    if let Some(endpoints) = plan.store.endpoints() {
+        words.extend(["--endpoints", endpoints]);
+    } else if !plan.store.spec.is_empty() {
         words.extend(["--store", &plan.tested_store().spec]);
     }
     if let Some(planted) = &plan.planted {
@@ -53,8 +55,10 @@ pub fn typed(plan: &Plan) -> String {
     }
     // A store file may list unsupported features, but the plan keeps only its command, so pass them as a flag.
     let lacks = match plan.store.kind {
-        StoreKind::Command => format!("--without={}", plan.store.without.join(",")),
-        StoreKind::Etcd | StoreKind::Embedded => String::new(),
+        StoreKind::Command if plan.store.spec.starts_with("cmd:") => {
+            format!("--without={}", plan.store.without.join(","))
+        }
+        _ => String::new(),
     };
     let flags = flags.iter().map(String::as_str);
     words.extend(flags.filter(|flag| lacks.is_empty() || !flag.starts_with("--without")));

@@ -68,6 +68,7 @@ pub(crate) fn rows<'a>(recorded: &Recorded<'a>) -> Vec<MemberRow<'a>> {
     let mut rows: Vec<_> = recorded
         .members
         .iter()
+        .filter(|name| !recorded.is_service(name))
         .map(|name| row(recorded, name))
         .collect();
     if rows
@@ -190,7 +191,11 @@ impl<'a> Contents<'a> {
     pub(crate) fn of(recorded: &Recorded<'a>, max: usize) -> Self {
         let mut all = Self::default();
         let mut contents: Vec<BTreeMap<&[u8], &'a KeyValue>> = Vec::new();
-        for name in &recorded.members {
+        for name in recorded
+            .members
+            .iter()
+            .filter(|name| !recorded.is_service(name))
+        {
             let outcome = last(recorded, name).content.map(|asked| &asked.outcome);
             if let Some(Response::Range(content)) = outcome.and_then(Outcome::response) {
                 let kvs = content.kvs.iter().map(|kv| (kv.key.as_slice(), kv));

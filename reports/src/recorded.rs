@@ -91,6 +91,12 @@ impl<'a> Recorded<'a> {
         names
     }
 
+    /// Whether a process with this name is a service of the store file, such as a database, rather than a member.
+    pub(crate) fn is_service(&self, name: &str) -> bool {
+        let number = name.strip_prefix('m').map(str::parse::<u32>);
+        !self.report.plan.store.name.is_empty() && !matches!(number, Some(Ok(_)))
+    }
+
     pub(crate) fn unplanned_ends(&self) -> impl Iterator<Item = &'a ProcessEvent> {
         self.run
             .processes()

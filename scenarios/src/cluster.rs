@@ -17,7 +17,7 @@ const TIMINGS: [(u64, u64); 3] = [(100, 1000), (50, 500), (30, 300)];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClusterPlan {
-    /// The initial number of members: 1, 3 or 5. They are named `m1`, `m2`, …
+    /// The initial number of members. They are named `m1`, `m2`, …
     pub members: u32,
     /// TLS for clients and peers.
     #[serde(default)]
@@ -46,6 +46,9 @@ pub struct ClusterPlan {
 }
 
 impl ClusterPlan {
+    /// The largest initial number of members.
+    pub const MEMBERS_MAX: u32 = 64;
+
     pub(crate) fn flaws(&self) -> Vec<String> {
         let mut flaws = Vec::new();
         flaws.extend(members(self.members).err());
@@ -68,8 +71,11 @@ impl ClusterPlan {
 
 pub(crate) fn members(members: u32) -> Result<(), String> {
     match members {
-        1 | 3 | 5 => Ok(()),
-        _ => Err(format!("{members} members; allowed: 1, 3, 5")),
+        1..=ClusterPlan::MEMBERS_MAX => Ok(()),
+        _ => Err(format!(
+            "{members} members; allowed: 1 to {}",
+            ClusterPlan::MEMBERS_MAX
+        )),
     }
 }
 

@@ -88,6 +88,7 @@ impl Plan {
             kind,
             points,
             without,
+            name,
         } = store;
         text.push_str("\n[store]\n");
         for (key, value) in [("spec", spec), ("version", version), ("sha256", sha256)] {
@@ -101,6 +102,9 @@ impl Plan {
         }
         if !without.is_empty() {
             line(&mut text, "without", without);
+        }
+        if !name.is_empty() {
+            line(&mut text, "name", name);
         }
 
         let ClusterPlan {

@@ -168,9 +168,11 @@ fn members_can_be_overridden_where_the_scenario_allows() {
             .any(|client| client.member == "m5")
     );
     assert_eq!(
-        members("steady", 2).unwrap_err().to_string(),
-        "--members: 2 members; allowed: 1, 3, 5"
+        members("steady", 0).unwrap_err().to_string(),
+        "--members: 0 members; allowed: 1 to 64"
     );
+    let twelve = members("random-kills", 12).unwrap();
+    assert_eq!(twelve.traffic.clients.last().unwrap().member, "m12");
     assert_eq!(
         members("auth-stale-permissions", 1)
             .unwrap_err()

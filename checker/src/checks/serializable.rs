@@ -15,6 +15,9 @@ use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+    if run.shares_cluster() {
+        return CheckResult::NotRun("members of a running cluster may restart unobserved");
+    }
     let mut changes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for event in run.processes() {
         changes.entry(&event.member).or_default().push(event.at);

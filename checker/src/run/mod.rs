@@ -155,6 +155,12 @@ impl<'a> Run<'a> {
         self.client_events().next().is_some()
     }
 
+    /// Whether the run used a cluster that was already running. Others may write to it and restart its members.
+    pub fn shares_cluster(&self) -> bool {
+        let mut observations = self.recorded.observations.list.iter();
+        observations.any(|record| matches!(record, ObservationRecord::OwnRevisions(_)))
+    }
+
     /// When a phase began; the first time if it did so more than once.
     pub fn phase_at(&self, wanted: Phase) -> Option<u64> {
         let mut observations = self.recorded.observations.list.iter();

@@ -64,6 +64,12 @@ pub(super) fn of(
         let lane = (member(op), op.client.unwrap_or_default());
         lanes.entry(lane).or_default().push(index);
     }
+    // A service has no clients, and gets an empty lane for its outages.
+    for (name, index) in &members {
+        if recorded.is_service(name) {
+            lanes.entry((*index, 0)).or_default();
+        }
+    }
     for lane in lanes.values_mut() {
         lane.sort_by_key(|index| ops[*index].call);
     }

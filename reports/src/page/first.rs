@@ -45,6 +45,7 @@ fn describe_run(recorded: &Recorded<'_>, story: &Story) -> String {
         _ => members.to_string(),
     };
     let on = match members {
+        _ if recorded.run.shares_cluster() => format!("a running cluster of {}", story.store),
         1 => format!("one member of {}", story.store),
         _ => format!("a test cluster of {number} members of {}", story.store),
     };

@@ -155,6 +155,7 @@ fn restrictions(plan: &Plan) -> String {
     let lists = [
         ("Avoided because of known bugs", plan.avoided()),
         ("Flags omitted", plan.omitted_flags()),
+        ("Left out", plan.left_out()),
     ];
     let lists = lists.iter().filter(|(_, items)| !items.is_empty());
     let sentences = lists.map(|(label, items)| format!("{label}: {}.", items.join("; ")));

@@ -120,6 +120,7 @@ impl<'p> ClusterState<'p> {
     fn check(&self, action: &Action, later: &[Step]) -> Result<(), String> {
         let reject = |message: &str| Err(message.to_owned());
         match action {
+            _ if action.services().next().is_some() => Ok(()),
             Action::Cut(cut) if cut.clients != Clients::Only => {
                 let covers_new_members = cut.shape == Shape::Isolate && adds_before_heal(later);
                 let needed = match cut.shape {
@@ -170,7 +171,7 @@ impl<'p> ClusterState<'p> {
         match target {
             Target::Member(name) => !self.learners.contains(name.as_str()),
             Target::Leader(_) | Target::Follower(_) | Target::Bound(_) => true,
-            Target::All | Target::AllBut(_) | Target::AllButBound(_) => false,
+            Target::All | Target::AllBut(_) | Target::AllButBound(_) | Target::Service(_) => false,
         }
     }
 

@@ -80,6 +80,7 @@ fn may_exit(action: &Action) -> bool {
 enum MemberRef {
     Member(String),
     Alias(String),
+    Service(String),
 }
 
 /// A member's state. A field is `None` if it is uncertain.
@@ -199,6 +200,7 @@ impl<'p> Simulation<'p> {
         match target {
             Target::Member(name) => is(&MemberRef::Member(name.clone())),
             Target::Bound(name) => is(&MemberRef::Alias(name.clone())),
+            Target::Service(name) => is(&MemberRef::Service(name.clone())),
             Target::All => members(""),
             Target::AllBut(name) => members(name),
             // These are resolved at run time. A leader or follower is always running.
@@ -265,8 +267,16 @@ impl<'p> Simulation<'p> {
         if let Target::Leader(name) | Target::Follower(name) = target {
             self.facts.insert(MemberRef::Alias(name.clone()), UP);
         }
+        if let Target::Service(name) = target {
+            let service = MemberRef::Service(name.clone());
+            self.facts.entry(service).or_insert(UP);
+        }
         for (who, fact) in &mut self.facts {
             let targeted = match (target, who) {
+                (Target::Service(name), MemberRef::Service(who)) => Some(name == who),
+                (Target::Service(_), _) => Some(false),
+                // Of the steps on members, only `heal` affects services.
+                (_, MemberRef::Service(_)) => None,
                 (Target::All, _) => Some(true),
                 (Target::Member(name), MemberRef::Member(who)) => Some(name == who),
                 (Target::AllBut(name), MemberRef::Member(who)) => Some(name != who),

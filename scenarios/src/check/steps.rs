@@ -1,16 +1,20 @@
 //! Validates the sequence of steps against the states that members may be in.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use failpoints::disk::Effect;
 use failpoints::network::How;
 
 use crate::error::At;
 use crate::names::{is_member_name, suggest};
-use crate::plan::Plan;
+use crate::plan::{ClusterPlan, Plan};
 use crate::steps::{Action, Clients, Cut, Event, Network, Shape, Step, StepPhase, Target};
 
-const INITIAL: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
+static INITIAL: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let numbers = 1..=ClusterPlan::MEMBERS_MAX;
+    numbers.map(|number| format!("m{number}")).collect()
+});
 
 /// The initial members and all that steps add.
 pub(crate) fn all_members(plan: &Plan) -> BTreeSet<&str> {
@@ -22,7 +26,8 @@ pub(crate) fn all_members(plan: &Plan) -> BTreeSet<&str> {
 }
 
 fn initial(plan: &Plan) -> impl Iterator<Item = &str> {
-    INITIAL.into_iter().take(plan.cluster.members as usize)
+    let names = INITIAL.iter().map(String::as_str);
+    names.take(plan.cluster.members as usize)
 }
 
 pub(crate) fn check(plan: &Plan, flaw: &mut impl FnMut(At, String)) {
@@ -68,6 +73,32 @@ fn suggest_earlier(name: &str, known: &BTreeSet<&str>) -> String {
     } else {
         suggest(name, known.iter().copied())
     }
+}
+
+/// Checks that an action applies to a service, which has a process, links and a disk, but no etcd API.
+fn check_service_action(name: &str, action: &Action) -> Result<(), String> {
+    let applies = match action {
+        Action::Cut(cut) => {
+            cut.clients == Clients::Spared && matches!(cut.shape, Shape::Isolate | Shape::OneWay)
+        }
+        Action::SlowLink(slow) => slow.clients == Clients::Spared,
+        Action::DropConnections(drop) => drop.clients == Clients::Spared,
+        Action::Kill { .. }
+        | Action::Terminate { .. }
+        | Action::Restart { .. }
+        | Action::Pause { .. }
+        | Action::Resume { .. }
+        | Action::HealNetwork { .. }
+        | Action::PowerLoss(_) => true,
+        _ => false,
+    };
+    if applies {
+        return Ok(());
+    }
+    Err(format!(
+        "this does not apply to the service {name}; allowed: kill, terminate, restart, pause, resume, power_loss, \
+         heal_network, and cut (isolate or one_way), slow_link and drop_connections without clients"
+    ))
 }
 
 struct StepValidator<'p> {
@@ -145,6 +176,9 @@ impl<'p> StepValidator<'p> {
             None => TargetSet::default(),
         };
         self.links(action, &reach)?;
+        if let Some(Target::Service(name)) = action.target() {
+            check_service_action(name, action)?;
+        }
         let row = action.about();
         if row.one && action.target().is_some_and(Target::is_several) {
             return Err(format!(
@@ -313,6 +347,7 @@ impl<'p> StepValidator<'p> {
                 (others, true, None)
             }
             Target::All => (self.present.clone(), true, None),
+            Target::Service(name) => (BTreeSet::from([name.as_str()]), true, None),
             Target::Leader(name) | Target::Follower(name) => {
                 self.found.insert(name);
                 (self.present.clone(), false, Some((name.as_str(), false)))
@@ -390,7 +425,7 @@ impl<'p> StepValidator<'p> {
         if clients != Clients::Spared && !self.plan.cluster.client_proxies {
             return needs("client_proxies");
         }
-        let everybody = reach.exact && reach.members.len() == self.present.len();
+        let everybody = reach.exact && reach.members == self.present;
         match (shape, to, clients) {
             (Shape::Isolate | Shape::OneWay, Some(to), Clients::Spared) => {
                 self.reach(to)?;

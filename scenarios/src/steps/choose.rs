@@ -103,6 +103,9 @@ impl Draft {
             "follower" => return Target::Follower(at_run_time),
             _ => {}
         }
+        if let Some(service) = text.strip_prefix("service ") {
+            return Target::Service(service.trim().to_owned());
+        }
         let (but, name) = match text.strip_prefix("all but ") {
             Some(name) => (true, name.trim()),
             None => (false, text),

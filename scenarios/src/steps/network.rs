@@ -3,7 +3,7 @@
 use failpoints::network::{How, Slow};
 use serde::{Deserialize, Serialize};
 
-use super::Target;
+use super::{Action, Target};
 use crate::draw::{HOUR, Unit};
 use crate::fields::Fields;
 
@@ -110,6 +110,27 @@ impl DropConnections {
             to: f.others("to"),
             clients: Clients::read(f),
         }
+    }
+}
+
+impl Action {
+    /// The second target of a network step, which limits it to some links.
+    pub fn link_destination(&self) -> Option<&Target> {
+        match self {
+            Self::Cut(Cut { to, .. })
+            | Self::SlowLink(SlowLink { to, .. })
+            | Self::DropConnections(DropConnections { to, .. }) => to.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// The names of the services that the action targets.
+    pub fn services(&self) -> impl Iterator<Item = &str> {
+        let targets = self.target().into_iter().chain(self.link_destination());
+        targets.filter_map(|target| match target {
+            Target::Service(name) => Some(name.as_str()),
+            _ => None,
+        })
     }
 }
 

@@ -20,6 +20,8 @@ pub enum Target {
     Bound(String),
     /// Every member except the one bound to this name.
     AllButBound(String),
+    /// A service of the store file, such as a database.
+    Service(String),
 }
 
 impl fmt::Display for Target {
@@ -27,6 +29,7 @@ impl fmt::Display for Target {
         match self {
             Self::Member(name) | Self::Bound(name) => f.write_str(name),
             Self::AllBut(name) | Self::AllButBound(name) => write!(f, "all but {name}"),
+            Self::Service(name) => write!(f, "service {name}"),
             Self::All => f.write_str("all"),
             Self::Leader(_) => f.write_str("leader"),
             Self::Follower(_) => f.write_str("follower"),

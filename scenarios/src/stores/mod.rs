@@ -1,6 +1,7 @@
 //! Differences between stores: flags by release, and missing etcd features.
 
 mod features;
+pub mod file;
 pub mod flags;
 pub(crate) mod pin;
 mod without;

@@ -19,11 +19,25 @@ pub struct StorePin {
     /// The etcd features that the store lacks, named as in `--without`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<String>,
+    /// The store's name, if `spec` is a store file.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
 }
 
 impl StorePin {
+    /// Precedes the addresses in the `spec` of a cluster that is already running.
+    pub const ENDPOINTS: &str = "endpoints:";
+
+    /// The client URLs, if the store is a cluster that is already running.
+    pub fn endpoints(&self) -> Option<&str> {
+        self.spec.strip_prefix(Self::ENDPOINTS)
+    }
+
     /// The name of a custom command's program: `kine`.
     pub fn program(&self) -> Option<String> {
+        if !self.name.is_empty() {
+            return Some(self.name.clone());
+        }
         let words = shlex::split(self.spec.strip_prefix("cmd:")?)?;
         let name = words.first()?.rsplit('/').next()?;
         Some(name.to_owned())

@@ -13,6 +13,21 @@ pub fn lacks(plan: &Plan, feature: Feature) -> bool {
     plan.store.without.iter().any(|name| name == feature.name())
 }
 
+/// The key in [`Plan::drawn`] that lists what the deployment cannot do.
+const LEFT_OUT: &str = "left_out";
+
+impl Plan {
+    /// Records that the run omits a part of the scenario because of how the store is deployed.
+    pub fn note_left_out(&mut self, part: String) {
+        self.drawn.push((LEFT_OUT.to_owned(), part));
+    }
+
+    /// The parts that [`Plan::note_left_out`] recorded.
+    pub fn left_out(&self) -> Vec<&str> {
+        self.notes(LEFT_OUT)
+    }
+}
+
 /// The features that a store lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Without(BTreeSet<Feature>);
@@ -170,6 +185,7 @@ fn adds_learner(action: &Action) -> bool {
 
 fn breaks_peer_links(action: &Action) -> bool {
     match action {
+        _ if action.services().next().is_some() => false,
         Action::Cut(cut) => cut.clients != Clients::Only,
         Action::SlowLink(slow) => slow.clients != Clients::Only,
         _ => false,

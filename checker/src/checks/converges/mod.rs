@@ -43,7 +43,12 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     }
     let quiet = StatusRounds::of(run, &roster);
     let contents = FinalReads::of(run, &roster);
-    revisions(&quiet, &mut findings);
+    if run.shares_cluster() {
+        let why = "the cluster may have other writers";
+        findings.not_judged(members.len(), "final revision", why);
+    } else {
+        revisions(&quiet, &mut findings);
+    }
     downgrades(&quiet, &mut findings);
     if run.about.no_hashes {
         findings.not_judged(members.len(), "hash value", "the store has no HashKV");

@@ -1,0 +1,29 @@
+//! Stores that are more than one local process per member. See docs/stores.md.
+//!
+//! * A [`Deployment`] is a validated store file. A [`Site`] runs its commands during one run, and undoes their effects
+//!   afterwards, however the run ends.
+//! * A [`RunningCluster`] belongs to someone else. A [`Gateway`] confines one run to a key prefix in it.
+#![forbid(unsafe_code)]
+
+mod command;
+mod deployment;
+mod fit;
+mod probe;
+mod process_tree;
+mod running;
+mod site;
+mod text;
+
+pub use command::{Hook, find_program};
+pub use deployment::{Deployment, Host, Remote, Service};
+pub use probe::{Reachability, accepts_connections, probe};
+pub use process_tree::Descendants;
+pub use running::{CLUSTER_WIDE, Gateway, RunningCluster, RunningMember};
+pub use site::{LinkFault, LinkFaults, Site};
+pub use text::{Text, TextError, Variables};
+
+/// A number that differs between calls and between processes.
+fn random_id() -> u64 {
+    use std::hash::{BuildHasher as _, RandomState};
+    RandomState::new().hash_one(std::time::SystemTime::now())
+}

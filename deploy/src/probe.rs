@@ -1,0 +1,69 @@
+//! Finds out whether a store is behind an address. Nothing here is recorded.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use checker::history::{ErrorOrigin, MaintenanceRequest, Outcome, Request};
+use client::rpc::{Endpoint, Session};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::Code;
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reachability {
+    Responds,
+    /// The connection was accepted, but there was no response in time. The store is paused, starting or slow.
+    Silent,
+    /// The machine is reachable, and nothing listens on the port.
+    Refused,
+    /// The connection failed in another way, or a proxy could not reach the store.
+    Unreachable,
+}
+
+impl Reachability {
+    /// Whether a process is behind the address.
+    pub fn is_listening(self) -> bool {
+        matches!(self, Self::Responds | Self::Silent)
+    }
+}
+
+/// Opens a TCP connection. A success is reported as [`Reachability::Silent`], since no request is sent.
+pub(crate) async fn connect(address: &str) -> Reachability {
+    match timeout(CONNECT_LIMIT, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => Reachability::Silent,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Reachability::Refused,
+        _ => Reachability::Unreachable,
+    }
+}
+
+pub async fn accepts_connections(address: &str) -> bool {
+    connect(address).await.is_listening()
+}
+
+/// Requests Status on a new connection, and waits up to `limit` for the response.
+pub async fn probe(endpoint: &Endpoint, limit: Duration) -> anyhow::Result<Reachability> {
+    let connected = connect(&endpoint.address).await;
+    if !connected.is_listening() {
+        return Ok(connected);
+    }
+    let status = Request::Maintenance(MaintenanceRequest::Status);
+    // A proxy in front of a dead store may return any of these.
+    let from_proxy = [
+        Code::Unavailable,
+        Code::Cancelled,
+        Code::Unknown,
+        Code::Internal,
+    ];
+    Ok(match Session::new(endpoint)?.call(&status, limit).await {
+        Outcome::Ok { .. } => Reachability::Responds,
+        Outcome::Error { code, origin, .. } => match origin {
+            ErrorOrigin::Server if !from_proxy.contains(&Code::from(code)) => {
+                Reachability::Responds
+            }
+            ErrorOrigin::Deadline => Reachability::Silent,
+            _ => Reachability::Unreachable,
+        },
+    })
+}

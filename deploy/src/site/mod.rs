@@ -1,0 +1,273 @@
+//! Runs the commands of a deployment during one run.
+
+mod links;
+mod members;
+
+use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use futures_util::future::join_all;
+
+pub use self::links::{LinkFault, LinkFaults};
+use self::members::MemberState;
+use crate::command::{Executor, Finished, Hook};
+use crate::deployment::{Deployment, Service};
+use crate::probe::accepts_connections;
+use crate::text::Variables;
+
+/// How long a run waits for other runs on the same remote members.
+const LOCK_LIMIT: Duration = Duration::from_secs(24 * 3600);
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// A deployment in use by one run. Call [`Site::close`] however the run ends.
+pub struct Site {
+    deployment: Arc<Deployment>,
+    executor: Executor,
+    state: Mutex<State>,
+    links: tokio::sync::Mutex<links::LinkState>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The placeholders of all commands.
+    variables: Variables,
+    /// The store file, locked while the run uses its remote members.
+    lock: Option<File>,
+    needs_teardown: bool,
+    /// The remote members that the run has begun to set up.
+    members: BTreeMap<String, MemberState>,
+}
+
+impl Site {
+    /// Creates a site that logs its commands to `log`. Runs nothing yet.
+    pub fn new(deployment: Arc<Deployment>, log: &Path) -> Self {
+        let variables = [
+            ("store_dir".into(), deployment.dir.display().to_string()),
+            (
+                "run_id".into(),
+                format!("gauntlet{:016x}", crate::random_id()),
+            ),
+        ];
+        Self {
+            executor: Executor::new(deployment.dir.clone(), deployment.timeout, log.to_owned()),
+            deployment,
+            state: Mutex::new(State {
+                variables: variables.into(),
+                ..State::default()
+            }),
+            links: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub fn deployment(&self) -> &Deployment {
+        &self.deployment
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs the setup commands of the file, and of the first `members` remote members.
+    pub async fn open(&self, members: usize) -> anyhow::Result<()> {
+        let remote = self.deployment.remote.iter();
+        let hosts = Vec::from_iter(remote.flat_map(|remote| &remote.hosts).take(members));
+        if !hosts.is_empty() {
+            self.lock_file().await?;
+        }
+        // This precedes `setup`, which may delete data.
+        join_all_ok(hosts.iter().map(|host| self.check_unused(host))).await?;
+        self.state().needs_teardown = true;
+        self.run_global("setup", &self.deployment.setup).await?;
+        join_all_ok(hosts.iter().map(|host| self.set_up_member(&host.name))).await
+    }
+
+    /// Waits until no other run on this machine uses the store file.
+    async fn lock_file(&self) -> anyhow::Result<()> {
+        let path = self.deployment.file.display();
+        let file =
+            File::open(&self.deployment.file).with_context(|| format!("cannot open {path}"))?;
+        let start = Instant::now();
+        loop {
+            match file.try_lock() {
+                Ok(()) => break,
+                Err(TryLockError::WouldBlock) if start.elapsed() < LOCK_LIMIT => {
+                    tokio::time::sleep(POLL).await;
+                }
+                Err(error) => bail!("cannot lock {path}: {error}"),
+            }
+        }
+        self.state().lock = Some(file);
+        Ok(())
+    }
+
+    /// Heals the faults of remote members, stops them, and runs the teardown commands. Returns the failures, none of
+    /// which stops the remaining commands.
+    pub async fn close(&self) -> Vec<anyhow::Error> {
+        // A command that injects a fault must finish before the fault is healed.
+        self.executor.wait_idle().await;
+        let members = std::mem::take(&mut self.state().members);
+        let closing = members
+            .iter()
+            .map(|(name, state)| self.close_member(name, state));
+        let mut failures = Vec::from_iter(join_all(closing).await.into_iter().flatten());
+        if std::mem::take(&mut self.state().needs_teardown) {
+            let teardown = self.run_global("teardown", &self.deployment.teardown);
+            failures.extend(teardown.await.err());
+        }
+        self.state().lock = None;
+        failures
+    }
+
+    /// The values of the store file's placeholders for a member or service.
+    pub fn variables(&self, name: &str) -> Variables {
+        let mut variables = self.state().variables.clone();
+        if let Some(Ok(host)) = self
+            .deployment
+            .remote
+            .as_ref()
+            .map(|remote| remote.host(name))
+        {
+            variables.extend(host.variables.clone());
+        }
+        variables
+    }
+
+    /// The environment variables that the store file sets for a member or service.
+    pub fn env(&self, name: &str) -> Vec<(String, String)> {
+        let service = self.deployment.service(name);
+        let env = service.map_or(&self.deployment.env, |service| &service.env);
+        let state = self.state();
+        let entries = env.iter();
+        Vec::from_iter(
+            entries.map(|(name, value)| (name.clone(), value.fill_from(&state.variables))),
+        )
+    }
+
+    /// Sets the placeholders through which other commands refer to a service.
+    pub fn register_service(&self, name: &str, port: u16, data_dir: &Path) {
+        self.state().variables.extend([
+            (format!("{name}.host"), "127.0.0.1".to_owned()),
+            (format!("{name}.port"), port.to_string()),
+            (format!("{name}.data_dir"), data_dir.display().to_string()),
+        ]);
+    }
+
+    /// Runs the `setup` command of a service that will listen on `port`.
+    pub async fn set_up_service(&self, service: &Service, port: u16) -> anyhow::Result<()> {
+        if let Some(setup) = &service.setup {
+            self.run_for_service("setup", setup, service, port)
+                .await?
+                .check()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a service accepts connections on `port`, and its `ready` command succeeds.
+    pub async fn is_service_ready(&self, service: &Service, port: u16) -> anyhow::Result<bool> {
+        let Some(ready) = &service.ready else {
+            return Ok(accepts_connections(&format!("127.0.0.1:{port}")).await);
+        };
+        let finished = self.run_for_service("ready", ready, service, port).await?;
+        Ok(finished.status.success())
+    }
+
+    async fn run_for_service(
+        &self,
+        key: &str,
+        hook: &Hook,
+        service: &Service,
+        port: u16,
+    ) -> anyhow::Result<Finished> {
+        let name = &service.name;
+        let mut variables = self.variables(name);
+        let data_dir = variables.get(&format!("{name}.data_dir")).cloned();
+        variables.extend([
+            ("name".to_owned(), name.clone()),
+            ("data_dir".to_owned(), data_dir.unwrap_or_default()),
+            ("client_host".to_owned(), "127.0.0.1".to_owned()),
+            ("client_port".to_owned(), port.to_string()),
+        ]);
+        self.execute(format!("{key} {name}"), name, hook.command(&variables))
+            .await
+    }
+
+    async fn run_global(&self, key: &str, hook: &Option<Hook>) -> anyhow::Result<()> {
+        if let Some(hook) = hook {
+            let command = hook.command(&self.variables(""));
+            self.execute(key.to_owned(), "", command).await?.check()?;
+        }
+        Ok(())
+    }
+
+    /// Runs a command with gauntlet's environment, extended by that of the member or service `name`.
+    async fn execute(
+        &self,
+        label: String,
+        name: &str,
+        mut command: Command,
+    ) -> anyhow::Result<Finished> {
+        command.envs(self.env(name));
+        self.executor.run(label, command).await
+    }
+}
+
+/// Runs all futures to their end, and returns the first error.
+async fn join_all_ok(
+    futures: impl IntoIterator<Item = impl Future<Output = anyhow::Result<()>>>,
+) -> anyhow::Result<()> {
+    join_all(futures).await.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// A site with one remote member, whose commands append their names to the file `calls`.
+    fn site(dir: &Path, port: u16, teardown: &str) -> Site {
+        let command = |name: &str| format!("sh -c 'echo {name} >> calls'");
+        let mut text = format!("teardown = \"{}\"\n[remote]\n", command("last"));
+        for key in ["setup", "start", "kill", "pause", "resume"] {
+            text += &format!("{key} = \"{}\"\n", command(key));
+        }
+        text += &format!(
+            "teardown = '{teardown}'\nmembers = [{{ host = 'a', client = '127.0.0.1:{port}' }}]"
+        );
+        let path = dir.join("store.toml");
+        std::fs::write(&path, &text).unwrap();
+        let deployment = Deployment::new(&path, &toml::from_str(&text).unwrap()).unwrap();
+        Site::new(Arc::new(deployment), &dir.join("log"))
+    }
+
+    #[tokio::test]
+    async fn closing_undoes_an_abandoned_fault_and_survives_a_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let port = failpoints::ports::lease().unwrap();
+        let site = site(dir.path(), port.port(), "false");
+        site.open(1).await.unwrap();
+        // The future is dropped after its first poll, as after Ctrl-C.
+        let _ = futures_util::FutureExt::now_or_never(site.pause("m1"));
+        let failures = site.close().await;
+        let calls = std::fs::read_to_string(dir.path().join("calls")).unwrap();
+        assert_eq!(calls, "setup\npause\nresume\nlast\n");
+        assert!(failures[0].to_string().contains("`teardown m1` failed"));
+    }
+
+    #[tokio::test]
+    async fn no_command_runs_if_a_store_already_listens() {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let site = site(dir.path(), listener.local_addr().unwrap().port(), "true");
+        let error = site.open(1).await.unwrap_err().to_string();
+        assert!(error.contains("already listens"), "{error}");
+        assert!(site.close().await.is_empty());
+        assert!(!dir.path().join("calls").exists());
+    }
+}
