@@ -80,8 +80,9 @@ pub struct Host {
 }
 
 impl Deployment {
-    /// Validates the content of the store file at `path`. Errors name the key.
-    pub fn new(path: &Path, file: &StoreFile) -> anyhow::Result<Self> {
+    /// Validates the content of the store file at `path`. `of_member` are the placeholders of a member's own command,
+    /// which `env` may use too. Errors name the key.
+    pub fn new(path: &Path, file: &StoreFile, of_member: &[String]) -> anyhow::Result<Self> {
         let path = std::path::absolute(path)?;
         let dir = path.parent().unwrap_or(&path).to_owned();
         let global = Vec::from_iter(GLOBAL.map(String::from));
@@ -95,12 +96,12 @@ impl Deployment {
             let name = &table.name;
             let is_repeated = services.iter().any(|service| service.name == *name);
             ensure!(!is_repeated, "the service {name:?} is defined twice");
-            let service = Service::new(table, &placeholders, &dir);
+            let service = Service::new(table, &placeholders, of_member, &dir);
             services.push(service.with_context(|| format!("service {name:?}"))?);
         }
         let remote = file.remote.as_ref().map(|table| Remote::new(table, &dir));
         let remote = remote.transpose().context("[remote]")?;
-        let env = parse_env(&file.env, &placeholders)?;
+        let env = parse_env(&file.env, &[of_member, &placeholders].concat())?;
         let mut members = file.members;
         if let Some(remote) = &remote {
             ensure!(
@@ -142,7 +143,12 @@ impl Deployment {
 }
 
 impl Service {
-    fn new(table: &ServiceTable, shared: &[String], dir: &Path) -> anyhow::Result<Self> {
+    fn new(
+        table: &ServiceTable,
+        shared: &[String],
+        of_member: &[String],
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
         let name = &table.name;
         let is_word = name.starts_with(|c: char| c.is_ascii_lowercase())
             && name
@@ -159,7 +165,7 @@ impl Service {
         let placeholders = [&OF_SERVICE.map(String::from), shared].concat();
         Ok(Self {
             name: name.clone(),
-            env: parse_env(&table.env, shared)?,
+            env: parse_env(&table.env, &[of_member, shared].concat())?,
             setup: parse_hook("setup", &table.setup, &placeholders, dir)?,
             ready: parse_hook("ready", &table.ready, &placeholders, dir)?,
         })
@@ -319,7 +325,7 @@ pub(crate) mod tests {
         members = [{ host = 'ops@a.test' }, { host = 'b', client = '[::1]:7', peer = '10.0.0.2:8' }]\n";
 
     pub(crate) fn parse(text: &str) -> anyhow::Result<Deployment> {
-        Deployment::new(Path::new("store.toml"), &toml::from_str(text)?)
+        Deployment::new(Path::new("store.toml"), &toml::from_str(text)?, &[])
     }
 
     #[test]

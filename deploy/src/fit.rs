@@ -25,6 +25,7 @@ fn control_for(action: &Action) -> Option<Control> {
         Action::Kill { .. } | Action::PowerCycle { .. } => Control::Kill,
         Action::Terminate { .. } | Action::RollingRestart { .. } => Control::Stop,
         Action::Pause { .. } => Control::Pause,
+        Action::BlackholeMember { .. } => Control::Partition,
         Action::Cut(cut) if cut.clients != Clients::Only => Control::Partition,
         Action::SlowLink(slow) if slow.clients != Clients::Only => Control::Slow,
         Action::DropConnections(drop) if drop.clients != Clients::Only => Control::Reset,

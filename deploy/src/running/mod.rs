@@ -163,6 +163,11 @@ impl Gateway {
             // If this fails, the first request to the member tries again.
             let _ = self.upstream.logins[member].lock().await.log_in().await;
         }
+        let root = self.upstream.namespace.root();
+        let note = format!(
+            "the run's keys are under {root}; findings count only the revisions that changed them, starting from 2"
+        );
+        recorder.note(note).await?;
         let watch = RevisionWatch::start(self.upstream.clone(), recorder).await?;
         *self
             .revisions

@@ -32,9 +32,14 @@ pub(super) struct LinkState {
 }
 
 impl Site {
-    /// Makes these the only faults on links between members. Fails if a command fails or has no effect.
-    pub async fn set_link_faults(&self, wanted: &LinkFaults) -> anyhow::Result<()> {
+    /// Makes `wanted` the only faults on links between members. It is called once earlier changes have finished.
+    /// Fails if a command fails or has no effect.
+    pub async fn set_link_faults(
+        &self,
+        wanted: impl FnOnce() -> anyhow::Result<LinkFaults>,
+    ) -> anyhow::Result<()> {
         let mut state = self.links.lock().await;
+        let wanted = &wanted()?;
         let before = state.active.clone();
         let removed = changes(&before, wanted);
         let added = changes(wanted, &before);

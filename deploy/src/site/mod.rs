@@ -18,7 +18,7 @@ use self::members::MemberState;
 use crate::command::{Executor, Finished, Hook};
 use crate::deployment::{Deployment, Service};
 use crate::probe::accepts_connections;
-use crate::text::Variables;
+use crate::text::{Text, Variables};
 
 /// How long a run waits for other runs on the same remote members.
 const LOCK_LIMIT: Duration = Duration::from_secs(24 * 3600);
@@ -138,15 +138,10 @@ impl Site {
         variables
     }
 
-    /// The environment variables that the store file sets for a member or service.
-    pub fn env(&self, name: &str) -> Vec<(String, String)> {
+    /// The environment variables that the store file sets for a member or service, before placeholders are filled in.
+    pub fn env(&self, name: &str) -> &[(String, Text)] {
         let service = self.deployment.service(name);
-        let env = service.map_or(&self.deployment.env, |service| &service.env);
-        let state = self.state();
-        let entries = env.iter();
-        Vec::from_iter(
-            entries.map(|(name, value)| (name.clone(), value.fill_from(&state.variables))),
-        )
+        service.map_or(&self.deployment.env, |service| &service.env)
     }
 
     /// Sets the placeholders through which other commands refer to a service.
@@ -212,7 +207,10 @@ impl Site {
         name: &str,
         mut command: Command,
     ) -> anyhow::Result<Finished> {
-        command.envs(self.env(name));
+        let variables = self.variables(name);
+        for (key, value) in self.env(name) {
+            command.env(key, value.fill_from(&variables));
+        }
         self.executor.run(label, command).await
     }
 }
@@ -242,7 +240,7 @@ mod tests {
         );
         let path = dir.join("store.toml");
         std::fs::write(&path, &text).unwrap();
-        let deployment = Deployment::new(&path, &toml::from_str(&text).unwrap()).unwrap();
+        let deployment = Deployment::new(&path, &toml::from_str(&text).unwrap(), &[]).unwrap();
         Site::new(Arc::new(deployment), &dir.join("log"))
     }
 

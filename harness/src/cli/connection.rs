@@ -37,6 +37,35 @@ impl ConnectionArgs {
         self.options_with(&|name| std::env::var_os(name))
     }
 
+    /// Like [`ConnectionArgs::options`], but `None` unless `--endpoints` was passed.
+    pub(super) fn options_if_named(&self) -> anyhow::Result<Option<ConnectOptions>> {
+        if !self.endpoints.is_empty() {
+            return self.options();
+        }
+        if !self.typed().is_empty() || self.password.is_some() {
+            return Err(usage(
+                "--cacert, --cert, --key, --user and --password need --endpoints",
+            ));
+        }
+        Ok(None)
+    }
+
+    /// The TLS and login flags as they were passed, without the password.
+    pub(super) fn typed(&self) -> Vec<String> {
+        let paths = [
+            ("cacert", &self.cacert),
+            ("cert", &self.cert),
+            ("key", &self.key),
+        ];
+        let paths = paths
+            .into_iter()
+            .filter_map(|(flag, path)| Some(format!("--{flag}={}", path.as_ref()?.display())));
+        let user = self.user.as_deref().and_then(|user| user.split(':').next());
+        paths
+            .chain(user.map(|user| format!("--user={user}")))
+            .collect()
+    }
+
     fn options_with(
         &self,
         environment: &dyn Fn(&str) -> Option<OsString>,

@@ -13,16 +13,18 @@ use runner::run::measurements;
 use runner::run::progress::Progress;
 use runner::run::run_dir::{SUMMARY, summarize};
 use runner::run::{Interrupted, judging};
-use runner::subject::EMBEDDED;
+use runner::subject::{CLUSTER_WIDE, EMBEDDED, Subject, running_cluster};
 use runner::system::console::{errln, out, out_painted, outln};
 use runner::system::output::OutputKind;
 use runner::system::{output, signals};
 use scenarios::Overrides;
 use scenarios::plan::ExpectedVerdict;
+use scenarios::stores::Feature;
 use serde_json::Value;
 use tokio::sync::watch;
 
 use super::KnownBugs;
+use super::connection::ConnectionArgs;
 use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) const EXAMPLES: &str = "\
@@ -35,11 +37,16 @@ Examples:
   gauntlet run defrag-crash --store etcd@3.5.16 --bug 14685
   gauntlet run upgrade --store etcd@3.5.37 --releases etcd@3.6.17,etcd@3.7.4
   gauntlet run ./my-scenario.toml --store /usr/bin/etcd --seed 7 --json
+  gauntlet run partitions --store cmd-file:examples/ssh/store.toml
+  gauntlet run steady --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 --cacert ca.crt
 
 The seed determines the plan: the same requests and faults at the same planned times. Real processes
 are not deterministic, so the interleaving may differ between runs of the same plan.";
 
 #[derive(Debug, ClapArgs)]
+#[command(mut_arg("endpoints", |arg| arg
+    .help("Test a cluster that is already running, through these client URLs (docs/stores.md)")
+    .conflicts_with_all(["store", "members", "etcd_args", "releases", "tls", "bug", "keep_data"])))]
 pub(super) struct Args {
     /// Scenarios by name (see `gauntlet list`), or paths of scenario files.
     #[arg(required = true)]
@@ -68,7 +75,7 @@ pub(super) struct Args {
     /// Print only JSON on standard output, one object per run.
     #[arg(long)]
     json: bool,
-    /// Number of members: 1, 3 or 5.
+    /// Number of members, instead of the scenario's.
     #[arg(long)]
     members: Option<u32>,
     /// An extra flag for every member, for example --etcd-arg=--quota-backend-bytes=1000000.
@@ -95,6 +102,14 @@ pub(super) struct Args {
     keep_data: bool,
     #[command(flatten)]
     known: KnownBugs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    /// With --endpoints: each run writes under a new random prefix below this one [default: /gauntlet/].
+    #[arg(long, value_name = "PREFIX", requires = "endpoints")]
+    key_prefix: Option<String>,
+    /// With --endpoints: allow requests that affect the whole cluster: compact, defragment, alarm, move-leader, snapshot.
+    #[arg(long, value_name = "FEATURES", value_delimiter = ',', requires = "endpoints", value_parser = cluster_wide)]
+    allow_cluster_wide: Vec<Feature>,
 }
 
 impl Args {
@@ -110,6 +125,14 @@ impl Args {
         words.extend(self.members.map(|members| format!("--members={members}")));
         words.extend(self.tls.then(|| "--tls".to_owned()));
         words.extend(list("releases", &self.releases));
+        words.extend(self.connection.typed());
+        words.extend(
+            self.key_prefix
+                .iter()
+                .map(|prefix| format!("--key-prefix={prefix}")),
+        );
+        let allowed = Vec::from_iter(self.allow_cluster_wide.iter().map(Feature::to_string));
+        words.extend(list("allow-cluster-wide", &allowed));
         words.extend(self.etcd_args.iter().map(|arg| format!("--etcd-arg={arg}")));
         let set = self.set.iter();
         words.extend(set.map(|(path, value)| format!("--set={path}={value}")));
@@ -133,6 +156,13 @@ fn expectation(text: &str) -> Result<Expected, String> {
         Some(("violated", guarantee)) => Ok((Verdict::Violated, Some(guarantee.parse()?))),
         _ => Err("expected holds, violated, or violated:GUARANTEE".into()),
     }
+}
+
+fn cluster_wide(text: &str) -> Result<Feature, String> {
+    let found = CLUSTER_WIDE
+        .into_iter()
+        .find(|feature| feature.name() == text);
+    found.ok_or_else(|| format!("allowed: {}", CLUSTER_WIDE.map(Feature::name).join(", ")))
 }
 
 fn assignment(text: &str) -> Result<(String, String), String> {
@@ -164,7 +194,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     for scenario in &scenarios {
         scenarios::plan(scenario, first, &overrides)?;
     }
-    let subject = resolve(&args.store, &args.without)?;
+    let subject = args.subject()?;
     let out_dir = create_output_dir(&args.out)?;
     output::check(&args.out.join(SUMMARY), OutputKind::Summary)?;
 
@@ -247,6 +277,15 @@ fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
 }
 
 impl Args {
+    /// The store to test. `ETCDCTL_ENDPOINTS` alone selects no cluster, since a run writes to it.
+    fn subject(&self) -> anyhow::Result<Subject> {
+        let Some(options) = self.connection.options_if_named()? else {
+            return resolve(&self.store, &self.without);
+        };
+        let key_prefix = self.key_prefix.as_deref().unwrap_or("/gauntlet/");
+        running_cluster(options, key_prefix, &self.allow_cluster_wide, &self.without)
+    }
+
     fn all_runs(&self) -> u64 {
         self.runs * self.scenarios.len() as u64
     }

@@ -12,6 +12,7 @@ mod checks;
 mod ci;
 mod cluster;
 mod cmd;
+mod deployments;
 mod disk;
 mod effects;
 mod embedded;

@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::campaign::capacity::{Capacity, SAMPLE};
 use crate::campaign::exit_code::exit_of;
 use crate::campaign::planting::plant;
+use crate::cluster::environment::Topology;
 use crate::cluster::launcher::launcher;
 use crate::cluster::{Program, Unfit, check_faults};
 use crate::run::progress::Progress;
@@ -78,7 +79,14 @@ impl<'a> Cell<'a> {
             plan.typed = vec![argument.into()];
         }
         plan.store = self.subject.pin.clone();
-        let start = match plan.bind_releases(&self.subject.pin) {
+        let has_topology = self.subject.program.arguments.topology().is_some();
+        let is_swap = |action: &Action| matches!(action, Action::Swap { .. });
+        let bound = if has_topology && plan.steps.iter().any(|step| is_swap(&step.action)) {
+            Err("the scenario changes the members' release".to_owned())
+        } else {
+            plan.bind_releases(&self.subject.pin)
+        };
+        let start = match bound {
             Ok(spec) if spec == self.subject.pin.spec => self.subject.clone(),
             Ok(spec) => resolve_release(&spec, self.subject)?,
             Err(why) => {
@@ -100,7 +108,15 @@ impl<'a> Cell<'a> {
         missing.extend(self.fit_flags(&mut plan, programs())?);
         subject::enable_assertions(&mut plan, programs());
         plan.avoid_known_bugs();
-        match check_faults(&plan, &start.program.binary) {
+        // Without local members there is no binary to look into, and faults at functions are skipped below.
+        let topology = start.program.arguments.topology();
+        let has_binary = topology.is_none_or(|topology| {
+            topology
+                .deployment()
+                .is_some_and(|file| file.remote.is_none())
+        });
+        let checked = has_binary.then(|| check_faults(&plan, &start.program.binary));
+        match checked.unwrap_or(Ok(())) {
             Ok(()) => {}
             Err(Unfit::Store(why)) => missing.push(why),
             Err(Unfit::Step(step, why)) => {
@@ -139,15 +155,18 @@ impl<'a> Cell<'a> {
         Ok(reasons)
     }
 
-    /// Generates the unpinned plan. If the store cannot form a cluster, uses one member when the scenario allows it.
+    /// Generates the unpinned plan, with the store's own number of members if it has one and the scenario allows it.
     fn plan(&self) -> Result<Plan, scenarios::Error> {
         let overrides = &self.overrides;
-        if self.subject.without.lacks(Feature::Clusters) && overrides.members.is_none() {
-            let alone = Overrides {
-                members: Some(1),
+        let topology = self.subject.program.arguments.topology();
+        let single = self.subject.without.lacks(Feature::Clusters).then_some(1);
+        let members = single.or(topology.and_then(Topology::members));
+        if members.is_some() && overrides.members.is_none() {
+            let fitted = Overrides {
+                members,
                 ..overrides.clone()
             };
-            if let Ok(plan) = scenarios::plan(self.scenario, self.seed, &alone) {
+            if let Ok(plan) = scenarios::plan(self.scenario, self.seed, &fitted) {
                 return Ok(plan);
             }
         }
@@ -200,14 +219,18 @@ pub struct PreparedRun {
 impl PreparedRun {
     /// Prepares a run. `plan` must be pinned to these programs, and the output directory must exist.
     pub fn new(
-        plan: Plan,
+        mut plan: Plan,
         program: Program,
         swaps: BTreeMap<String, Program>,
         out: &Path,
     ) -> anyhow::Result<Self> {
         let launcher = launcher();
+        let mut missing = subject::fit_topology(&mut plan, &program);
+        if missing.is_empty() {
+            missing = capabilities::missing(&plan, &launcher);
+        }
         Ok(Self {
-            missing: capabilities::missing(&plan, &launcher),
+            missing,
             already_present: false,
             plan,
             options: RunOptions {

@@ -75,6 +75,6 @@ impl Cluster {
 
     /// The number of members that the cluster has had, including those that were removed.
     pub async fn member_count(&self) -> usize {
-        self.inner.members.lock().await.len()
+        self.names_where(|member| !member.is_service()).await.len()
     }
 }

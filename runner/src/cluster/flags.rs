@@ -1,16 +1,19 @@
 //! Builds the command line of one member.
 
+use std::ffi::OsString;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::PathBuf;
 
 use scenarios::plan::ClusterPlan;
 
+use super::Cluster;
+use super::member::Member;
 use super::tls::MemberFiles;
 
 /// The values that the harness has chosen for one member.
 pub struct Flags<'a> {
     pub(super) name: &'a str,
-    pub(super) data_dir: &'a Path,
+    pub(super) data_dir: PathBuf,
     pub(super) client_port: u16,
     /// The advertised client port: the proxy's, if there is one.
     pub(super) advertised_client_port: u16,
@@ -29,6 +32,8 @@ pub struct Flags<'a> {
     pub(super) plan: &'a ClusterPlan,
     /// Flags in addition to the plan's: for a planted bug, or for this start only.
     pub(super) further: Vec<&'a str>,
+    /// The store file's placeholders. They take precedence, since a remote member has its own addresses.
+    pub(super) variables: deploy::Variables,
 }
 
 const CLIENT_HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
@@ -41,7 +46,7 @@ macro_rules! places {
 
         impl Flags<'_> {
             /// Returns a placeholder's value. Empty if it has none, like the TLS files when TLS is off.
-            pub(super) fn place(&$flags, name: &str) -> String {
+            fn place(&$flags, name: &str) -> String {
                 match name {
                     $($name => $value.to_string(),)*
                     _ => String::new(),
@@ -75,13 +80,65 @@ places! { self;
     "ca_file": self.file(|files| &files.ca),
 }
 
+impl Cluster {
+    /// The placeholder values for the next start of a member or service. `further` are flags for this start only.
+    pub(super) fn flags<'a>(
+        &'a self,
+        name: &'a str,
+        member: &'a Member,
+        further: Vec<&'a str>,
+    ) -> Flags<'a> {
+        let inner = &self.inner;
+        let advertised = member.client_proxy.as_ref().unwrap_or(&member.client);
+        let site = inner.environment.site.as_ref();
+        Flags {
+            name,
+            data_dir: member.data_dir(),
+            client_port: member.client.port(),
+            advertised_client_port: advertised.port(),
+            address: member.address,
+            peer_port: member.peer.port(),
+            initial_cluster: &member.initial_cluster,
+            advertised_peer_port: member.advertised_peer_port(),
+            existing: member.existing,
+            token: &inner.token,
+            tls: inner.tls.as_ref().filter(|_| !member.is_service()),
+            auth: inner.options.auth,
+            plan: &inner.options.plan,
+            further,
+            variables: site.map(|site| site.variables(name)).unwrap_or_default(),
+        }
+    }
+
+    /// The environment of a member or service: the store file's variables, then the plan's.
+    pub(super) fn env(&self, flags: &Flags<'_>) -> Vec<(OsString, OsString)> {
+        let sites = self.inner.environment.site.iter();
+        let of_file = sites.flat_map(|site| site.env(flags.name));
+        let of_file =
+            of_file.map(|(name, value)| (name.into(), value.fill(|name| flags.value(name)).into()));
+        let of_plan = flags
+            .plan
+            .env
+            .iter()
+            .filter_map(|variable| variable.split_once('='));
+        of_file
+            .chain(of_plan.map(|(name, value)| (name.into(), value.into())))
+            .collect()
+    }
+}
+
 impl Flags<'_> {
+    pub(super) fn value(&self, placeholder: &str) -> String {
+        let of_file = self.variables.get(placeholder).cloned();
+        of_file.unwrap_or_else(|| self.place(placeholder))
+    }
+
     fn url(&self, host: Ipv4Addr, port: u16) -> String {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{host}:{port}")
     }
 
-    fn file(&self, of: fn(&MemberFiles) -> &std::path::PathBuf) -> String {
+    fn file(&self, of: fn(&MemberFiles) -> &PathBuf) -> String {
         let path = self.tls.map(|files| of(files).display().to_string());
         path.unwrap_or_default()
     }

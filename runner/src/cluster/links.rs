@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{anyhow, bail};
-use failpoints::network::{CLIENTS, Effect, Imposed, Link, LinkStats, PeerProxies, shapes};
+use failpoints::network::{CLIENTS, Effect, How, Imposed, Link, LinkStats, PeerProxies, shapes};
 
 use super::member::Member;
 use super::{Cluster, find_mut};
@@ -13,9 +13,9 @@ pub(super) struct LinkFault {
     /// The step's target members. Healing any of them removes the fault.
     subjects: Vec<String>,
     links: BTreeSet<Link>,
-    severed: bool,
+    effect: Effect,
     imposed: Option<Imposed>,
-    /// The links whose packets are dropped between network namespaces.
+    /// The affected links that have no proxy: those between network namespaces or between remote members.
     dropped: BTreeSet<Link>,
     /// The links' counters when the fault began.
     before: BTreeMap<Link, LinkStats>,
@@ -24,6 +24,13 @@ pub(super) struct LinkFault {
 impl Cluster {
     /// Cuts every peer connection from and to a member.
     pub async fn cut(&self, name: &str) -> anyhow::Result<()> {
+        if self.is_remote() {
+            let subjects = [name.to_owned()];
+            let links = shapes::between(&subjects, &self.names().await);
+            return self
+                .break_links(&subjects, links, Effect::Cut(How::Reset))
+                .await;
+        }
         self.proxies()?.cut(name).await?;
         find_mut(&mut *self.inner.members.lock().await, name)?.cut = true;
         Ok(())
@@ -31,7 +38,16 @@ impl Cluster {
 
     /// Resets the current connections on these links.
     pub async fn drop_connections(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
-        self.proxies()?.drop_connections(links).await?;
+        let (direct, proxied): (BTreeSet<_>, BTreeSet<_>) = links
+            .iter()
+            .cloned()
+            .partition(|link| self.is_remote() && is_peer_link(link));
+        if !direct.is_empty() {
+            self.reset_remote_connections(&direct).await?;
+        }
+        if direct.is_empty() || !proxied.is_empty() {
+            self.proxies()?.drop_connections(&proxied).await?;
+        }
         Ok(())
     }
 
@@ -42,14 +58,9 @@ impl Cluster {
         links: BTreeSet<Link>,
         effect: Effect,
     ) -> anyhow::Result<()> {
-        let dropped: BTreeSet<Link> = match &self.inner.namespaces {
-            Some(_) => links
-                .iter()
-                .filter(|link| is_peer_link(link))
-                .cloned()
-                .collect(),
-            None => BTreeSet::new(),
-        };
+        let has_direct_links = self.inner.namespaces.is_some() || self.is_remote();
+        let mut dropped = links.clone();
+        dropped.retain(|link| has_direct_links && is_peer_link(link));
         let proxied: BTreeSet<Link> = links.difference(&dropped).cloned().collect();
         let before = match &self.inner.proxies {
             Some(proxies) => proxies.stats(),
@@ -66,12 +77,14 @@ impl Cluster {
         self.broken_links()?.push(LinkFault {
             subjects: subjects.to_vec(),
             links,
-            severed: !matches!(effect, Effect::Slow(_)),
+            effect,
             imposed,
             dropped,
             before,
         });
-        self.mark_cut().await
+        self.mark_cut().await?;
+        self.update_remote_links().await?;
+        self.verify_remote_isolation(subjects).await
     }
 
     /// Undoes [`Cluster::cut`] and [`Cluster::break_links`] for a member, and describes the effect that they had.
@@ -105,6 +118,7 @@ impl Cluster {
                 namespaces.heal(&broken.dropped).await?;
             }
         }
+        self.update_remote_links().await?;
         self.mark_cut().await?;
         Ok(details.join("; "))
     }
@@ -171,11 +185,25 @@ impl Cluster {
         broken.map_err(|_| anyhow!("the list of broken links is poisoned"))
     }
 
+    /// The active faults on links that have no proxy, oldest first.
+    pub(super) fn direct_link_faults(&self) -> anyhow::Result<Vec<(Link, Effect)>> {
+        let broken = self.broken_links()?;
+        let faults = broken.iter().flat_map(|fault| {
+            fault
+                .dropped
+                .iter()
+                .map(|link| (link.clone(), fault.effect))
+        });
+        Ok(faults.collect())
+    }
+
     /// Marks the members that can no longer exchange messages with a majority in both directions.
     async fn mark_cut(&self) -> anyhow::Result<()> {
         let severed: BTreeSet<Link> = {
             let broken = self.broken_links()?;
-            let severed = broken.iter().filter(|broken| broken.severed);
+            let severed = broken
+                .iter()
+                .filter(|broken| matches!(broken.effect, Effect::Cut(_)));
             severed.flat_map(|broken| broken.links.clone()).collect()
         };
         let names = self.voters().await;
@@ -202,6 +230,7 @@ impl Cluster {
             namespaces.heal_all().await?;
         }
         self.broken_links()?.clear();
+        self.update_remote_links().await?;
         for member in self.inner.members.lock().await.values_mut() {
             member.cut = false;
             member.severed = false;

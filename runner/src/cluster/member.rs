@@ -13,6 +13,8 @@ use failpoints::process::{ExitStatus, Process};
 
 use super::Program;
 use super::ends::{InjectedDiskFault, InjectedFaults};
+use super::remote::RemoteState;
+use super::services::ServiceState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
@@ -24,7 +26,20 @@ pub enum Life {
     Removed,
 }
 
+/// How a member's process is controlled.
+pub(super) enum Control {
+    /// It is a child process.
+    Local,
+    /// It is a child process, and a service of the store file rather than a member of the cluster.
+    Service(ServiceState),
+    /// Through the commands of the store file.
+    Remote(RemoteState),
+    /// Not at all: it belongs to a cluster that was already running.
+    External,
+}
+
 pub(super) struct Member {
+    pub(super) control: Control,
     pub(super) client: PortLease,
     pub(super) peer: PortLease,
     pub(super) proxy: Option<PortLease>,
@@ -96,7 +111,11 @@ impl Running {
 
 impl Member {
     pub(super) fn is_present(&self) -> bool {
-        self.life != Life::Removed
+        self.life != Life::Removed && !self.is_service()
+    }
+
+    pub(super) fn is_service(&self) -> bool {
+        matches!(self.control, Control::Service(_))
     }
 
     pub(super) fn is_voter(&self) -> bool {
@@ -104,8 +123,14 @@ impl Member {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        let running = self.running.as_ref();
-        running.is_some_and(|running| running.ended().is_none())
+        match &self.control {
+            Control::Local | Control::Service(_) => {
+                let running = self.running.as_ref();
+                running.is_some_and(|running| running.ended().is_none())
+            }
+            Control::Remote(remote) => remote.is_running,
+            Control::External => true,
+        }
     }
 
     pub(super) fn is_cut_off(&self) -> bool {
@@ -132,6 +157,9 @@ impl Member {
     }
 
     pub(super) fn peer_url(&self, tls: bool) -> String {
+        if let Control::Remote(remote) = &self.control {
+            return remote.peer_url.clone();
+        }
         let scheme = if tls { "https" } else { "http" };
         format!(
             "{scheme}://{}:{}",

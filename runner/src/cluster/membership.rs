@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use anyhow::{anyhow, bail};
 use checker::history::{How, MemberInfo, ObservationRecord};
 
-use super::member::Life;
-use super::{Cluster, add_proxy, assign_namespace, find, find_mut, new_member};
+use super::member::{Control, Life};
+use super::{Cluster, MEMBERS_DIR, add_proxy, assign_namespace, find, find_mut, new_member};
 use crate::cluster::sparse::make_sparse;
 
 impl Cluster {
@@ -15,7 +15,15 @@ impl Cluster {
         {
             let mut members = self.inner.members.lock().await;
             for entry in listed {
-                if let Some(member) = members.get_mut(&entry.name) {
+                // A remote member may have any name.
+                let mut candidates = members.iter_mut();
+                let found = candidates.find(|(name, member)| match &member.control {
+                    Control::Remote(remote) => {
+                        entry.peer_urls.contains(&remote.peer_url) || **name == entry.name
+                    }
+                    _ => **name == entry.name,
+                });
+                if let Some((_, member)) = found {
                     member.id = entry.id;
                     member.learner = entry.learner;
                 }
@@ -57,7 +65,7 @@ impl Cluster {
                 .ports
                 .lock()
                 .map_err(|_| anyhow!("ports are poisoned"))?;
-            new_member(&self.inner.options, name, &mut ports)?
+            new_member(&self.inner.options, MEMBERS_DIR, name, &mut ports)?
         };
         // It runs the same program as the current members.
         if let Some(other) = members.values().find(|other| other.is_present()) {

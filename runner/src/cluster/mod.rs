@@ -1,13 +1,16 @@
-//! A cluster of real processes on loopback, with control over each member.
+//! A cluster of real processes, with control over each member.
 //!
 //! Members are named `m1`, `m2`, and so on. Each has a client port and a peer port. If the plan cuts links, each also
 //! has a peer proxy, whose address it advertises. Ports are reserved outside the kernel's ephemeral range for the
 //! whole run, so that an outgoing connection cannot take the port of a member that is down.
+//!
+//! A store file can add [services] and move the members to [other machines](remote); see [`environment`].
 
 mod client_links;
 mod database;
 mod disks;
 mod ends;
+pub(crate) mod environment;
 mod exhaustion;
 mod flags;
 mod flip_bit;
@@ -21,7 +24,9 @@ mod membership;
 mod points;
 mod processes;
 mod releases;
+mod remote;
 mod removal;
+mod services;
 pub mod sparse;
 mod starved;
 mod template;
@@ -48,15 +53,21 @@ use scenarios::plan::{ClusterPlan, Network, Planted, StorePin};
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::database::has_valid_checksum;
+use self::environment::Environment;
 pub use self::functions::{Unfit, check_faults};
 pub use self::logs::LogTail;
 pub use self::member::Life;
-use self::member::Member;
+use self::member::{Control, Member};
 pub use self::processes::MemberEnded;
 pub(crate) use self::processes::ShutdownHang;
 pub(crate) use self::starved::Waits;
+pub(crate) use self::template::member_placeholders;
 pub use self::template::{Program, Template, TemplateError};
 pub use self::tracing::{Armed, Happenings, tracer_killed};
+
+/// The directories of a run that hold one directory for each member, and for each service.
+const MEMBERS_DIR: &str = "members";
+pub(crate) const SERVICES_DIR: &str = "services";
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -88,6 +99,7 @@ pub struct Cluster {
 
 struct Inner {
     options: Options,
+    environment: Environment,
     token: String,
     tls: Option<tls::MemberFiles>,
     spawner: Spawner,
@@ -122,6 +134,22 @@ impl Drop for Inner {
 impl Cluster {
     /// Starts the plan's members, all at once. They are not ready yet.
     pub async fn start(options: Options, recorder: Recorder) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            options.program.arguments.topology().is_none(),
+            "this store must be cleaned up after its run: use `run::record`"
+        );
+        Self::start_in(Environment::default(), options, recorder).await
+    }
+
+    /// Like [`Cluster::start`], in an environment that the caller closes afterwards.
+    pub(crate) async fn start_in(
+        environment: Environment,
+        mut options: Options,
+        recorder: Recorder,
+    ) -> anyhow::Result<Self> {
+        environment.open(options.plan.members, &recorder).await?;
+        // Only local members can reach each other through proxies.
+        options.plan.peer_proxies &= environment.has_local_members();
         let tls = if options.plan.tls {
             Some(tls::make(
                 &options.dir.join("tls"),
@@ -139,7 +167,10 @@ impl Cluster {
         };
         for number in 1..=options.plan.members {
             let name = format!("m{number}");
-            let member = new_member(&options, &name, &mut ports)?;
+            let mut member = new_member(&options, MEMBERS_DIR, &name, &mut ports)?;
+            environment
+                .adopt(&name, number as usize - 1, &mut member)
+                .await?;
             members.insert(name, member);
         }
         let namespaces = match options.plan.network {
@@ -164,6 +195,9 @@ impl Cluster {
                 add_proxy(proxies, name, member).await?;
             }
         }
+        let names: Vec<_> = members.keys().cloned().collect();
+        members
+            .extend(services::prepare(&environment, &options, &mut ports, proxies.as_ref()).await?);
         let disks = match options.plan.disk {
             Some(plan) => {
                 let started = disks::Disks::start(&options.launcher, plan).await;
@@ -176,7 +210,6 @@ impl Cluster {
                 disks.mount(name, &member.data_dir()).await?;
             }
         }
-        let names: Vec<_> = members.keys().cloned().collect();
         let token = format!("gauntlet-{}", std::process::id());
         let tracing = tracing::Tracing::new(&options.launcher);
         let skip = options.planted.as_ref().and_then(tracing::Skip::of);
@@ -187,6 +220,7 @@ impl Cluster {
         let cluster = Self {
             inner: Arc::new(Inner {
                 options,
+                environment,
                 token,
                 tls,
                 spawner: Spawner::new()?,
@@ -203,9 +237,7 @@ impl Cluster {
                 present: watch::Sender::new(Vec::new()),
             }),
         };
-        for name in &names {
-            cluster.spawn(name, None).await?;
-        }
+        cluster.start_all(&names).await?;
         Ok(cluster)
     }
 
@@ -217,20 +249,33 @@ impl Cluster {
     /// A member's direct endpoint, which the harness uses to bypass all proxies.
     pub async fn endpoint(&self, name: &str) -> anyhow::Result<Endpoint> {
         let members = self.inner.members.lock().await;
-        Ok(self.endpoint_at(&find(&members, name)?.client))
+        Ok(self.direct_endpoint(find(&members, name)?))
     }
 
     /// The endpoint for clients: the member's client proxy, if the plan has one.
     pub async fn client_endpoint(&self, name: &str) -> anyhow::Result<Endpoint> {
         let members = self.inner.members.lock().await;
         let member = find(&members, name)?;
-        Ok(self.endpoint_at(member.client_proxy.as_ref().unwrap_or(&member.client)))
+        Ok(match &member.client_proxy {
+            Some(proxy) => self.endpoint_at(proxy),
+            None => self.direct_endpoint(member),
+        })
     }
 
     /// Shows the traffic of the client proxies to `observer` before it is forwarded.
     pub(crate) fn observe_clients(&self, observer: Arc<dyn Observer>) {
         if let Some(proxies) = &self.inner.proxies {
             proxies.observe_clients(observer);
+        }
+    }
+
+    fn direct_endpoint(&self, member: &Member) -> Endpoint {
+        match &member.control {
+            Control::Remote(remote) => Endpoint {
+                address: remote.client_address.clone(),
+                tls: None,
+            },
+            _ => self.endpoint_at(&member.client),
         }
     }
 
@@ -274,7 +319,7 @@ impl Cluster {
     pub async fn serving(&self) -> Vec<String> {
         let serves = |m: &Member| {
             let up = m.is_running() && m.life == Life::Up && !m.paused;
-            up && !m.learner && !m.is_cut_off()
+            up && m.is_voter() && !m.is_cut_off()
         };
         self.names_where(serves).await
     }
@@ -353,10 +398,16 @@ impl Ports {
     }
 }
 
-fn new_member(options: &Options, name: &str, ports: &mut Ports) -> anyhow::Result<Member> {
-    let dir = options.dir.join("members").join(name);
+fn new_member(
+    options: &Options,
+    parent: &str,
+    name: &str,
+    ports: &mut Ports,
+) -> anyhow::Result<Member> {
+    let dir = options.dir.join(parent).join(name);
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     Ok(Member {
+        control: Control::Local,
         client: ports.lease()?,
         peer: ports.lease()?,
         proxy: ports.lease_if(options.plan.peer_proxies)?,

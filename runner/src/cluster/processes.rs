@@ -10,7 +10,6 @@ use failpoints::process::{Handle, SpawnSpec};
 use scenarios::plan::{Planted, PlantedBy, StoreKind};
 
 use super::ends::InjectedFaults;
-use super::flags::Flags;
 use super::flip_bit::tear_at_sector;
 use super::member::{Life, Member, Running};
 use super::{Cluster, LogTail, find, find_mut, logs, points, starved};
@@ -68,6 +67,9 @@ pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
 impl Cluster {
     /// Starts a member. `flag` is an extra flag for this start only.
     pub async fn spawn(&self, name: &str, flag: Option<&str>) -> anyhow::Result<()> {
+        if self.is_remote() {
+            return self.start_remote(name).await;
+        }
         let inner = &self.inner;
         let mut members = inner.members.lock().await;
         let member = find_mut(&mut members, name)?;
@@ -80,39 +82,16 @@ impl Cluster {
             };
             tokio::task::spawn_blocking(move || tear_at_sector(&data)).await??;
         }
-        if let Some(tls) = &inner.tls {
+        if let Some(tls) = inner.tls.as_ref().filter(|_| !member.is_service()) {
             tls.show(&member.dir)?;
         }
         let planted = inner.options.planted.as_ref().and_then(flag_of);
-        let flags = Flags {
-            name,
-            data_dir: &data_dir,
-            client_port: member.client.port(),
-            advertised_client_port: member
-                .client_proxy
-                .as_ref()
-                .unwrap_or(&member.client)
-                .port(),
-            address: member.address,
-            peer_port: member.peer.port(),
-            initial_cluster: &member.initial_cluster,
-            advertised_peer_port: member.advertised_peer_port(),
-            existing: member.existing,
-            token: &inner.token,
-            tls: inner.tls.as_ref(),
-            auth: inner.options.auth,
-            plan: &inner.options.plan,
-            further: planted.into_iter().chain(flag).collect(),
-        };
+        let flags = self.flags(name, member, planted.into_iter().chain(flag).collect());
         let binary = &member.program.binary;
         let mut spec = SpawnSpec::new(&inner.options.launcher, binary, member.log());
         let arguments = member.program.arguments.fill(&flags);
         spec.args = arguments.into_iter().map(Into::into).collect();
-        let env = inner.options.plan.env.iter();
-        spec.envs = env
-            .filter_map(|variable| variable.split_once('='))
-            .map(|(name, value)| (name.into(), value.into()))
-            .collect();
+        spec.envs = self.env(&flags);
         spec.envs.extend(points::environment(member));
         let log_from = std::fs::metadata(member.log()).map_or(0, |log| log.len());
         spec.cwd = Some(member.dir.clone());
@@ -159,7 +138,7 @@ impl Cluster {
         member.processes.push((log_from, injected.clone()));
         member.life = Life::Up;
         member.paused = false;
-        let log = member.log();
+        let (log, is_service) = (member.log(), member.is_service());
         drop(members);
 
         let start = ObservationRecord::Process(ProcessEvent {
@@ -172,20 +151,33 @@ impl Cluster {
             last_lines: Vec::new(),
         });
         inner.recorder.observe(start).await?;
-        inner.present.send_if_modified(|present| {
-            let new = !present.iter().any(|known| known == name);
-            if new {
-                present.push(name.to_owned());
-            }
-            new
-        });
+        if !is_service {
+            self.announce(name);
+        }
         let tracers = inner.tracing.tracers.clone();
         tokio::spawn(injected.watch(name.to_owned(), handle, tracers, (log, log_from)));
         Ok(())
     }
 
-    /// Sends SIGKILL, waits for the exit, and returns the former pid.
+    /// Lets the clients of a member start, if they have not yet.
+    pub(super) fn announce(&self, name: &str) {
+        self.inner.present.send_if_modified(|present| {
+            let is_new = !present.iter().any(|known| known == name);
+            if is_new {
+                present.push(name.to_owned());
+            }
+            is_new
+        });
+    }
+
+    /// Sends SIGKILL, waits for the exit, and returns the former pid. That of a remote member is 0.
     pub async fn kill(&self, name: &str) -> anyhow::Result<i32> {
+        if self.is_remote() {
+            return self
+                .stop_remote(name, How::Killed, "kill")
+                .await
+                .map(|()| 0);
+        }
         let handle = self.plan_end(name, How::Killed, "kill").await?;
         handle.kill()?;
         handle.exit().await;
@@ -195,6 +187,12 @@ impl Cluster {
     /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
     /// Fails if the member does not exit in time; it is then killed, and recorded as hanging if nothing explains it.
     pub async fn terminate(&self, name: &str) -> anyhow::Result<i32> {
+        if self.is_remote() {
+            return self
+                .stop_remote(name, How::Stopped, "terminate")
+                .await
+                .map(|()| 0);
+        }
         let handle = self.plan_end(name, How::Stopped, "terminate").await?;
         handle.terminate()?;
         if self.is_paused(name).await {
@@ -262,6 +260,9 @@ impl Cluster {
         };
         running.injected.record(how, by);
         let handle = running.process.handle();
+        if how == How::Killed {
+            member.kill_descendants(&handle);
+        }
         if member.life != Life::Removed {
             member.life = Life::Down;
         }
@@ -277,6 +278,9 @@ impl Cluster {
     }
 
     async fn set_paused(&self, name: &str, paused: bool) -> anyhow::Result<()> {
+        if self.is_remote() {
+            return self.set_remote_paused(name, paused).await;
+        }
         let mut members = self.inner.members.lock().await;
         let member = find_mut(&mut members, name)?;
         let Some(running) = &member.running else {
@@ -288,6 +292,8 @@ impl Cluster {
         } else if !paused {
             running.process.resume()?;
         }
+        let pid = running.process.pid();
+        member.set_descendants_paused(pid, paused);
         member.paused = paused;
         Ok(())
     }
@@ -302,6 +308,9 @@ impl Cluster {
             if find_mut(&mut members, name)?.life == Life::Removed {
                 bail!("{name} has been removed from the cluster and cannot be restarted");
             }
+        }
+        if self.is_service(name) {
+            return self.start_service(name).await;
         }
         self.spawn(name, flag).await
     }
@@ -332,10 +341,10 @@ impl Cluster {
         LogTail::open(&log, from).with_context(|| format!("cannot read {}", log.display()))
     }
 
-    /// The members that the plan left paused, and those it left down, in name order.
+    /// The members that the plan left paused, and those it left down. Services come first, since members need them.
     pub async fn broken(&self) -> (Vec<String>, Vec<String>) {
         let members = self.inner.members.lock().await;
-        let up = |m: &Member| m.life == Life::Up && m.running.is_some();
+        let up = |m: &Member| m.life == Life::Up && m.is_running();
         let paused = members.iter().filter(|(_, m)| m.paused && up(m));
         let mut down = Vec::new();
         for (name, member) in &*members {
@@ -348,6 +357,7 @@ impl Cluster {
             };
             down.extend(ended.then(|| name.clone()));
         }
+        down.sort_by_key(|name| !self.is_service(name));
         (paused.map(|(name, _)| name.clone()).collect(), down)
     }
 
@@ -382,7 +392,8 @@ impl Cluster {
     /// Waits for removed members to exit, then kills every process.
     pub async fn stop(&self) -> anyhow::Result<()> {
         self.wait_for_removals().await?;
-        let names: Vec<_> = self.inner.members.lock().await.keys().cloned().collect();
+        self.stop_remote_members().await?;
+        let names = self.names_where(|member| !member.is_service()).await;
         let mut ends = Vec::new();
         {
             let members = self.inner.members.lock().await;
@@ -400,11 +411,15 @@ impl Cluster {
         for end in ends {
             end.exit().await;
         }
-        self.heal_disks().await
+        self.heal_disks().await?;
+        self.stop_services().await
     }
 
     /// Whether the member's process keeps running. If a fatal fault is pending, first waits for it to take effect.
     pub async fn runs_on(&self, name: &str) -> anyhow::Result<bool> {
+        if self.is_remote() {
+            return Ok(self.is_running(name).await);
+        }
         let (injected, process) = {
             let members = self.inner.members.lock().await;
             let Some(running) = &find(&members, name)?.running else {
@@ -417,6 +432,9 @@ impl Cluster {
 
     /// Describes the member's exit if it was unexpected. Returns `None` while it is running.
     pub async fn unexpected_end(&self, name: &str) -> Option<MemberEnded> {
+        if self.is_remote() {
+            return self.detect_remote_exit(name).await.ok()?;
+        }
         let members = self.inner.members.lock().await;
         let member = members.get(name)?;
         let running = member.running.as_ref()?;

@@ -1,10 +1,13 @@
 //! The command that starts a store, with placeholders for what the harness chooses.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use deploy::{Text, TextError};
 use install::{FlagSet, Spelling};
 use semver::Version;
 
+use super::environment::Topology;
 use super::flags::{Flags, PLACEHOLDERS};
 
 /// The placeholder for all the flags that etcd would be passed.
@@ -23,22 +26,20 @@ pub struct Program {
 /// A command's arguments. A name in braces is a placeholder that is filled in for each member. `{{` and `}}` are
 /// literal braces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Template(Vec<Word>);
+pub struct Template {
+    words: Vec<Word>,
+    /// What the command needs around it, if the store is more than one local process per member.
+    topology: Option<Arc<Topology>>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Word {
     /// An argument that the user wrote.
-    Own(Vec<Piece>),
+    Own(Text),
     /// An etcd flag, omitted if its value is empty.
-    Flag(Vec<Piece>),
+    Flag(Text),
     /// The plan's flags as the store spells them, followed by the flags for this start only.
     PlanFlags(FlagSet),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
-    Text(String),
-    Placeholder(&'static str),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +50,20 @@ pub enum TemplateError {
     Missing(&'static str),
     #[error("{0}")]
     Syntax(String),
+}
+
+impl From<TextError> for TemplateError {
+    fn from(error: TextError) -> Self {
+        match error {
+            TextError::Unknown { name, .. } => Self::Unknown { name },
+            TextError::Syntax(message) => Self::Syntax(message),
+        }
+    }
+}
+
+/// The placeholders of every member's command.
+pub(crate) fn member_placeholders() -> Vec<String> {
+    PLACEHOLDERS.iter().map(ToString::to_string).collect()
 }
 
 fn allowed() -> String {
@@ -69,38 +84,71 @@ impl Template {
 
     /// Like [`Template::parse`], for a store with these flags.
     pub fn with_flags(command: &str, flags: &FlagSet) -> Result<(String, Self), TemplateError> {
-        let words = shlex::split(command)
-            .ok_or_else(|| TemplateError::Syntax("the command has an unclosed quote".into()))?;
-        let (program, words) = words
-            .split_first()
-            .ok_or_else(|| TemplateError::Syntax("the command is empty".into()))?;
-        let mut template = Self(Vec::new());
-        for word in words {
-            if word == ETCD_FLAGS {
-                for flag in flags.harness_flags() {
-                    template.0.push(Word::Flag(pieces(flag)?));
-                }
-                template.0.push(Word::PlanFlags(flags.clone()));
-            } else {
-                template.0.push(Word::Own(pieces(word)?));
-            }
-        }
+        let (program, template) = Self::split(command, flags, &member_placeholders())?;
         if !template.uses("data_dir") {
             return Err(TemplateError::Missing("{data_dir}"));
         }
         if !template.uses("client_url") && !template.uses("client_port") {
             return Err(TemplateError::Missing("{client_url} or {client_port}"));
         }
-        Ok((program.clone(), template))
+        Ok((program, template))
     }
 
-    pub fn uses(&self, place: &str) -> bool {
-        self.0.iter().any(|word| match word {
-            Word::Own(pieces) | Word::Flag(pieces) => pieces
-                .iter()
-                .any(|piece| matches!(piece, Piece::Placeholder(name) if *name == place)),
+    /// Splits a command that may use these placeholders, and requires none of them.
+    pub(crate) fn split(
+        command: &str,
+        flags: &FlagSet,
+        placeholders: &[String],
+    ) -> Result<(String, Self), TextError> {
+        let words = shlex::split(command)
+            .ok_or_else(|| TextError::Syntax("the command has an unclosed quote".into()))?;
+        let (program, arguments) = words
+            .split_first()
+            .ok_or_else(|| TextError::Syntax("the command is empty".into()))?;
+        let mut words = Vec::new();
+        for argument in arguments {
+            if argument == ETCD_FLAGS {
+                for flag in flags.harness_flags() {
+                    words.push(Word::Flag(Text::parse(flag, placeholders)?));
+                }
+                words.push(Word::PlanFlags(flags.clone()));
+            } else if argument.contains(ETCD_FLAGS) {
+                return Err(TextError::Syntax(format!(
+                    "{ETCD_FLAGS} must be a separate argument, not part of {argument:?}"
+                )));
+            } else {
+                words.push(Word::Own(Text::parse(argument, placeholders)?));
+            }
+        }
+        let topology = None;
+        Ok((program.clone(), Self { words, topology }))
+    }
+
+    /// The template of members that gauntlet does not start.
+    pub(crate) fn empty() -> Self {
+        Self {
+            words: Vec::new(),
+            topology: None,
+        }
+    }
+
+    pub(crate) fn with_topology(self, topology: Topology) -> Self {
+        let topology = Some(Arc::new(topology));
+        Self { topology, ..self }
+    }
+
+    pub(crate) fn topology(&self) -> Option<&Topology> {
+        self.topology.as_deref()
+    }
+
+    /// Whether the command, or the environment that the store file sets for it, has this placeholder.
+    pub fn uses(&self, placeholder: &str) -> bool {
+        let in_command = self.words.iter().any(|word| match word {
+            Word::Own(text) | Word::Flag(text) => text.uses(placeholder),
             Word::PlanFlags(_) => false,
-        })
+        });
+        let deployment = self.topology().and_then(Topology::deployment);
+        in_command || deployment.is_some_and(|deployment| deployment.env_uses(placeholder))
     }
 
     /// Whether arbitrary etcd flags can be passed to a member.
@@ -110,26 +158,20 @@ impl Template {
 
     /// The store's flags, if it accepts etcd's flags.
     pub fn flag_set(&self) -> Option<&FlagSet> {
-        self.0.iter().find_map(|word| match word {
+        self.words.iter().find_map(|word| match word {
             Word::PlanFlags(flags) => Some(flags),
             Word::Own(_) | Word::Flag(_) => None,
         })
     }
 
     pub fn fill(&self, member: &Flags<'_>) -> Vec<String> {
-        let fill = |pieces: &[Piece]| {
-            let filled = pieces.iter().map(|piece| match piece {
-                Piece::Text(text) => text.clone(),
-                Piece::Placeholder(name) => member.place(name),
-            });
-            filled.collect::<String>()
-        };
+        let fill = |text: &Text| text.fill(|name| member.value(name));
         let mut args = Vec::new();
-        for word in &self.0 {
+        for word in &self.words {
             match word {
-                Word::Own(pieces) => args.push(fill(pieces)),
-                Word::Flag(pieces) => {
-                    let flag = fill(pieces);
+                Word::Own(text) => args.push(fill(text)),
+                Word::Flag(text) => {
+                    let flag = fill(text);
                     args.extend((!flag.ends_with('=')).then_some(flag));
                 }
                 Word::PlanFlags(flags) => {
@@ -149,53 +191,8 @@ impl Template {
     }
 }
 
-fn pieces(word: &str) -> Result<Vec<Piece>, TemplateError> {
-    let mut pieces = Vec::new();
-    let mut text = String::new();
-    let mut rest = word;
-    while let Some(at) = rest.find(['{', '}']) {
-        text.push_str(&rest[..at]);
-        let brace = &rest[at..=at];
-        rest = &rest[at + 1..];
-        if let Some(after) = rest.strip_prefix(brace) {
-            text.push_str(brace);
-            rest = after;
-            continue;
-        }
-        let (name, after) = match rest.split_once('}') {
-            Some(parts) if brace == "{" => parts,
-            _ => {
-                let what = format!(
-                    "unmatched {brace} in {word:?}; write {brace}{brace} for a literal brace"
-                );
-                return Err(TemplateError::Syntax(what));
-            }
-        };
-        if word.contains(ETCD_FLAGS) {
-            let what = format!("{ETCD_FLAGS} must be a separate argument, not part of {word:?}");
-            return Err(TemplateError::Syntax(what));
-        }
-        let known = PLACEHOLDERS.iter().find(|known| **known == name);
-        let Some(known) = known else {
-            return Err(TemplateError::Unknown { name: name.into() });
-        };
-        if !text.is_empty() {
-            pieces.push(Piece::Text(std::mem::take(&mut text)));
-        }
-        pieces.push(Piece::Placeholder(known));
-        rest = after;
-    }
-    text.push_str(rest);
-    if !text.is_empty() || pieces.is_empty() {
-        pieces.push(Piece::Text(text));
-    }
-    Ok(pieces)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-    use std::sync::Arc;
 
     use scenarios::plan::ClusterPlan;
 
@@ -219,7 +216,7 @@ mod tests {
         let (_, template) = Template::parse(command, &release.parse().unwrap()).unwrap();
         template.fill(&Flags {
             name: "m1",
-            data_dir: Path::new("d"),
+            data_dir: "d".into(),
             client_port: 1,
             advertised_client_port: 1,
             address: std::net::Ipv4Addr::LOCALHOST,
@@ -232,6 +229,7 @@ mod tests {
             auth: false,
             plan: &plan,
             further: Vec::new(),
+            variables: deploy::Variables::new(),
         })
     }
 

@@ -17,17 +17,25 @@ const PROPAGATION_LIMIT: Duration = Duration::from_secs(3);
 /// Delay before restarting a new member that exited because a peer did not know about it yet.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
+/// The detail of a step that stopped a member. Empty for a remote member, whose pid is unknown.
+fn describe_pid(member: &str, pid: i32) -> String {
+    match pid {
+        0 => String::new(),
+        pid => format!("{member} had pid {pid}"),
+    }
+}
+
 impl Nemesis {
     pub async fn kill(&self, member: &str) -> anyhow::Result<String> {
         let pid = self.admin.cluster().kill(member).await?;
         self.verify_down(member, "after SIGKILL").await?;
-        Ok(format!("{member} had pid {pid}"))
+        Ok(describe_pid(member, pid))
     }
 
     pub(super) async fn terminate(&self, member: &str) -> anyhow::Result<String> {
         let pid = self.admin.cluster().terminate(member).await?;
         self.verify_down(member, "after SIGTERM").await?;
-        Ok(format!("{member} had pid {pid}"))
+        Ok(describe_pid(member, pid))
     }
 
     pub async fn pause(&self, member: &str) -> anyhow::Result<String> {
@@ -67,6 +75,10 @@ impl Nemesis {
 
     /// Waits until a restarted member serves, unless it is partitioned.
     async fn serves_again(&self, member: &str) -> anyhow::Result<String> {
+        // A service is ready once it has been started.
+        if self.admin.cluster().is_service(member) {
+            return Ok(String::new());
+        }
         if self.admin.cluster().is_cut_off(member).await {
             return Ok(format!("{member} is cut off, and was not waited for"));
         }

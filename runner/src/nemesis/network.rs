@@ -96,13 +96,17 @@ impl Nemesis {
         shape: Shape,
         clients: Clients,
     ) -> anyhow::Result<BTreeSet<Link>> {
-        let names = self.admin.cluster().names().await;
+        let cluster = self.admin.cluster();
+        let mut names = cluster.names().await;
+        if matches!(shape, Shape::Isolate | Shape::OneWay) {
+            names.extend(cluster.linked_services());
+        }
         let mut to = match to {
             Some(to) => Some(self.resolve(to).await?),
             None => None,
         };
         if let Some(to) = &mut to {
-            to.retain(|name| names.contains(name));
+            to.retain(|name| names.contains(name) || cluster.is_service(name));
         }
         let links = links(&names, subjects, to.as_deref(), shape, clients);
         if links.is_empty() {

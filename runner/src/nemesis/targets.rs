@@ -15,7 +15,8 @@ impl Nemesis {
         };
         let targets = self.resolve(target).await?;
         let undoes_a_fault = matches!(action, Action::HealNetwork { .. } | Action::DiskHeal { .. });
-        let members = self.admin.cluster().names().await;
+        let mut members = self.admin.cluster().names().await;
+        members.extend(self.admin.cluster().services());
         if !undoes_a_fault && !targets.iter().any(|name| members.contains(name)) {
             match targets.first() {
                 Some(name) => bail!("{name} is not a member of the cluster at this step"),
@@ -41,7 +42,7 @@ impl Nemesis {
                 .ok_or_else(|| anyhow!("no earlier step bound a member to the name {name:?}"))
         };
         Ok(match target {
-            Target::Member(name) => vec![name.clone()],
+            Target::Member(name) | Target::Service(name) => vec![name.clone()],
             Target::AllBut(name) => all_but(name).await,
             Target::All => self.admin.cluster().names().await,
             Target::Bound(name) => vec![bound(name).await?],

@@ -9,14 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use checker::history::{ErrorOrigin, FaultPhase, MaintenanceRequest, Outcome, Purpose, Request};
-use client::rpc::Session;
+use checker::history::{FaultPhase, Purpose};
+use deploy::{Reachability, accepts_connections, probe};
 use failpoints::network::Link;
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
-use tonic::Code;
+use tokio::time::sleep;
 
 use super::Nemesis;
 
@@ -29,7 +27,7 @@ const PROBE_LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(50);
 
 const OUTSIDE_THE_GROUP: &str = "the store runs outside the process group of its command, as with docker, ssh or \
-     setsid; start it directly";
+     setsid; start it directly, or use [remote] in a store file";
 
 /// A proxy or simulated disk. A fault on it has an effect only if the store uses it.
 #[derive(Clone, PartialEq, Eq)]
@@ -100,6 +98,10 @@ impl Nemesis {
         member: &str,
         fault_lasts: impl Fn() -> F,
     ) -> anyhow::Result<bool> {
+        // The cluster verifies the commands of remote members itself.
+        if self.admin.cluster().is_remote() {
+            return Ok(false);
+        }
         let start = Instant::now();
         loop {
             let is_last = start.elapsed() > GRACE;
@@ -115,26 +117,12 @@ impl Nemesis {
 
     /// Whether a store responds on the member's client port, on a new connection. The request is not recorded.
     async fn responds(&self, member: &str) -> anyhow::Result<bool> {
-        let endpoint = self.admin.cluster().endpoint(member).await?;
-        let connected = timeout(PROBE_LIMIT, TcpStream::connect(&endpoint.address)).await;
-        if !matches!(connected, Ok(Ok(_))) {
-            return Ok(false);
+        let cluster = self.admin.cluster();
+        let endpoint = cluster.endpoint(member).await?;
+        if cluster.is_service(member) {
+            return Ok(accepts_connections(&endpoint.address).await);
         }
-        let status = Request::Maintenance(MaintenanceRequest::Status);
-        let outcome = Session::new(&endpoint)?.call(&status, PROBE_LIMIT).await;
-        // A proxy in front of a dead store may return any of these.
-        let from_proxy = [
-            Code::Unavailable,
-            Code::Cancelled,
-            Code::Unknown,
-            Code::Internal,
-        ];
-        Ok(match outcome {
-            Outcome::Ok { .. } => true,
-            Outcome::Error { code, origin, .. } => {
-                origin == ErrorOrigin::Server && !from_proxy.contains(&Code::from(code))
-            }
-        })
+        Ok(probe(&endpoint, PROBE_LIMIT).await? == Reachability::Responds)
     }
 
     /// Fails if the member that was to become leader keeps reporting the old leader in the old term.

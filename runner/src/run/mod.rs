@@ -27,8 +27,9 @@ use tokio::task::JoinSet;
 use tracing::debug;
 
 use crate::BUILD;
+use crate::cluster::environment::Environment;
 use crate::cluster::sparse::make_sparse;
-use crate::cluster::{self, Cluster, Program};
+use crate::cluster::{self, Cluster, Program, SERVICES_DIR};
 use crate::nemesis::{Nemesis, Tally};
 use crate::run::progress::Progress;
 use crate::system::signals;
@@ -155,13 +156,15 @@ pub async fn record<T>(
     run_dir::point(&options.out, "latest", &dir);
 
     debug!(dir = %dir.display(), store = plan.store.spec, seed, "starting a run");
+    let environment = Environment::new(&options.program, &dir)?;
     let clock = RunClock::start();
     let (recorder, writer) = Recorder::create(&dir, clock, BUILD)?;
     let driven = tokio::select! {
-        driven = drive(plan, options, &dir, recorder.clone(), progress, phases) => driven,
+        driven = drive(plan, options, (&dir, &environment), recorder.clone(), progress, phases) => driven,
         reason = recorder.failed() => Err(anyhow::anyhow!(reason)),
         signal = signals::ended() => Err(Interrupted { signal, dir: dir.clone() }.into()),
     };
+    environment.close(signals::received().is_some()).await;
     let operations = recorder.operations();
     if driven.is_err() {
         recorder.abandon();
@@ -189,7 +192,7 @@ pub async fn record<T>(
 async fn drive<T>(
     plan: &Plan,
     options: &RunOptions,
-    dir: &Path,
+    (dir, environment): (&Path, &Environment),
     recorder: Recorder,
     progress: &Progress,
     phases: impl AsyncFnOnce(&Admin) -> anyhow::Result<T>,
@@ -212,7 +215,7 @@ async fn drive<T>(
         dir: dir.to_owned(),
         first_port: options.first_port,
     };
-    let cluster = Cluster::start(cluster_options, recorder.clone()).await?;
+    let cluster = Cluster::start_in(environment.clone(), cluster_options, recorder.clone()).await?;
     let admin = Admin::new(cluster.clone(), recorder);
     let result = phases(&admin).await;
     if cluster.planted_hits() == Some(0) {
@@ -312,7 +315,21 @@ pub(crate) async fn come_to_rest(
 ) -> anyhow::Result<()> {
     progress.now("healing");
     wind_down::enter(admin, Phase::Heal).await?;
-    wind_down::heal(admin).await?;
+    match wind_down::heal(admin).await {
+        // The store is not to blame if it stays unavailable, so it is not probed.
+        Err(error) if admin.cluster().is_remote() => {
+            let (step, why) = (
+                plan.steps.len(),
+                format!("the faults were not healed: {error:#}"),
+            );
+            admin
+                .recorder()
+                .fault(step, "heal", &[], FaultPhase::Skipped, why)
+                .await?;
+            return wind_down::enter(admin, Phase::Stop).await;
+        }
+        healed => healed?,
+    }
     admin.take_back_alarms().await?;
     admin.take_back_rest().await?;
     progress.now("liveness");
@@ -420,9 +437,12 @@ fn require_space(out: &Path, members: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Deletes members' data, and keeps their logs.
+/// Deletes the data of members and services, and keeps their logs.
 fn remove_data(dir: &Path) -> anyhow::Result<()> {
-    for member in std::fs::read_dir(dir.join("members"))? {
+    let services = std::fs::read_dir(dir.join(SERVICES_DIR))
+        .into_iter()
+        .flatten();
+    for member in std::fs::read_dir(dir.join("members"))?.chain(services) {
         let member = member?.path();
         // `data.unsynced` is left behind if a simulated disk could not be healed.
         for data in [member.join("data"), member.join("data.unsynced")] {

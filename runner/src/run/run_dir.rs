@@ -13,6 +13,8 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context as _;
 use serde::Serialize;
 
+use crate::cluster::SERVICES_DIR;
+use crate::cluster::environment::COMMANDS_LOG;
 use crate::cluster::tls::is_tls_file;
 use crate::system::console::errln;
 use crate::system::output;
@@ -22,7 +24,9 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 16] = [
+const CONTENTS: [&str; 18] = [
+    COMMANDS_LOG,
+    SERVICES_DIR,
     "evidence.json",
     "faults.jsonl",
     "history.jsonl",
@@ -115,6 +119,10 @@ pub fn added_file(dir: &Path) -> Option<PathBuf> {
         .or_else(|| unexpected_entry(&dir.join("tls"), is_tls_file))
         .or_else(|| unexpected_entry(&members, is_member))
         .or_else(|| entries(&members).find_map(|member| unexpected_entry(&member, is_of_member)))
+        .or_else(|| {
+            entries(&dir.join(SERVICES_DIR))
+                .find_map(|service| unexpected_entry(&service, is_of_member))
+        })
 }
 
 fn unexpected_entry(dir: &Path, is_expected: impl Fn(&str) -> bool) -> Option<PathBuf> {

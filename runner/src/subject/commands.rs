@@ -1,25 +1,13 @@
 //! Stores that are started by a user-supplied command.
 
-use install;
+use std::path::Path;
+
 use scenarios::plan::{StoreKind, StorePin};
+use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
-use serde::Deserialize;
 
-use super::{SubjectError, embedded_release, find_program};
+use super::{SubjectError, deployed, embedded_release};
 use crate::cluster::{Program, Template};
-
-/// A file that specifies a store's start command and the features it lacks.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CommandFile {
-    command: String,
-    #[serde(default)]
-    version: String,
-    #[serde(default)]
-    without: Vec<String>,
-    #[serde(default)]
-    single: bool,
-}
 
 pub(super) fn resolve(
     spec: &str,
@@ -28,14 +16,14 @@ pub(super) fn resolve(
 ) -> Result<(StorePin, Program), SubjectError> {
     let (name, arguments) = Template::parse(command, &embedded_release())?;
     lacks.add(lacks_by_command(&arguments));
-    let binary = find_program(&name)?;
+    let binary = deploy::find_program(&name, Path::new(""));
+    let binary = binary.map_err(|error| SubjectError::Named(error.to_string()))?;
     let pin = StorePin {
         spec: spec.to_owned(),
         version: String::new(),
         sha256: install::sha256_of(&binary)?,
         kind: StoreKind::Command,
-        points: false,
-        without: Vec::new(),
+        ..StorePin::default()
     };
     let program = Program {
         binary,
@@ -50,17 +38,21 @@ pub(super) fn resolve_file(
     lacks: &mut Without,
 ) -> Result<(StorePin, Program), SubjectError> {
     let wrong = |what: String| SubjectError::Named(format!("{path}: {what}"));
-    let text = checker::history::read_text(std::path::Path::new(path))
-        .map_err(|error| wrong(error.to_string()))?;
-    let file: CommandFile = toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+    let text =
+        checker::history::read_text(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
+    let file: StoreFile = toml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     let named = Without::of_names(&file.without).map_err(wrong)?;
     lacks.merge(&named);
     if file.single {
         lacks.add(CLUSTER_FEATURES);
     }
+    if file.is_deployment() {
+        return deployed::resolve(path, &file, lacks).map_err(|error| wrong(format!("{error:#}")));
+    }
+    let command = file.command.as_deref();
+    let command = command.ok_or_else(|| wrong(deployed::NO_COMMAND.into()))?;
     // The plan stores the command itself, since the file may change before the plan is run again.
-    let spec = format!("cmd:{}", file.command);
-    let (mut pin, mut program) = resolve(&spec, &file.command, lacks)?;
+    let (mut pin, mut program) = resolve(&format!("cmd:{command}"), command, lacks)?;
     pin.version.clone_from(&file.version);
     program.version = file.version;
     Ok((pin, program))
@@ -76,7 +68,7 @@ const CLUSTER_FEATURES: [Feature; 5] = [
 ];
 
 /// The features that a store cannot have because its command omits their placeholders.
-fn lacks_by_command(template: &Template) -> Vec<Feature> {
+pub(super) fn lacks_by_command(template: &Template) -> Vec<Feature> {
     let mut lacks = Vec::new();
     if !template.uses("initial_cluster") {
         lacks.extend(CLUSTER_FEATURES);

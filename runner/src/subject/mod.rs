@@ -2,18 +2,20 @@
 //!
 //! `embedded` is the store built into this executable. `etcd@3.5.1` is a release, and anything with a `/` is the path
 //! of an etcd binary ([`install`]). `cmd:` introduces the command of any other store, with placeholders for
-//! values that the harness chooses. `cmd-file:` names a file with such a command.
+//! values that the harness chooses. `cmd-file:` names a store file, with such a command or a whole deployment.
 
 mod commands;
+mod deployed;
 mod fit;
 
-use std::path::PathBuf;
-
+pub use deploy::CLUSTER_WIDE;
 use install::{self, FlagSet, InstallError, Spelling, Store};
 use scenarios::plan::{Plan, StoreKind, StorePin};
 use scenarios::stores::{Feature, Without, flags};
 use semver::Version;
 
+pub(crate) use self::deployed::fit_topology;
+pub use self::deployed::running_cluster;
 pub use self::fit::{enable_assertions, fit_flags};
 use crate::cluster::{Program, Template, TemplateError};
 
@@ -85,6 +87,10 @@ pub fn resolve(
         commands::resolve(spec, command, &mut lacks)?
     } else if let Some(path) = spec.strip_prefix("cmd-file:") {
         commands::resolve_file(path, &mut lacks)?
+    } else if spec.starts_with(StorePin::ENDPOINTS) {
+        return Err(SubjectError::Named(
+            "a running cluster is tested only by `gauntlet run --endpoints`; pass --store to use another store".into(),
+        ));
     } else {
         let (pin, program, release) = etcd(spec, progress)?;
         lacks.merge(&Without::of_release(&release));
@@ -108,7 +114,7 @@ fn embedded() -> Result<(StorePin, Program), SubjectError> {
         sha256: install::sha256_of(&executable)?,
         kind: StoreKind::Embedded,
         points: true,
-        without: Vec::new(),
+        ..StorePin::default()
     };
     let (_, arguments) = Template::parse("gauntlet store {etcd_flags}", &embedded_release())?;
     let program = Program {
@@ -158,7 +164,7 @@ fn etcd(
         sha256: resolved.sha256,
         kind: StoreKind::Etcd,
         points,
-        without: Vec::new(),
+        ..StorePin::default()
     };
     let flags = FlagSet::of_binary(&resolved.binary, &resolved.version, own_build);
     let mut required = fit::REQUIRED_FLAGS.iter();
@@ -174,26 +180,4 @@ fn etcd(
         version: pin.version.clone(),
     };
     Ok((pin, program, resolved.version))
-}
-
-/// Finds an executable by its path, or by its name in `PATH`.
-fn find_program(name: &str) -> Result<PathBuf, SubjectError> {
-    let missing = || {
-        SubjectError::Named(format!(
-            "there is no program {name:?}: pass its path, or a name that is in PATH"
-        ))
-    };
-    if name.contains('/') {
-        let path = std::path::absolute(name).map_err(|_| missing())?;
-        return if path.is_file() {
-            Ok(path)
-        } else {
-            Err(missing())
-        };
-    }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .map(|dir| dir.join(name))
-        .find(|file| file.is_file())
-        .ok_or_else(missing)
 }

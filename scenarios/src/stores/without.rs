@@ -19,7 +19,10 @@ const LEFT_OUT: &str = "left_out";
 impl Plan {
     /// Records that the run omits a part of the scenario because of how the store is deployed.
     pub fn note_left_out(&mut self, part: String) {
-        self.drawn.push((LEFT_OUT.to_owned(), part));
+        let note = (LEFT_OUT.to_owned(), part);
+        if !self.drawn.contains(&note) {
+            self.drawn.push(note);
+        }
     }
 
     /// The parts that [`Plan::note_left_out`] recorded.

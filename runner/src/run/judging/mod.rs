@@ -4,6 +4,7 @@ mod dialect;
 pub(crate) mod excerpt;
 pub mod expiry;
 mod known_bugs;
+mod other_writers;
 mod test_record;
 
 use std::io::ErrorKind;
@@ -160,13 +161,14 @@ fn plan_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Plan> {
 
 fn read(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Plan, Recorded)> {
     let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
+    other_writers::hide(&mut recorded);
     dialect::translate(&plan, &mut recorded);
     Ok((plan, recorded))
 }
 
 fn about(plan: &Plan, recorded: &Recorded) -> About {
     let planned = About {
-        foreign_compactions: compacts_by_itself(plan),
+        foreign_compactions: compacts_by_itself(plan) || plan.store.endpoints().is_some(),
         quota: quota(plan),
         election_seconds: plan.cluster.election_ms.div_ceil(1000),
         no_hashes: lacks(plan, Feature::HashKv),

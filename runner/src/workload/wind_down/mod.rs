@@ -274,7 +274,12 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
             .await?;
     }
     let members = admin.cluster().names().await;
-    let statuses = wait_at_rest(admin, &members).await?;
+    // A cluster with other writers never settles.
+    let statuses = if admin.cluster().is_shared() {
+        Vec::new()
+    } else {
+        wait_at_rest(admin, &members).await?
+    };
     let common = statuses
         .iter()
         .flatten()

@@ -1,0 +1,46 @@
+# Three pods in which gauntlet starts and stops etcd. etcd is not the containers' main process, because the kubelet
+# would restart it after a kill, at a time of its own choosing.
+apiVersion: v1
+kind: Namespace
+metadata: {name: gauntlet}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: etcd, namespace: gauntlet}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: etcd}
+  ports:
+    - {name: client, port: 2379}
+    - {name: peer, port: 2380}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: etcd, namespace: gauntlet}
+spec:
+  serviceName: etcd
+  replicas: 3
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app: etcd}
+  template:
+    metadata:
+      labels: {app: etcd}
+    spec:
+      # The pod's init process then reaps killed members.
+      shareProcessNamespace: true
+      containers:
+        - name: etcd
+          image: gauntlet-etcd:3.7.4 # Build it from the Containerfile beside this file.
+          command: [sleep, infinity]
+          securityContext:
+            capabilities: {add: [NET_ADMIN]}
+          volumeMounts:
+            - {name: data, mountPath: /var/tmp/gauntlet}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 2Gi}

@@ -1,0 +1,154 @@
+//! `run --endpoints` on a store that holds data and has another writer.
+
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use checker::history::{Bytes, PutRequest, RangeRequest, Request, Response};
+use client::rpc::{Endpoint, Session};
+use failpoints::ports::{PortLease, lease};
+
+use super::{GAUNTLET, results};
+use crate::support::Gauntlet;
+
+/// A member of the embedded store that the test runs itself.
+struct RunningStore {
+    process: Child,
+    ports: [PortLease; 2],
+}
+
+impl Drop for RunningStore {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl RunningStore {
+    fn start(gauntlet: &Gauntlet) -> Self {
+        let ports = [lease().unwrap(), lease().unwrap()];
+        let [client, peer] = ports.each_ref().map(PortLease::url);
+        let mut command = Command::new(GAUNTLET);
+        command.args([
+            "store",
+            "--listen-client-urls",
+            &client,
+            "--advertise-client-urls",
+            &client,
+        ]);
+        command
+            .args(["--listen-peer-urls", &peer, "--data-dir"])
+            .arg(gauntlet.out.path().join("data"));
+        let process = command.stderr(Stdio::null()).spawn().unwrap();
+        Self { process, ports }
+    }
+
+    /// Repeats a request until it succeeds.
+    fn send(&self, request: &Request) -> Response {
+        let address = format!("127.0.0.1:{}", self.ports[0].port());
+        runner::run::runtime(1).unwrap().block_on(async {
+            let mut session = Session::new(&Endpoint { address, tls: None }).unwrap();
+            for _ in 0..1200 {
+                if let Some(response) = session
+                    .call(request, Duration::from_secs(30))
+                    .await
+                    .response()
+                {
+                    return response.clone();
+                }
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            panic!("{request:?} keeps failing")
+        })
+    }
+
+    fn put(&self, key: &str, lease: i64) {
+        self.send(&Request::Put(PutRequest {
+            key: key.into(),
+            value: "theirs".into(),
+            lease,
+            ..PutRequest::default()
+        }));
+    }
+
+    /// The keys at a revision, each with its version.
+    fn keys(&self, revision: i64) -> Vec<(String, i64)> {
+        let Response::Range(all) = self.send(&Request::Range(RangeRequest {
+            key: Bytes::from([0]),
+            range_end: Bytes::from([0]),
+            revision,
+            ..RangeRequest::default()
+        })) else {
+            panic!("not a range response")
+        };
+        Vec::from_iter(all.kvs.iter().map(|kv| (kv.key.to_string(), kv.version)))
+    }
+}
+
+#[test]
+fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
+    let gauntlet = Gauntlet::new();
+    let store = RunningStore::start(&gauntlet);
+    // The harness uses this key and this lease ID too.
+    store.put("gauntlet/last", 0);
+    store.send(&Request::LeaseGrant { id: 1, ttl: 3600 });
+    store.put("leased", 1);
+    let before = store.keys(0);
+
+    let (url, is_over) = (store.ports[0].url(), AtomicBool::new(false));
+    let output = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                store.put("other", 0);
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        let args = [
+            "run",
+            "steady",
+            "random-kills",
+            "--runs=2",
+            "--time=300ms",
+            "--endpoints",
+            &url,
+        ];
+        let weight = "--set=traffic.profile.weights.lease_revoke_any=3";
+        let runs =
+            std::panic::catch_unwind(|| results(gauntlet.command(&args).args(["--json", weight])));
+        is_over.store(true, Ordering::Relaxed);
+        runs
+    });
+    let runs = output.unwrap();
+    let verdicts = Vec::from_iter(runs.iter().map(|run| &run["verdict"]));
+    assert_eq!(verdicts, ["holds", "holds", "skipped"], "{runs:#?}");
+
+    let mut after = store.keys(0);
+    assert_eq!(after.pop().unwrap().0, "other");
+    assert_eq!(after, before);
+    assert_eq!(store.keys(2).len(), 1, "nothing was compacted");
+    let leases = store.send(&Request::LeaseList);
+    assert!(
+        matches!(&leases, Response::Leases { leases, .. } if leases == &["1"]),
+        "{leases:?}"
+    );
+}
+
+#[test]
+fn a_mistake_is_rejected_before_anything_is_written() {
+    let (gauntlet, port) = (Gauntlet::new(), lease().unwrap());
+    let endpoints = format!("--endpoints={}", port.url());
+    for (args, expected) in [
+        (&[endpoints.as_str()][..], "refused"),
+        (&[&endpoints, "--store=embedded"], "cannot be used with"),
+        (
+            &[&endpoints, "--allow-cluster-wide=auth"],
+            "allowed: compact",
+        ),
+        (&["--user=root:x"], "need --endpoints"),
+    ] {
+        let output = gauntlet.call(&[&["run", "steady"], args].concat());
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(64), "{message}");
+        assert!(message.contains(expected), "{message}");
+    }
+}

@@ -1,0 +1,196 @@
+//! What a run needs around its members: the commands of a store file, or a gateway to a running cluster.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::recorder::Recorder;
+use deploy::{Deployment, Gateway, RunningCluster, Site, accepts_connections};
+use futures_util::future::join_all;
+use tokio::net::TcpListener;
+
+use super::member::{Control, Life, Member};
+use super::remote::RemoteState;
+use super::{Cluster, Program};
+use crate::system::console::errln;
+use crate::system::usage::usage;
+
+/// The file in a run directory that lists the results of the store file's commands.
+pub(crate) const COMMANDS_LOG: &str = "commands.log";
+
+pub(super) const POLL: Duration = Duration::from_millis(25);
+
+/// The shape of a store that is more than one local process per member.
+#[derive(Debug)]
+pub(crate) enum Topology {
+    /// A store file, and the program of each of its services.
+    Deployed(Arc<Deployment>, Vec<Program>),
+    Running(Arc<RunningCluster>),
+}
+
+/// Topologies are compared by identity.
+impl PartialEq for Topology {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self, other)
+    }
+}
+
+impl Eq for Topology {}
+
+impl Topology {
+    pub(crate) fn deployment(&self) -> Option<&Deployment> {
+        match self {
+            Self::Deployed(deployment, _) => Some(deployment),
+            Self::Running(_) => None,
+        }
+    }
+
+    /// The number of members, if the scenario does not choose it.
+    pub(crate) fn members(&self) -> Option<u32> {
+        match self {
+            Self::Deployed(deployment, _) => deployment.members,
+            Self::Running(cluster) => u32::try_from(cluster.members.len()).ok(),
+        }
+    }
+}
+
+/// The parts of a run that outlive its cluster, so that they can be cleaned up after a failure or Ctrl-C.
+#[derive(Clone, Default)]
+pub(crate) struct Environment {
+    pub(super) site: Option<Arc<Site>>,
+    gateway: Option<Arc<Gateway>>,
+}
+
+impl Environment {
+    /// Creates the environment of the run in `dir`. Runs and sends nothing yet.
+    pub(crate) fn new(program: &Program, dir: &Path) -> anyhow::Result<Self> {
+        let mut environment = Self::default();
+        match program.arguments.topology() {
+            Some(Topology::Deployed(deployment, _)) => {
+                let site = Site::new(deployment.clone(), &dir.join(COMMANDS_LOG));
+                environment.site = Some(Arc::new(site));
+            }
+            Some(Topology::Running(cluster)) => {
+                environment.gateway = Some(Arc::new(Gateway::new(cluster.clone())?));
+            }
+            None => {}
+        }
+        Ok(environment)
+    }
+
+    pub(super) async fn open(&self, members: u32, recorder: &Recorder) -> anyhow::Result<()> {
+        let opened = match (&self.site, &self.gateway) {
+            (Some(site), _) => site.open(members as usize).await,
+            (None, Some(gateway)) => gateway.open(recorder.clone()).await,
+            (None, None) => Ok(()),
+        };
+        opened.map_err(|error| usage(format!("{error:#}")))
+    }
+
+    /// Undoes what the run did outside its directory, and prints a warning for anything that remains.
+    pub(crate) async fn close(self, is_interrupted: bool) {
+        if is_interrupted && (self.site.is_some() || self.gateway.is_some()) {
+            errln!("gauntlet: cleaning up; interrupt again to skip that");
+        }
+        let failures = match (self.site, self.gateway) {
+            (Some(site), _) => site.close().await,
+            (None, Some(gateway)) => gateway.close().await,
+            (None, None) => Vec::new(),
+        };
+        for failure in failures {
+            errln!("gauntlet: warning: cleaning up failed: {failure:#}");
+        }
+    }
+
+    /// The site, if its members are remote.
+    pub(super) fn remote_site(&self) -> Option<&Site> {
+        let site = self.site.as_deref();
+        site.filter(|site| site.deployment().remote.is_some())
+    }
+
+    pub(super) fn has_local_members(&self) -> bool {
+        self.remote_site().is_none() && self.gateway.is_none()
+    }
+
+    /// Connects a new member to the process that it stands for, unless it is to be a child process.
+    pub(super) async fn adopt(
+        &self,
+        name: &str,
+        index: usize,
+        member: &mut Member,
+    ) -> anyhow::Result<()> {
+        let local_address = (Ipv4Addr::LOCALHOST, member.client.port());
+        if let Some(gateway) = &self.gateway {
+            let found = gateway.cluster().members.get(index);
+            let found =
+                found.ok_or_else(|| usage(format!("--endpoints has no address for {name}")))?;
+            gateway.serve(index, TcpListener::bind(local_address).await?);
+            (member.control, member.life, member.id) = (Control::External, Life::Up, found.id);
+            member.program.version.clone_from(&found.version);
+        }
+        if let Some(remote) = self
+            .site
+            .as_ref()
+            .and_then(|site| site.deployment().remote.as_ref())
+        {
+            let mut state = RemoteState::new(remote.host(name)?);
+            if member.client_proxy.is_some() {
+                state.forward(TcpListener::bind(local_address).await?);
+            }
+            member.control = Control::Remote(state);
+        }
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// Whether the members are controlled through the commands of a store file.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.inner.environment.remote_site().is_some()
+    }
+
+    /// Whether the cluster was already running, so that it may have other writers.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.inner.environment.gateway.is_some()
+    }
+
+    /// Starts the services, and then these members.
+    pub(super) async fn start_all(&self, members: &[String]) -> anyhow::Result<()> {
+        if self.is_shared() {
+            members.iter().for_each(|name| self.announce(name));
+            return self.record_membership().await;
+        }
+        if self.is_remote() {
+            let started = join_all(members.iter().map(|name| self.start_remote(name)));
+            return started.await.into_iter().collect();
+        }
+        for service in self.services() {
+            self.start_service(&service).await?;
+        }
+        let have_peers = self.inner.options.program.arguments.uses("initial_cluster");
+        for (index, name) in members.iter().enumerate() {
+            self.spawn(name, None).await?;
+            // Instances that share a database would race to create its schema.
+            if index == 0 && members.len() > 1 && !have_peers {
+                self.wait_until_listening(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a member accepts connections or exits. The setup reports a member that does neither.
+    async fn wait_until_listening(&self, name: &str) -> anyhow::Result<()> {
+        let Some(site) = &self.inner.environment.site else {
+            return Ok(());
+        };
+        let (address, start) = (self.endpoint(name).await?.address, Instant::now());
+        while start.elapsed() < site.deployment().timeout
+            && self.is_running(name).await
+            && !accepts_connections(&address).await
+        {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+}

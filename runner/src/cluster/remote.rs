@@ -1,0 +1,374 @@
+//! Members that are controlled through the commands of a store file. [`Site`] runs and verifies the commands; this
+//! module records their effects as those of local processes are recorded.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use checker::history::{
+    Cause, How, ObservationRecord, ProcessEvent, ProcessEventKind, RangeRequest, Request,
+};
+use client::rpc::Session;
+use deploy::{Host, LinkFault, LinkFaults, Site};
+use failpoints::network::{Effect, How as CutHow, Link};
+use futures_util::future::join_all;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use super::ends::InjectedFaults;
+use super::environment::POLL;
+use super::member::{Control, Life, Member};
+use super::{Cluster, MemberEnded, find, find_mut, logs};
+
+const SIGKILL: i32 = 9;
+const SIGTERM: i32 = 15;
+
+/// The exit status that is recorded if a member exits by itself. Its real status is unknown.
+const UNKNOWN_STATUS: i32 = -1;
+
+/// The number of log lines that are recorded with an exit.
+const LAST_LINES: usize = 10;
+
+/// An isolated member must stop serving reads within this time. Each read waits for [`READ_LIMIT`].
+const ISOLATION_LIMIT: Duration = Duration::from_secs(3);
+const READ_LIMIT: Duration = Duration::from_millis(300);
+
+pub(super) struct RemoteState {
+    pub(super) client_address: String,
+    pub(super) peer_url: String,
+    pub(super) is_running: bool,
+    /// Aborts the forwarding of connections when dropped.
+    forwarder: JoinSet<()>,
+}
+
+impl RemoteState {
+    pub(super) fn new(host: &Host) -> Self {
+        Self {
+            client_address: host.client.clone(),
+            peer_url: host.peer_url.clone(),
+            is_running: false,
+            forwarder: JoinSet::new(),
+        }
+    }
+
+    /// Forwards the connections of a local port to the member. Client proxies connect only to local ports.
+    pub(super) fn forward(&mut self, listener: TcpListener) {
+        let address = self.client_address.clone();
+        self.forwarder.spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                while connections.try_join_next().is_some() {}
+                match listener.accept().await {
+                    Ok((client, _)) => drop(connections.spawn(relay(client, address.clone()))),
+                    Err(_) => tokio::time::sleep(POLL).await,
+                }
+            }
+        });
+    }
+}
+
+async fn relay(mut client: TcpStream, address: String) -> std::io::Result<()> {
+    let mut member = TcpStream::connect(address).await?;
+    client.set_nodelay(true)?;
+    member.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut member)
+        .await
+        .map(drop)
+}
+
+impl Member {
+    fn set_running(&mut self, is_running: bool) {
+        if let Control::Remote(remote) = &mut self.control {
+            remote.is_running = is_running;
+        }
+        self.paused = false;
+    }
+
+    /// The log offset and the number of the member's latest process.
+    fn latest_process(&self) -> (u64, u32) {
+        let latest = self.processes.last();
+        latest.map_or((0, 0), |(log_from, process)| (*log_from, process.pid))
+    }
+}
+
+impl Cluster {
+    fn site(&self) -> anyhow::Result<&Site> {
+        self.inner
+            .environment
+            .remote_site()
+            .context("the members are not remote")
+    }
+
+    async fn update<T>(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut Member) -> T,
+    ) -> anyhow::Result<T> {
+        Ok(change(find_mut(
+            &mut *self.inner.members.lock().await,
+            name,
+        )?))
+    }
+
+    pub(super) async fn start_remote(&self, name: &str) -> anyhow::Result<()> {
+        let recorder = &self.inner.recorder;
+        let (command, log, log_from, number) = {
+            let mut members = self.inner.members.lock().await;
+            // Real pids are unknown, so the run's processes are numbered.
+            let earlier: usize = members.values().map(|member| member.processes.len()).sum();
+            let number = u32::try_from(earlier + 1)?;
+            let member = find_mut(&mut members, name)?;
+            let mut command = Command::new(&member.program.binary);
+            command.args(
+                member
+                    .program
+                    .arguments
+                    .fill(&self.flags(name, member, Vec::new())),
+            );
+            let log_from = std::fs::metadata(member.log()).map_or(0, |log| log.len());
+            let process = InjectedFaults::new(number, Instant::now(), recorder.clone());
+            member.processes.push((log_from, Arc::new(process)));
+            (command, member.log(), log_from, number)
+        };
+        let at = recorder.clock().now();
+        if let Err(error) = self.site()?.start(name, command).await {
+            self.fetch_log(name).await?;
+            let mut lines = vec![format!("{error:#}")];
+            lines.extend(logs::exit_cause(&log, log_from));
+            bail!(lines.join("\n    "));
+        }
+        self.update(name, |member| {
+            member.set_running(true);
+            member.life = Life::Up;
+        })
+        .await?;
+        let start = ProcessEvent {
+            at,
+            member: name.to_owned(),
+            pid: number,
+            event: ProcessEventKind::Started,
+            planned: true,
+            causes: Vec::new(),
+            last_lines: Vec::new(),
+        };
+        recorder.observe(ObservationRecord::Process(start)).await?;
+        self.announce(name);
+        Ok(())
+    }
+
+    /// Runs the `kill` command if `how` is [`How::Killed`], and the `stop` command otherwise.
+    pub(super) async fn stop_remote(&self, name: &str, how: How, by: &str) -> anyhow::Result<()> {
+        let site = self.site()?;
+        self.detect_remote_exit(name).await?;
+        if !self.is_running(name).await {
+            self.update(name, |member| member.life = Life::Down).await?;
+            bail!("{name} is not running");
+        }
+        if how != How::Killed && self.is_paused(name).await {
+            self.resume(name).await?;
+        }
+        let (at, by) = (self.inner.recorder.clock().now(), by.to_owned());
+        self.update(name, |member| member.life = Life::Down).await?;
+        let (stopped, signal) = if how == How::Killed {
+            (site.kill(name).await, SIGKILL)
+        } else {
+            (site.stop(name).await, SIGTERM)
+        };
+        // A command may fail although it has had its effect.
+        if stopped.is_ok() || site.has_exited(name).await? {
+            let event = ProcessEventKind::Signalled { signal };
+            self.record_remote_exit(name, event, vec![Cause { at, how, by }])
+                .await?;
+        } else {
+            self.update(name, |member| member.life = Life::Up).await?;
+        }
+        stopped
+    }
+
+    /// Records and describes the exit of a member that should be running, if its port refuses connections.
+    pub(super) async fn detect_remote_exit(
+        &self,
+        name: &str,
+    ) -> anyhow::Result<Option<MemberEnded>> {
+        let running_process = |member: &mut Member| {
+            (member.life == Life::Up && member.is_running()).then(|| member.latest_process())
+        };
+        let Some(process) = self.update(name, running_process).await? else {
+            return Ok(None);
+        };
+        // A step in the background may stop the member meanwhile.
+        if !self.site()?.has_exited(name).await?
+            || self.update(name, running_process).await? != Some(process)
+        {
+            return Ok(None);
+        }
+        let event = ProcessEventKind::Exited {
+            code: UNKNOWN_STATUS,
+        };
+        self.record_remote_exit(name, event, Vec::new()).await?;
+        let log = self.update(name, |member| member.log()).await?;
+        Ok(Some(MemberEnded::ByItself {
+            member: name.to_owned(),
+            status: "its port refuses connections".into(),
+            lines: logs::exit_cause(&log, process.0).join("\n    "),
+        }))
+    }
+
+    async fn record_remote_exit(
+        &self,
+        name: &str,
+        event: ProcessEventKind,
+        causes: Vec<Cause>,
+    ) -> anyhow::Result<()> {
+        let recorder = &self.inner.recorder;
+        let at = recorder.clock().now();
+        let exited = |member: &mut Member| {
+            member.set_running(false);
+            (member.log(), member.latest_process())
+        };
+        let (log, (log_from, number)) = self.update(name, exited).await?;
+        self.fetch_log(name).await?;
+        // A fatal line before a kill is not explained by it.
+        let is_killed = causes.iter().any(|cause| cause.how == How::Killed);
+        let last_lines = if is_killed {
+            Vec::new()
+        } else {
+            logs::final_lines(&log, log_from, LAST_LINES)
+        };
+        let exit = ProcessEvent {
+            at,
+            member: name.to_owned(),
+            pid: number,
+            event,
+            planned: !causes.is_empty(),
+            causes,
+            last_lines,
+        };
+        Ok(recorder.observe(ObservationRecord::Process(exit)).await?)
+    }
+
+    /// Copies a member's new log lines into the run directory. Fails only if the recorder has stopped.
+    async fn fetch_log(&self, name: &str) -> anyhow::Result<()> {
+        let log = find(&*self.inner.members.lock().await, name)?.log();
+        if let Err(error) = self.site()?.fetch_log(name, &log).await {
+            let note = format!("the log of {name} is incomplete: {error:#}");
+            self.inner.recorder.note(note).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn set_remote_paused(&self, name: &str, paused: bool) -> anyhow::Result<()> {
+        if !self.is_running(name).await {
+            bail!("{name} is not running");
+        }
+        if paused {
+            // Even a command that fails may have paused it.
+            self.update(name, |member| member.paused = true).await?;
+            self.site()?.pause(name).await
+        } else {
+            self.site()?.resume(name).await?;
+            self.update(name, |member| member.paused = false).await
+        }
+    }
+
+    /// Stops the remote members at the end of a run, and fetches their logs.
+    pub(super) async fn stop_remote_members(&self) -> anyhow::Result<()> {
+        let Ok(site) = self.site() else {
+            return Ok(());
+        };
+        let how = if site.can_kill() {
+            How::Killed
+        } else {
+            How::Stopped
+        };
+        let names = self.names_where(Member::is_running).await;
+        let stops = names
+            .iter()
+            .map(|name| self.stop_remote(name, how, "the end of the run"));
+        for (name, stopped) in names.iter().zip(join_all(stops).await) {
+            if let Err(error) = stopped {
+                let note = format!("{name} was not stopped at the end of the run: {error:#}");
+                self.inner.recorder.note(note).await?;
+                self.fetch_log(name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The faults that the plan currently requires on links between remote members. A partition overrides a slow link.
+    fn remote_link_faults(&self) -> anyhow::Result<LinkFaults> {
+        let mut faults = LinkFaults::new();
+        for (link, effect) in self.direct_link_faults()? {
+            let Some((from, to)) = link.from.zip(link.to) else {
+                continue;
+            };
+            match effect {
+                Effect::Slow(slow) => {
+                    faults.entry((from, to)).or_insert(LinkFault::Slow(slow));
+                }
+                Effect::Cut(how) => {
+                    // A reset affects both directions.
+                    if how == CutHow::Reset {
+                        faults.insert((to.clone(), from.clone()), LinkFault::Partition);
+                    }
+                    faults.insert((from, to), LinkFault::Partition);
+                }
+            }
+        }
+        Ok(faults)
+    }
+
+    /// Runs the commands that bring the links between remote members into the state that the plan requires.
+    pub(super) async fn update_remote_links(&self) -> anyhow::Result<()> {
+        match self.site() {
+            Ok(site) => site.set_link_faults(|| self.remote_link_faults()).await,
+            Err(_) => Ok(()),
+        }
+    }
+
+    pub(super) async fn reset_remote_connections(
+        &self,
+        links: &BTreeSet<Link>,
+    ) -> anyhow::Result<()> {
+        let ends = links
+            .iter()
+            .filter_map(|link| link.from.clone().zip(link.to.clone()));
+        self.site()?.reset_connections(&ends.collect()).await
+    }
+
+    /// Fails if one of these members keeps serving linearizable reads although it can reach no peer. The `probe`
+    /// command alone would accept a firewall rule that spares established connections.
+    pub(super) async fn verify_remote_isolation(&self, members: &[String]) -> anyhow::Result<()> {
+        let names = self.names().await;
+        if !self.is_remote() || names.len() < 2 {
+            return Ok(());
+        }
+        let is_isolated = |member: &String| {
+            let faults = self.remote_link_faults().unwrap_or_default();
+            let mut peers = names.iter().filter(|peer| *peer != member);
+            peers.all(|peer| {
+                faults.get(&(member.clone(), peer.clone())) == Some(&LinkFault::Partition)
+            })
+        };
+        let read = Request::Range(RangeRequest {
+            key: "gauntlet/ready".into(),
+            ..RangeRequest::default()
+        });
+        for member in members {
+            let mut session = Session::new(&self.endpoint(member).await?)?;
+            let start = Instant::now();
+            while is_isolated(member) && session.call(&read, READ_LIMIT).await.response().is_some()
+            {
+                if start.elapsed() > ISOLATION_LIMIT {
+                    bail!(
+                        "{member} still serves linearizable reads: `partition` must also block established connections"
+                    );
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        Ok(())
+    }
+}

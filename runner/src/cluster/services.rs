@@ -1,0 +1,170 @@
+//! The services of a store file, such as a database. They are processes like members, but not part of the cluster.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use checker::history::How;
+use deploy::Descendants;
+use failpoints::network::PeerProxies;
+use failpoints::ports::PortLease;
+use failpoints::process::Handle;
+
+use super::environment::{Environment, POLL, Topology};
+use super::member::{Control, Member};
+use super::processes::make_private;
+use super::{Cluster, Options, Ports, SERVICES_DIR, find, find_mut, new_member};
+use crate::system::usage::usage;
+
+/// How long a service may take to shut down at the end of a run, before it is killed.
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(3);
+
+pub(super) struct ServiceState {
+    /// The port of the proxy through which members reach the service, if the plan cuts links.
+    _proxy: Option<PortLease>,
+    descendants: Descendants,
+}
+
+/// Creates the ports, directory and proxy of each service, and runs its `setup` command.
+pub(super) async fn prepare(
+    environment: &Environment,
+    options: &Options,
+    ports: &mut Ports,
+    proxies: Option<&PeerProxies>,
+) -> anyhow::Result<Vec<(String, Member)>> {
+    let mut prepared = Vec::new();
+    let (Some(site), Some(Topology::Deployed(deployment, programs))) =
+        (&environment.site, options.program.arguments.topology())
+    else {
+        return Ok(prepared);
+    };
+    for (service, program) in deployment.services.iter().zip(programs) {
+        let name = &service.name;
+        let mut member = new_member(options, SERVICES_DIR, name, ports)?;
+        let proxy = member.proxy.take();
+        if let (Some(proxies), Some(proxy)) = (proxies, &proxy) {
+            let added = proxies.add(name, proxy.port(), member.client.port()).await;
+            added.with_context(|| format!("cannot start the proxy of {name}"))?;
+        }
+        let port = proxy.as_ref().unwrap_or(&member.client).port();
+        site.register_service(name, port, &member.data_dir());
+        (member.client_proxy, member.gofail) = (None, None);
+        member.program = program.clone();
+        member.initial_cluster = format!("{name}={}", member.peer_url(false));
+        member.control = Control::Service(ServiceState {
+            _proxy: proxy,
+            descendants: Descendants::default(),
+        });
+        prepared.push((name.clone(), member));
+    }
+    for (service, (_, member)) in deployment.services.iter().zip(&prepared) {
+        make_private(&member.data_dir())?;
+        let set_up = site.set_up_service(service, member.client.port()).await;
+        set_up.map_err(|error| usage(format!("{error:#}")))?;
+    }
+    Ok(prepared)
+}
+
+impl Member {
+    /// Pauses or resumes the processes that a service has started.
+    pub(super) fn set_descendants_paused(&mut self, pid: i32, paused: bool) {
+        if let Control::Service(service) = &mut self.control {
+            if paused {
+                service.descendants.pause(pid);
+            } else {
+                service.descendants.resume();
+            }
+        }
+    }
+
+    /// Kills the processes that a service has started. All are paused first, so that none reacts to another's exit.
+    pub(super) fn kill_descendants(&mut self, process: &Handle) {
+        if let Control::Service(service) = &mut self.control
+            && process.pause().is_ok()
+        {
+            service.descendants.pause(process.pid());
+            service.descendants.kill();
+        }
+    }
+}
+
+impl Cluster {
+    /// The names of the services, in the order of the store file.
+    pub(crate) fn services(&self) -> Vec<String> {
+        let sites = self.inner.environment.site.iter();
+        let services = sites.flat_map(|site| &site.deployment().services);
+        services.map(|service| service.name.clone()).collect()
+    }
+
+    pub(crate) fn is_service(&self, name: &str) -> bool {
+        let site = self.inner.environment.site.as_ref();
+        site.is_some_and(|site| site.deployment().service(name).is_some())
+    }
+
+    /// The services that members connect to.
+    pub(crate) fn linked_services(&self) -> Vec<String> {
+        let command = &self.inner.options.program.arguments;
+        let mut services = self.services();
+        services.retain(|name| command.uses(&format!("{name}.port")));
+        services
+    }
+
+    /// Starts a service, and waits until it is ready.
+    pub(super) async fn start_service(&self, name: &str) -> anyhow::Result<()> {
+        let site = self
+            .inner
+            .environment
+            .site
+            .as_ref()
+            .context("the store has no services")?;
+        let service = site.deployment().service(name);
+        let service = service.with_context(|| format!("there is no service {name}"))?;
+        self.reap_descendants(name).await?;
+        self.spawn(name, None).await?;
+        let port = find(&*self.inner.members.lock().await, name)?.client.port();
+        let (start, limit) = (Instant::now(), site.deployment().timeout);
+        while !site.is_service_ready(service, port).await? {
+            if let Some(exit) = self.unexpected_end(name).await {
+                return Err(exit.into());
+            }
+            if start.elapsed() > limit {
+                let seconds = limit.as_secs();
+                bail!("{name} was not ready within {seconds} s; see {SERVICES_DIR}/{name}/log");
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        self.mark_served(name).await;
+        Ok(())
+    }
+
+    /// Waits until the descendants of a service's previous process have exited.
+    async fn reap_descendants(&self, name: &str) -> anyhow::Result<()> {
+        let descendants = match &mut find_mut(&mut *self.inner.members.lock().await, name)?.control
+        {
+            Control::Service(service) => std::mem::take(&mut service.descendants),
+            _ => Descendants::default(),
+        };
+        descendants.kill_and_wait().await;
+        Ok(())
+    }
+
+    /// Stops the services, last first. They get SIGTERM, so that they can release shared memory and the like.
+    pub(super) async fn stop_services(&self) -> anyhow::Result<()> {
+        const CAUSE: &str = "the end of the run";
+        for name in self.services().iter().rev() {
+            if self.is_running(name).await {
+                let process = self.plan_end(name, How::Stopped, CAUSE).await?;
+                // It may exit at any time.
+                let _ = process.terminate();
+                if tokio::time::timeout(SHUTDOWN_LIMIT, process.exit())
+                    .await
+                    .is_err()
+                {
+                    let _ = self.plan_end(name, How::Killed, CAUSE).await?.kill();
+                    process.exit().await;
+                }
+            }
+            self.reap_descendants(name).await?;
+        }
+        Ok(())
+    }
+}
