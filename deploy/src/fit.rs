@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scenarios::plan::{Action, Clients, Event, Network, Plan};
+use scenarios::plan::{Action, Clients, Condition, Event, Network, Plan};
 
 use crate::deployment::Remote;
 use crate::running::RunningCluster;
@@ -34,6 +34,8 @@ fn control_for(action: &Action) -> Option<Control> {
         | Action::PowerLoss(_)
         | Action::DiskFault(_)
         | Action::FlipBit { .. }
+        | Action::CorruptValue { .. }
+        | Action::Restore { .. }
         | Action::Swap { .. }
         | Action::MemberAdd { .. }
         | Action::MemberRemove { .. }
@@ -48,8 +50,16 @@ fn local_parts(plan: &Plan) -> impl Iterator<Item = &'static str> {
     let mut events = plan.steps.iter().filter_map(|step| step.when.as_ref());
     let follows_log =
         events.any(|when| matches!(when.event, Event::Log { .. } | Event::NeedsSnapshot { .. }));
+    let expects_log = plan.steps.iter().any(|step| {
+        matches!(&step.action, Action::Expect(expect)
+            if matches!(expect.condition, Condition::Log { .. } | Condition::NoLog { .. }))
+    });
+    let limits_log = plan.limits.iter().any(|limit| limit.log.is_some());
     let parts = [
-        ("waiting for a line in a member's log", follows_log),
+        (
+            "following a member's log",
+            follows_log || expects_log || limits_log,
+        ),
         ("a simulated disk", plan.cluster.disk.is_some()),
         (
             "a network namespace",
@@ -163,7 +173,9 @@ impl RunningCluster {
                 .map(|flag| format!("the flag {flag}")),
         );
         for action in plan.steps.iter().map(|step| &step.action) {
-            if control_for(action).is_some() || matches!(action, Action::Inspect { .. }) {
+            if control_for(action).is_some()
+                || matches!(action, Action::Inspect { .. } | Action::Request(_))
+            {
                 parts.insert(format!("the step {}", action.name()));
             }
         }

@@ -274,6 +274,18 @@ impl<'a> FinalReads<'a> {
         self.serializable.is_empty() && self.linearizable.is_empty()
     }
 
+    /// Uses the linearizable reads instead if no serializable read was sent, because the store has none.
+    pub(super) fn or_linearizable(mut self, run: &Run<'a>) -> Self {
+        let mut reads = run.asked_for(Purpose::ConvergenceContent);
+        if !reads.any(|read| matches!(&read.request, Request::Range(range) if range.serializable)) {
+            self.serializable = std::mem::take(&mut self.linearizable);
+            let compared = &self.serializable;
+            self.missing
+                .retain(|member, _| !compared.contains_key(member));
+        }
+        self
+    }
+
     pub(super) fn of(run: &Run<'a>, roster: &Roster<'a>) -> Self {
         let mut contents = Self::default();
         let members = roster.members();

@@ -110,6 +110,8 @@ impl RunningCluster {
             Feature::Membership,
             Feature::Learner,
             Feature::Downgrade,
+            // The gateway forwards only gRPC.
+            Feature::Monitoring,
             // A hash reads all keys.
             Feature::HashKv,
             // These are the scenario's own certificates.

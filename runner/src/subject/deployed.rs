@@ -107,11 +107,13 @@ fn combined_hash(file: &Path, program: &Path) -> anyhow::Result<String> {
 fn missing_features(deployment: &Deployment, command: &Template) -> Vec<Feature> {
     let has_several = deployment.members.is_some_and(|members| members > 1);
     if deployment.remote.is_some() {
-        let mut features = vec![Feature::Tls];
+        let mut features = vec![Feature::Tls, Feature::EtcdLog];
         features.extend((!has_several).then_some(Feature::Clusters));
         return features;
     }
     let mut features = lacks_by_command(command);
+    // A program that takes none of etcd's flags does not have its metrics either.
+    features.extend((!command.takes_etcd_flags()).then_some(Feature::Monitoring));
     features.retain(|feature| match feature {
         Feature::Clusters => !has_several,
         // The links to services have proxies.

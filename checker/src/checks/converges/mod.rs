@@ -42,7 +42,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
         );
     }
     let quiet = StatusRounds::of(run, &roster);
-    let contents = FinalReads::of(run, &roster);
+    let contents = FinalReads::of(run, &roster).or_linearizable(run);
     if run.shares_cluster() {
         let why = "the cluster may have other writers";
         findings.not_judged(members.len(), "final revision", why);
