@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use checker::history::Phase;
+use checker::verdict::Guarantee;
 use scenarios::plan::{Plan, StepPhase};
 
 use crate::nemesis::Nemesis;
@@ -12,6 +13,7 @@ use crate::run::progress::Progress;
 use crate::run::{Driven, RunOptions, come_to_rest, record};
 use crate::tap::{Attachment, Tap};
 use crate::workload::admin::Admin;
+use crate::workload::sampler::Sampler;
 use crate::workload::traffic::Gate;
 use crate::workload::{setup, wind_down};
 
@@ -62,13 +64,23 @@ pub async fn drive<T>(
     record_values: bool,
     clients: impl AsyncFnOnce(&TestCluster) -> anyhow::Result<T>,
 ) -> anyhow::Result<Driven<T>> {
+    // A scenario's limits assume its own traffic.
+    let mut plan = plan.clone();
+    plan.limits.clear();
+    plan.tests
+        .retain(|guarantee| *guarantee != Guarantee::Limits);
+    let plan = &plan;
     let progress = Progress::new("", true);
     let phases = async |admin: &Admin| {
         let cluster = set_up(plan, admin, record_values).await?;
-        let result = clients(&cluster).await?;
+        let sampler = Sampler::start(admin, plan).await?;
+        let result = sampler
+            .during(&Gate::default(), clients(&cluster))
+            .await??;
         tokio::time::sleep(DRAIN_TIME).await;
         cluster.nemesis.disarm_all().await?;
         come_to_rest(plan, admin, &progress, &cluster.tap.leases()).await?;
+        sampler.finish().await?;
         Ok(result)
     };
     record(plan, options, &progress, phases).await
