@@ -66,6 +66,9 @@ pub fn parse_action(
         fields.finish();
         Some(action)
     });
+    if let (Ok(_), Some(flaw)) = (&parsed, draft.flaws.first()) {
+        return Err(format!("{name}: {}", flaw.message));
+    }
     match parsed {
         Ok(Some(action))
             if action.about().one && action.target().is_some_and(Target::is_several) =>
@@ -127,7 +130,7 @@ mod tests {
         for (name, fields, expected) in [
             ("kil", &[("target", "m1")][..], "did you mean \"kill\""),
             ("kill", &[], "\"target\" is missing"),
-            ("kill", &[("target", "m7")], "\"m7\""),
+            ("kill", &[("target", "m7")], "m7"),
             ("heal", &[("x\"\n[y]", "1")], "unknown field"),
             ("move_leader", &[("target", "all")], "one member"),
             ("kill", &[("target", "m1"), ("target", "m2")], "set twice"),

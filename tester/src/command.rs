@@ -81,7 +81,7 @@ impl RunningCommand {
 
     /// The names of the command's processes. Their arguments may hold passwords.
     pub(crate) fn process_names(&self) -> Vec<String> {
-        let processes = supervisor::descendants(self.supervisor.id().cast_signed());
+        let processes = supervisor::descendants(self.supervisor.id().cast_signed(), |_| true);
         processes
             .into_iter()
             .take(PROCESSES_MAX)

@@ -17,12 +17,15 @@ enum Expected {
 /// shell scripts are searched too.
 pub(crate) fn mask(words: &[String], known: &[String]) -> Vec<String> {
     let mut expected = Expected::Anything;
+    let mut follows_shell_option = false;
     let mask_word = |word: &String| {
         let word = known
             .iter()
             .fold(word.clone(), |word, password| mask_known(&word, password));
         let tokens = split_script(&word);
-        let is_option = word.starts_with('-') || is_secret_assignment(&word);
+        let is_shell_option = ["-c", "-ec", "-lc", "-xc", "-euc"].contains(&word.as_str());
+        let is_script = std::mem::replace(&mut follows_shell_option, is_shell_option);
+        let is_option = !is_script && (word.starts_with('-') || is_secret_assignment(&word));
         if tokens.len() > 1 && !is_option && !matches!(expected, Expected::Secret | Expected::User)
         {
             return tokens
@@ -173,6 +176,7 @@ mod tests {
                 "sh|-c|etcdctl user add ann:k9; app --password 'k 9' -v",
                 "sh|-c|etcdctl user add ann:***; app --password *** -v",
             ),
+            ("sh|-c|API_TOKEN=k9 app -v", "sh|-c|API_TOKEN=*** app -v"),
         ] {
             assert_eq!(masked(line, &[]), expected);
         }

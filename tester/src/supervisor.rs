@@ -108,14 +108,21 @@ fn follow_orders(mut socket: File) {
 }
 
 fn signal_descendants(signal: Signal) {
-    for (pid, _) in descendants(getpid().as_raw()) {
+    // A gauntlet that acts as etcd stops its own members. It would take their early exit for a crash.
+    let executable = |process: &str| std::fs::read_link(format!("/proc/{process}/exe")).ok();
+    let includes_children =
+        |pid: i32| signal == Signal::SIGKILL || executable(&pid.to_string()) != executable("self");
+    for (pid, _) in descendants(getpid().as_raw(), includes_children) {
         // It may have exited meanwhile.
         let _ = kill(Pid::from_raw(pid), signal);
     }
 }
 
-/// The pid and name of each descendant of a process, parents first.
-pub(crate) fn descendants(root: i32) -> Vec<(i32, String)> {
+/// The pid and name of each descendant of a process, parents first. `includes_children` prunes the tree.
+pub(crate) fn descendants(
+    root: i32,
+    includes_children: impl Fn(i32) -> bool,
+) -> Vec<(i32, String)> {
     let mut children: HashMap<i32, Vec<(i32, String)>> = HashMap::new();
     let processes = procfs::process::all_processes()
         .into_iter()
@@ -130,7 +137,9 @@ pub(crate) fn descendants(root: i32) -> Vec<(i32, String)> {
     let mut found = children.remove(&root).unwrap_or_default();
     let mut next = 0;
     while let Some(&(pid, _)) = found.get(next) {
-        found.extend(children.remove(&pid).unwrap_or_default());
+        if includes_children(pid) {
+            found.extend(children.remove(&pid).unwrap_or_default());
+        }
         next += 1;
     }
     found
