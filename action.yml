@@ -1,9 +1,12 @@
 name: gauntlet
-description: Tests etcd under faults, and fails on violations that no known bug explains.
+description: Tests etcd under faults, and fails on regressions against a base build, or on violations that no known bug explains.
 inputs:
   store:
     description: Stores, one per line. etcd@3.7.4, the path of a binary, or a command (docs/stores.md).
     required: true
+  against:
+    description: The base build to compare the store with (docs/comparing.md), such as base/bin/etcd or etcd@3.7.4.
+    default: ""
   suite:
     description: smoke, full or nightly.
     default: smoke
@@ -39,6 +42,7 @@ runs:
       shell: bash
       env:
         STORE: ${{ inputs.store }}
+        AGAINST: ${{ inputs.against }}
         SUITE: ${{ inputs.suite }}
         ARGS: ${{ inputs.args }}
         OUT: ${{ inputs.out }}
@@ -47,6 +51,7 @@ runs:
         while IFS= read -r store; do
           [ -z "$store" ] || stores+=(--store "$store")
         done <<< "$STORE"
+        [ -z "$AGAINST" ] || stores+=(--against "$AGAINST")
         # Created before root can, so that they belong to the runner's user.
         mkdir -p "$OUT" ~/.cache/gauntlet
         # Simulated disks and network namespaces need root. Without it, their scenarios are reported as skipped.

@@ -7,6 +7,10 @@ on:
         description: Stores, one per line.
         type: string
         required: true
+      against:
+        description: The base build to compare the store with.
+        type: string
+        default: ""
       suite:
         description: smoke, full or nightly.
         type: string
@@ -55,5 +59,6 @@ jobs:
       - uses: ./.gauntlet
         with:
           store: ${{ inputs.store }}
+          against: ${{ inputs.against }}
           suite: ${{ inputs.suite }}
           args: --shard ${{ matrix.shard }} ${{ inputs.args }}

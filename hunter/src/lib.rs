@@ -30,5 +30,6 @@ pub(crate) mod shares;
 pub(crate) mod shrink;
 pub(crate) mod sign;
 mod state;
+pub mod transcript;
 pub(crate) mod twin;
 pub mod worker;

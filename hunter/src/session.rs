@@ -57,7 +57,7 @@ pub struct PlayResult {
     pub(crate) ends_again: bool,
     /// Whether the final states, or the responses and the twin's, could be compared completely.
     pub compared: bool,
-    responses: Responses,
+    pub(crate) responses: Responses,
     evidence: Evidence,
 }
 
@@ -196,7 +196,7 @@ impl HuntRunner {
         Ok(first)
     }
 
-    fn play_once(
+    pub(crate) fn play_once(
         &self,
         sequence: &Sequence,
         seed: u64,

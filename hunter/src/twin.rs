@@ -185,7 +185,7 @@ fn reason(refusal: &str) -> String {
 }
 
 /// The part of a response that must be equal on both clusters, unwrapped from `depth` transactions.
-fn comparable(call: Call, response: &Value, depth: usize) -> Value {
+pub(crate) fn comparable(call: Call, response: &Value, depth: usize) -> Value {
     // Tokens and member IDs differ between clusters.
     if call == Call::Authenticate || call.service() == GrpcService::Maintenance {
         return Value::Null;

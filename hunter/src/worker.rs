@@ -22,7 +22,7 @@ use crate::{draw, twin};
 const REQUESTS: usize = 400;
 
 /// The feature that a call needs. The call is not generated for a store that lacks it.
-fn required_feature(call: Call) -> Option<Feature> {
+pub(crate) fn required_feature(call: Call) -> Option<Feature> {
     Some(match (call.service(), call) {
         (GrpcService::Auth, _) => Feature::Auth,
         (GrpcService::Cluster, _) => Feature::Membership,

@@ -8,6 +8,7 @@
 //! Every length and offset in the file is checked: a damaged table is an error.
 
 mod build_info;
+mod changes;
 mod code;
 mod elf;
 mod error;
@@ -21,6 +22,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+pub use changes::{FunctionChanges, References};
 pub use code::Returns;
 pub use error::SymbolError;
 pub use results::ResultUse;

@@ -402,3 +402,34 @@ fn addresses_are_moved_by_where_a_process_was_loaded() {
         assert!(error.to_string().contains("/away"), "{error}");
     }
 }
+
+#[test]
+fn only_functions_with_other_code_or_callees_count_as_changed() {
+    const NOPS: Op = Op::Raw(&[0x90; 40]);
+    let base: [(&str, &[Op]); 6] = [
+        ("main.grows", &[RET]),
+        ("main.first", &[CHECK, RET]),
+        ("main.second", &[CHECK, RET]),
+        ("main.moves", &[Op::Call("main.grows"), RET]),
+        ("main.retargeted", &[Op::Call("main.first"), RET]),
+        ("main.removed", &[RET]),
+    ];
+    let mut new = base;
+    new[0].1 = &[NOPS, RET];
+    new[4].1 = &[Op::Call("main.second"), RET];
+    new[5].0 = "main.added";
+    let [base, new] = [base, new].map(|functions| open(&Binary::new(Layout::Go120, &functions)).0);
+    let changes = new.changes_since(&base);
+    assert_eq!(
+        Vec::from_iter(&changes.modified),
+        ["main.grows", "main.retargeted"]
+    );
+    assert_eq!(Vec::from_iter(&changes.added), ["main.added"]);
+    assert_eq!(Vec::from_iter(&changes.removed), ["main.removed"]);
+    assert_eq!(base.changes_since(&base), Default::default());
+
+    let callee = new.find("main.grows").unwrap();
+    let callers = new.callers(&[callee.entry].into(), new.functions());
+    assert_eq!(callers, [new.find("main.moves").unwrap()]);
+    assert_eq!(new.references(callers[0]).functions, ["main.grows"]);
+}

@@ -5,6 +5,7 @@
 
 mod support;
 
+mod against;
 mod armed;
 mod bad_input;
 mod builds;

@@ -13,8 +13,8 @@ use crate::Part;
 
 /// The maximum size of a step summary in bytes, with a safety margin.
 const SUMMARY_MAX: usize = 1_000_000;
-const ANNOTATIONS_MAX: usize = 10;
-const LISTED_MAX: usize = 30;
+pub(super) const ANNOTATIONS_MAX: usize = 10;
+pub(super) const LISTED_MAX: usize = 30;
 /// The maximum length of any one text, since a store's data can be arbitrarily long.
 const TEXT_MAX: usize = 2_000;
 
@@ -66,14 +66,18 @@ fn surprise(suite: &Suite, cell: &Cell) -> String {
         let _ = writeln!(text, "{more}\n");
     }
     if let Some(command) = &run.command {
-        // Use a fence longer than any run of backticks in the command.
-        let mut fence = "```".to_owned();
-        while command.contains(&fence) {
-            fence.push('`');
-        }
-        let _ = writeln!(text, "{fence}sh\n{}\n{fence}\n", truncate(command));
+        let _ = writeln!(text, "{}", code_block(command));
     }
     text
+}
+
+/// Renders a shell command, in a fence that is longer than any run of backticks in the command.
+pub(super) fn code_block(command: &str) -> String {
+    let mut fence = "```".to_owned();
+    while command.contains(&fence) {
+        fence.push('`');
+    }
+    format!("{fence}sh\n{}\n{fence}\n", truncate(command))
 }
 
 /// Says whether the bug is known, when it began, and how it affects clients.
@@ -188,7 +192,7 @@ pub fn annotations(suite: &Suite) -> Vec<String> {
     lines
 }
 
-fn command(kind: &str, title: &str, message: &str) -> String {
+pub(super) fn command(kind: &str, title: &str, message: &str) -> String {
     let data = |text: &str| {
         let text = text.replace('%', "%25").replace('\r', "%0D");
         text.replace('\n', "%0A")
@@ -197,7 +201,7 @@ fn command(kind: &str, title: &str, message: &str) -> String {
     format!("::{kind} title={title}::{}", data(message))
 }
 
-fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     let mut escape = String::with_capacity(text.len());
     for char in truncate(text).chars() {
         match char {
@@ -212,7 +216,7 @@ fn escape(text: &str) -> String {
     escape
 }
 
-fn truncate(text: &str) -> String {
+pub(super) fn truncate(text: &str) -> String {
     match text.char_indices().nth(TEXT_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

@@ -2,6 +2,7 @@
 //!
 //! [`Suite`] is the content of `results.json`. [`text()`], [`html()`], [`junit()`] and [`github`] render it.
 
+pub mod comparison;
 pub mod github;
 pub(crate) mod junit;
 mod page;

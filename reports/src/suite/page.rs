@@ -7,11 +7,11 @@ use super::{Cell, Outcome, Suite};
 use crate::document::{self, Document, report};
 use crate::page::describe;
 
-const STYLE: &str = concat!(
+pub(super) const STYLE: &str = concat!(
     include_str!("../../assets/theme.css"),
     include_str!("../../assets/suite.css"),
 );
-const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/copy.js"));
+pub(super) const SCRIPT: &str = concat!("\"use strict\";\n", include_str!("../../assets/copy.js"));
 
 /// Renders the page. It links to the run directories next to it.
 pub fn html(suite: &Suite) -> String {

@@ -129,6 +129,10 @@ impl Cluster {
             );
             inner.recorder.note(note).await?;
         }
+        if let Some(probe) = &inner.tracing.reach {
+            let tracers = &inner.tracing.tracers;
+            probe.attach(&handle, &member.program.binary, tracers).await;
+        }
         member.running = Some(Running {
             process,
             binary: member.program.binary.clone(),

@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, broadcast, mpsc};
 use super::ends::InjectedFaults;
 use super::functions::{self, first};
 use super::points::Point;
-use super::{Cluster, Happening, ends, find_mut, points};
+use super::{Cluster, Happening, ReachProbe, ends, find_mut, points};
 
 /// The members' tracers, and the state for planting bugs.
 pub(super) struct Tracing {
@@ -26,6 +26,7 @@ pub(super) struct Tracing {
     /// Functions already verified as safe to skip. Cached, since examining all callers of a function is slow.
     can_skip: Mutex<HashSet<(PathBuf, u64, Returns)>>,
     planted_hits: Arc<AtomicU64>,
+    pub(super) reach: Option<Arc<ReachProbe>>,
 }
 
 /// A function that is skipped in every process from startup, to reintroduce a bug.
@@ -156,6 +157,7 @@ impl Tracing {
             tracers: Arc::new(Tracers::new(launcher)),
             can_skip: Mutex::default(),
             planted_hits: Arc::default(),
+            reach: ReachProbe::current(),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::system::output::OutputKind;
 pub const SUMMARY: &str = "summary.json";
 
 /// Everything that gauntlet puts at the top of a run directory.
-const CONTENTS: [&str; 18] = [
+const CONTENTS: [&str; 19] = [
     COMMANDS_LOG,
     SERVICES_DIR,
     "evidence.json",
@@ -38,6 +38,7 @@ const CONTENTS: [&str; 18] = [
     "plan.toml",
     "report.html",
     "requests.jsonl",
+    "scenario.toml",
     "story.json",
     "test.json",
     "tls",

@@ -32,12 +32,15 @@ pub(super) fn parse_beside(
     struct File {
         #[serde(default)]
         bug: Vec<Spanned<Bug>>,
+        /// Intended differences, which only `ci --against` reads.
+        #[serde(default, rename = "accept")]
+        _accept: Vec<serde::de::IgnoredAny>,
     }
     let reject = |problems| Error::File {
         file: file.into(),
         problems,
     };
-    let File { bug: bugs } =
+    let File { bug: bugs, .. } =
         toml::from_str(text).map_err(|error| reject(vec![Problem::from_toml(text, &error)]))?;
     let mut problems = Vec::new();
     for (index, bug) in bugs.iter().enumerate() {

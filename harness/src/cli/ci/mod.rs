@@ -1,5 +1,6 @@
-//! `gauntlet ci`: runs a suite of scenarios in a CI pipeline.
+//! `gauntlet ci`: runs a suite of scenarios, or compares two builds, in a CI pipeline.
 
+mod against;
 mod publish;
 
 use std::path::{Path, PathBuf};
@@ -25,6 +26,7 @@ use crate::cli::conclusion::Conclusion;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
+  gauntlet ci --store bin/etcd --against etcd@3.7.4 --for 10m
   gauntlet ci --suite smoke --store bin/etcd
   gauntlet ci --suite full --store etcd@3.5.37 --store etcd@3.7.4
   gauntlet ci --suite nightly --store etcd@3.6.17 --for 3h --out \"$ARTIFACTS\"
@@ -34,6 +36,9 @@ Examples:
 Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected bug that
 did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran on a store (with --strict: a scenario
 was skipped), 70 gauntlet or an upload failed. A violation fails the suite even if later runs pass.
+
+With --against: 0 no regression, 1 the build is worse than the base, 2 too little was compared. Bugs that both builds have
+are not reported. docs/comparing.md describes the comparison.
 
 docs/ci.md has examples for GitHub, Prow, GitLab and Jenkins.";
 
@@ -49,6 +54,10 @@ pub(super) struct Args {
     /// A store to test, as for `gauntlet run`. May be repeated.
     #[arg(long, default_value = EMBEDDED)]
     pub(super) store: Vec<String>,
+    /// Compare --store with this base build, and report only what differs. With --for, the time that the suite leaves goes
+    /// to the scenarios that are most likely to exercise the changed functions.
+    #[arg(long, value_name = "STORE", requires = "store")]
+    against: Option<String>,
     /// Number of runs of each scenario on each store [default: 1; nightly: 10].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     runs: Option<u64>,
@@ -75,6 +84,9 @@ pub(super) struct Args {
     /// Directory for results.json, and for runs with a new violation, a harness failure or no verdict.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
+    /// Print results.json instead of the summary.
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     known: KnownBugs,
 }
@@ -86,15 +98,17 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     args.known.read()?;
     let out_dir = create_output_dir(&args.out)?;
     output::check_in(&args.out, &publish::REPORT_FILES)?;
+    let suite = empty_suite(args, began);
+    if let Some(base) = &args.against {
+        return against::main(args, base, suite, (start, &out_dir), uploader);
+    }
     let subjects = args
         .store
         .iter()
         .map(|spec| resolve(spec, &[]))
         .collect::<anyhow::Result<Vec<_>>>()?;
     let mut scenarios = super::scenarios(&args.scenarios)?;
-    let mut name = args.scenarios.join(" ");
     if scenarios.is_empty() {
-        name = format!("{:?}", args.suite).to_lowercase();
         scenarios = args.suite.scenarios();
     }
     // The hunt gets the last third of the time.
@@ -119,32 +133,9 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         board: ProgressDisplay::default(),
         uploader: &mut uploader,
         suite: Suite {
-            major: suite::MAJOR,
-            minor: suite::MINOR,
-            build: runner::BUILD.into(),
-            suite: match args.shard {
-                Some(Shard { part, parts }) => format!("{name} {part}/{parts}"),
-                None => name,
-            },
-            began: humantime::format_rfc3339_seconds(began).to_string(),
-            took_ms: 0,
-            exit: 0,
-            control: Control::default(),
             stores: subjects.iter().map(store_summary).collect(),
-            cells: Vec::new(),
-            ended: None,
-            finds: Vec::new(),
-            find_dirs: Vec::new(),
-            hunt: None,
-            scope: Some(Scope {
-                shard: args
-                    .shard
-                    .map(|shard| format!("{}/{}", shard.part, shard.parts)),
-                cells: scenarios.len() * subjects.len(),
-                time_ms: args.time.map(millis),
-                strict: args.strict,
-            }),
-            problems: Vec::new(),
+            scope: Some(scope(args, scenarios.len() * subjects.len())),
+            ..suite
         },
     };
     let _held = signals::held();
@@ -162,7 +153,47 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
         let problem = Problem::new(Exit::HarnessFault, "upload", &causes(&error));
         suite.problems.push(problem);
     }
-    publish::publish(&mut suite, &args.out)
+    publish::publish(&mut suite, args)
+}
+
+/// The results before any store is known.
+fn empty_suite(args: &Args, began: SystemTime) -> Suite {
+    let name = if args.scenarios.is_empty() {
+        format!("{:?}", args.suite).to_lowercase()
+    } else {
+        args.scenarios.join(" ")
+    };
+    Suite {
+        major: suite::MAJOR,
+        minor: suite::MINOR,
+        build: runner::BUILD.into(),
+        suite: match args.shard {
+            Some(Shard { part, parts }) => format!("{name} {part}/{parts}"),
+            None => name,
+        },
+        began: humantime::format_rfc3339_seconds(began).to_string(),
+        took_ms: 0,
+        exit: 0,
+        control: Control::default(),
+        stores: Vec::new(),
+        cells: Vec::new(),
+        ended: None,
+        finds: Vec::new(),
+        find_dirs: Vec::new(),
+        hunt: None,
+        scope: Some(scope(args, 0)),
+        problems: Vec::new(),
+    }
+}
+
+fn scope(args: &Args, cells: usize) -> Scope {
+    let shard = args.shard;
+    Scope {
+        shard: shard.map(|shard| format!("{}/{}", shard.part, shard.parts)),
+        cells,
+        time_ms: args.time.map(millis),
+        strict: args.strict,
+    }
 }
 
 fn millis(time: Duration) -> u64 {

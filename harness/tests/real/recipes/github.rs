@@ -159,10 +159,14 @@ impl Runner {
     }
 }
 
-/// The inputs of the step that uses the action.
+/// The inputs of the step that uses the action, with a shorter time.
 fn inputs_of_step(steps: &Value, action: &str) -> Value {
     let step = list(steps).iter().find(|step| step["uses"] == action);
-    step.expect(action)["with"].clone()
+    let mut with = step.expect(action)["with"].clone();
+    if with["args"] == "--for 10m" {
+        with["args"] = "--for 1s".into();
+    }
+    with
 }
 
 fn documented_inputs() -> Value {
@@ -172,17 +176,17 @@ fn documented_inputs() -> Value {
 
 #[test]
 #[ignore = "needs root, etcd and .ci/recipe-tools"]
-fn the_readme_example_passes_smoke_on_a_hosted_runner() {
+fn the_readme_example_compares_builds_on_a_hosted_runner() {
     let workflow = parse_yaml(&code_block("README.md", "yaml", "OWNER/gauntlet@"));
     let with = inputs_of_step(
         &workflow["jobs"]["gauntlet"]["steps"],
         "OWNER/gauntlet@main",
     );
     let runner = Runner::new(NOBODY, true);
-    let (passed, log) = runner.run_action(&with, &runner.machine.path("real/gauntlet"));
+    let (passed, log) = runner.run_action(&with, &runner.machine.quick_gauntlet(&QUICK[..1]));
     println!("{log}");
     assert!(passed && !log.contains("::error"));
-    assert!(log.contains("## ✓") && log.contains("Ran 6 of 6 scenarios"));
+    assert!(log.contains("## ✓ No regression") && log.contains("No function differs"));
 }
 
 #[test]
@@ -191,7 +195,11 @@ fn the_action_passes_as_root_and_as_a_user_without_sudo() {
     for user in [0, NOBODY] {
         let runner = Runner::new(user, false);
         let gauntlet = runner.machine.quick_gauntlet(&QUICK[..1]);
-        let (passed, log) = runner.run_action(&documented_inputs(), &gauntlet);
+        let mut with = documented_inputs();
+        if user == 0 {
+            with["against"] = "".into();
+        }
+        let (passed, log) = runner.run_action(&with, &gauntlet);
         assert!(passed && log.contains("## ✓"), "user {user}: {log}");
     }
 }

@@ -119,7 +119,7 @@ fn write_script(path: &Path, script: &str) {
     fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
 }
 
-/// A new machine of a CI system: a user, an empty home directory, and a workspace with `bin/etcd`.
+/// A new machine of a CI system: a user, an empty home directory, and a workspace with `bin/etcd` and `base/bin/etcd`.
 struct Machine {
     root: tempfile::TempDir,
     user: u32,
@@ -136,7 +136,9 @@ impl Machine {
         link_or_copy(&gauntlet(), &machine.path("real/gauntlet"));
         let store = std::env::var_os("GAUNTLET_TEST_STORE");
         let store = store.map_or_else(|| release("3.7.4"), PathBuf::from);
-        link_or_copy(&store, &machine.path("workspace/bin/etcd"));
+        for build in ["workspace/bin/etcd", "workspace/base/bin/etcd"] {
+            link_or_copy(&store, &machine.path(build));
+        }
         machine
     }
 

@@ -1,0 +1,183 @@
+//! Retests the suspects of one trial on fresh pairs of runs, and reports them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use reports::quoted;
+use reports::suite::comparison::{Difference, DifferenceKind, Effect, Status};
+use runner::run::{judging, run_dir};
+
+use crate::evidence::ErrorBudget;
+use crate::observation::Observation;
+use crate::suspect::{BASE, NEW, Suspect};
+use crate::trial::{Builds, Trial, Workload};
+
+/// The number of matches that usually confirm a difference. Pairs beyond that are started only two at a time.
+const CONFIRMING_MATCHES: u32 = 6;
+/// The files in a run directory that hold a derived scenario, and generated requests.
+const SCENARIO_FILE: &str = "scenario.toml";
+const REQUESTS_FILE: &str = "requests.jsonl";
+
+pub(crate) struct Investigation {
+    pub(crate) trial: Arc<Trial>,
+    /// The suspects that are neither confirmed nor dismissed.
+    pub(crate) suspects: Vec<Suspect>,
+    /// The pair of runs in which they were found.
+    first_pair: [Observation; 2],
+    /// Whether a reported difference refers to the first pair's directories.
+    is_reported: bool,
+    started: u32,
+    recorded: u32,
+    /// Pairs that finished before an earlier one. The order of evidence must not depend on how long runs take.
+    finished: BTreeMap<u32, [Observation; 2]>,
+}
+
+impl Investigation {
+    pub(crate) fn new(trial: Arc<Trial>, first_pair: [Observation; 2]) -> Self {
+        Self {
+            trial,
+            suspects: Vec::new(),
+            first_pair,
+            is_reported: false,
+            started: 0,
+            recorded: 0,
+            finished: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn was_starved(&self) -> bool {
+        self.first_pair.iter().any(|run| run.starved)
+    }
+
+    /// Whether a suspect is probably a regression: it repeats steadily, or it is of a kind that load does not cause.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.suspects.iter().any(|suspect| {
+            let is_exact = suspect.kind() <= DifferenceKind::Endpoint;
+            let is_steady = suspect.matches >= 2 && 4 * suspect.matches >= 3 * suspect.retests;
+            suspect.effect == Effect::Worse && (is_exact || is_steady)
+        })
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        let matches = self.suspects.iter().map(|suspect| suspect.matches).max();
+        let is_violation = |suspect: &Suspect| suspect.kind() == DifferenceKind::Violation;
+        let limit = match matches {
+            None => 0,
+            Some(0 | 1) if !self.suspects.iter().any(is_violation) => 1,
+            Some(0) => 2,
+            Some(matches) => CONFIRMING_MATCHES.saturating_sub(matches).max(2),
+        };
+        self.started - self.recorded < limit
+    }
+
+    /// Returns the number of a new pair.
+    pub(crate) fn start_pair(&mut self) -> u32 {
+        self.started += 1;
+        self.started - 1
+    }
+
+    /// Records a pair, and returns the suspects that are now confirmed or dismissed.
+    pub(crate) fn record(
+        &mut self,
+        number: u32,
+        pair: [Observation; 2],
+        budget: &mut ErrorBudget,
+    ) -> Vec<Suspect> {
+        self.finished.insert(number, pair);
+        let mut decided = Vec::new();
+        while let Some(pair) = self.finished.remove(&self.recorded) {
+            self.recorded += 1;
+            for suspect in &mut self.suspects {
+                suspect.retest(&pair, budget);
+            }
+            let is_decided =
+                |suspect: &mut Suspect| suspect.is_confirmed() || suspect.is_dismissed();
+            decided.extend(self.suspects.extract_if(.., is_decided));
+        }
+        decided
+    }
+
+    /// Describes a suspect, and keeps the run directories that the description refers to.
+    pub(crate) fn report(
+        &mut self,
+        suspect: &Suspect,
+        status: Status,
+        builds: &Builds<'_>,
+        shown_out: &Path,
+    ) -> anyhow::Result<Difference> {
+        if !std::mem::replace(&mut self.is_reported, true) {
+            self.complete_run_dirs()?;
+        }
+        let relative =
+            |run: &Observation| Some(run.dir.as_ref()?.strip_prefix(builds.out).ok()?.to_owned());
+        let dirs = self.first_pair.each_ref().map(relative);
+        let file = |name: &str| {
+            let dir = dirs[BASE].as_ref().or(dirs[NEW].as_ref());
+            shown_out
+                .join(dir.unwrap_or(&PathBuf::new()))
+                .join(name)
+                .display()
+                .to_string()
+        };
+        let input = match &self.trial.workload {
+            Workload::Scenario(scenario) => scenario.argument().to_owned(),
+            Workload::FunctionFault(_) => file(SCENARIO_FILE),
+            Workload::Requests(_) => file(REQUESTS_FILE),
+        };
+        let [new, base] = builds
+            .subjects
+            .each_ref()
+            .map(|build| quoted(&build.pin.spec));
+        let bug = String::from_iter(builds.bug.map(|bug| format!(" --bug {}", quoted(bug))));
+        let (input, seed) = (quoted(&input), self.trial.seed);
+        let [new_dir, base_dir] = dirs.map(|dir| Some(dir?.display().to_string()));
+        Ok(Difference {
+            id: suspect.id.clone(),
+            kind: suspect.kind(),
+            effect: suspect.effect,
+            status,
+            summary: suspect.summary(),
+            new: suspect.describe_value(NEW),
+            base: suspect.describe_value(BASE),
+            scenario: self.trial.name().to_owned(),
+            seed: seed.to_string(),
+            pairs: suspect.retests + 1,
+            pairs_differing: suspect.matches + 1,
+            command: format!(
+                "gauntlet ci {input} --store {new} --against {base}{bug} --seed {seed}"
+            ),
+            new_dir,
+            base_dir,
+            reason: None,
+        })
+    }
+
+    /// Adds what a reader needs to the first pair's directories: the input, and a report for generated requests.
+    fn complete_run_dirs(&self) -> anyhow::Result<()> {
+        for dir in self.first_pair.iter().filter_map(|run| run.dir.as_ref()) {
+            match &self.trial.workload {
+                Workload::Scenario(_) => {}
+                Workload::FunctionFault(scenario) => {
+                    run_dir::write_whole(&dir.join(SCENARIO_FILE), scenario.text.as_bytes())?;
+                }
+                Workload::Requests(sequence) => {
+                    // A run that ended early has stored only the requests that it sent.
+                    run_dir::write_whole(&dir.join(REQUESTS_FILE), sequence.text().as_bytes())?;
+                    judging::judge_and_write(dir, false)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the run directories, unless a report refers to them.
+    pub(crate) fn close(mut self) -> std::io::Result<()> {
+        if self.is_reported {
+            return Ok(());
+        }
+        self.first_pair
+            .iter_mut()
+            .try_for_each(Observation::remove_dir)
+    }
+}

@@ -1,0 +1,214 @@
+//! Compares two builds of a store, and reports only what differs between them.
+//!
+//! - `changes` finds the functions that differ, and `relevance` ranks scenarios by them.
+//! - `agenda` chooses each `trial`: a scenario or a request sequence with a seed, which runs once on each build.
+//! - `observation` reduces a run to comparable values, and `suspect` finds those that differ in a pair of runs.
+//! - An `investigation` retests a trial's suspects on fresh pairs, until the test in `evidence` decides.
+//! - `scheduler` divides the time between new trials and retests.
+#![forbid(unsafe_code)]
+
+mod accept;
+mod agenda;
+mod changes;
+mod evidence;
+mod investigation;
+mod logs;
+mod observation;
+mod relevance;
+mod scheduler;
+mod suspect;
+mod trial;
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use checker::history::words::{and, count};
+use checker::verdict::Exit;
+use hunter::sequence::Sequence;
+use reports::suite::Problem;
+use reports::suite::comparison::{Comparison, Difference};
+use runner::campaign::shard::Shard;
+use runner::campaign::{self, Jobs};
+use runner::cluster::ReachProbe;
+use runner::run::Interrupted;
+use runner::subject::Subject;
+use scenarios::Scenario;
+
+pub use crate::accept::AcceptedDifferences;
+use crate::changes::Changes;
+use crate::observation::Observation;
+use crate::scheduler::{Job, Scheduler};
+use crate::trial::Builds;
+
+/// The settings of a comparison.
+pub struct Options<'a> {
+    /// Scenarios that run `runs` times however little time there is.
+    pub required: &'a [Scenario],
+    pub runs: u64,
+    /// Scenarios that run while there is time.
+    pub optional: &'a [Scenario],
+    /// Request sequences that must run.
+    pub sequences: &'a [Sequence],
+    pub generates_requests: bool,
+    pub start: Instant,
+    /// How long to look for differences. Without it, only what is required runs.
+    pub time: Option<Duration>,
+    pub seed: u64,
+    pub jobs: Jobs,
+    pub shard: Option<Shard>,
+    /// Whether a required scenario that could not be compared prevents a pass.
+    pub strict: bool,
+    /// The ID of a known bug to plant in the new build.
+    pub bug: Option<&'a str>,
+    pub accepted: &'a AcceptedDifferences,
+    /// The directory for runs: its canonical path, and the path to show in commands.
+    pub out: &'a Path,
+    pub shown_out: &'a Path,
+}
+
+/// The state of a comparison after a run.
+pub struct Progress<'a> {
+    pub runs: u64,
+    /// The name of the run's scenario.
+    pub scenario: &'a str,
+    pub differences: &'a [Difference],
+}
+
+/// Compares the new build with the base build. Also returns the reasons why the result is not a pass even if it has no
+/// regression.
+pub fn compare(
+    [new, base]: [Subject; 2],
+    options: &Options<'_>,
+    mut on_progress: impl FnMut(Progress<'_>),
+) -> anyhow::Result<(Comparison, Vec<Problem>)> {
+    let builds = Builds {
+        subjects: trial::equalize([new, base])?,
+        bug: options.bug,
+        out: options.out,
+    };
+    builds.check_bug()?;
+    let changes = Changes::between(&builds.subjects);
+    let scheduler = RefCell::new(Scheduler::new(options, &builds, changes));
+    let jobs = std::iter::from_fn(|| scheduler.borrow_mut().next(Instant::now()));
+    let execute = |job: &mut Job| execute(job, &builds);
+    let end = campaign::run(options.jobs, options.out, jobs, execute, |job, run| {
+        let (mut scheduler, trial) = (scheduler.borrow_mut(), job.trial.clone());
+        scheduler.record(job, run)?;
+        on_progress(Progress {
+            runs: scheduler.coverage.runs,
+            scenario: trial.name(),
+            differences: &scheduler.differences,
+        });
+        Ok(None)
+    });
+    let mut problems = Vec::new();
+    match end {
+        Err(error) if error.is::<Interrupted>() => {
+            let message = format!("The comparison did not finish: {error}");
+            problems.push(Problem::new(Exit::Inconclusive, "interrupted", &message));
+        }
+        end => end?,
+    }
+    let (comparison, open) = scheduler.into_inner().finish()?;
+    tidy(options.out);
+    if problems.is_empty() && !comparison.differences.iter().any(Difference::is_regression) {
+        problems.extend(coverage_problem(&comparison, options));
+        problems.extend(reach_problem(&comparison, options));
+        if !open.is_empty() {
+            let message = format!(
+                "The time was up before these differences were confirmed or dismissed: {}. Run their commands, or pass a longer --for",
+                and(&open)
+            );
+            problems.push(Problem::new(
+                Exit::Inconclusive,
+                "unfinished test",
+                &message,
+            ));
+        }
+    }
+    Ok((comparison, problems))
+}
+
+fn execute(job: &mut Job, builds: &Builds<'_>) -> anyhow::Result<Observation> {
+    let breakpoints = job.breakpoints.take();
+    let run = || job.trial.run(builds, job.build);
+    let Some((symbols, entries)) = breakpoints else {
+        return run();
+    };
+    let (observation, reached) = ReachProbe::observe(symbols, entries, run);
+    Ok(Observation {
+        reached: Some(reached),
+        ..observation?
+    })
+}
+
+/// Removes the dangling links and the empty directories that deleted runs leave behind.
+fn tidy(out: &Path) {
+    campaign::tidy(out, &[]);
+    let library = scenarios::library().iter();
+    for name in library
+        .map(|scenario| scenario.name.as_str())
+        .chain(["hunt"])
+    {
+        for suffix in ["", "-hold", "-kill"] {
+            // Fails, as intended, if the directory contains a run.
+            let _ = std::fs::remove_dir(out.join(format!("{name}{suffix}")));
+        }
+    }
+}
+
+/// A pass needs more than half of the required scenarios, and with `--strict` all of them.
+fn coverage_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
+    let coverage = &comparison.coverage;
+    let required = options.required.iter().map(|scenario| &scenario.name);
+    let missing = Vec::from_iter(required.filter(|name| !coverage.scenarios.contains(name)));
+    let (exit, title) = if coverage.scenarios.is_empty() && coverage.sequences == 0 {
+        (Exit::NothingRan, "nothing ran")
+    } else if missing.is_empty() {
+        return None;
+    } else if options.strict {
+        (Exit::NothingRan, "skipped scenarios")
+    } else if 2 * missing.len() >= options.required.len() {
+        (Exit::Inconclusive, "too little coverage")
+    } else {
+        return None;
+    };
+    let mut skipped = coverage.skipped.iter();
+    let first = skipped.find(|(name, _)| missing.is_empty() || missing.contains(&name));
+    let example = first.map(|(name, why)| format!(". {name}: {why}"));
+    let message = format!(
+        "{} of {} could not be compared{}",
+        missing.len(),
+        count(options.required.len(), "required scenario"),
+        example.unwrap_or_default()
+    );
+    Some(Problem::new(exit, title, &message))
+}
+
+/// A pass of a whole suite needs to have executed some of the changed code.
+fn reach_problem(comparison: &Comparison, options: &Options<'_>) -> Option<Problem> {
+    let functions = &comparison.functions;
+    let is_accepted = |name: &String| {
+        let id = format!("unreached:{name}");
+        options.accepted.reason(&id, "").is_some()
+    };
+    let is_partial = !options.generates_requests || options.shard.is_some();
+    if is_partial || !functions.reached.is_empty() || functions.not_reached.iter().all(is_accepted)
+    {
+        return None;
+    }
+    let message = format!(
+        "No run reached a changed function, so the change was not tested. Pass a longer --for, add a scenario, or accept \
+         \"unreached:{}\" in the --known file",
+        functions
+            .not_reached
+            .iter()
+            .find(|name| !is_accepted(name))?
+    );
+    Some(Problem::new(
+        Exit::Inconclusive,
+        "change not reached",
+        &message,
+    ))
+}

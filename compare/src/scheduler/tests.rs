@@ -1,0 +1,231 @@
+//! Tests whole comparisons on simulated runs.
+
+use std::path::Path;
+
+use checker::known::Symptom;
+use measure::{Measurement, Tolerance, Unit, Worse};
+use runner::campaign::Jobs;
+use runner::subject::Subject;
+use scenarios::Scenario;
+
+use super::*;
+use crate::AcceptedDifferences;
+
+/// Simulates comparisons in which each run takes one second.
+struct Simulation {
+    scenarios: Vec<Scenario>,
+    subject: Subject,
+    accepted: AcceptedDifferences,
+}
+
+impl Simulation {
+    fn new(known: &str) -> Self {
+        let subject = Subject {
+            pin: Default::default(),
+            program: runner::cluster::Program {
+                binary: "store".into(),
+                arguments: runner::cluster::Template::parse(
+                    "store {data_dir} {client_url}",
+                    &"3.7.0".parse().unwrap(),
+                )
+                .unwrap()
+                .1,
+                version: String::new(),
+            },
+            without: Default::default(),
+        };
+        let scenario = |name| Scenario {
+            name: format!("scenario-{name}"),
+            title: String::new(),
+            issue: String::new(),
+            about: String::new(),
+            releases: Vec::new(),
+            passed_over: Vec::new(),
+            file: String::new(),
+            text: String::new(),
+        };
+        Self {
+            scenarios: Vec::from_iter((1..=4).map(scenario)),
+            subject,
+            accepted: AcceptedDifferences::parse("known.toml", known).unwrap(),
+        }
+    }
+
+    fn compare(&self, mut run: impl FnMut(&str, usize) -> Observation) -> Comparison {
+        let options = Options {
+            required: &self.scenarios,
+            runs: 1,
+            optional: &[],
+            sequences: &[],
+            generates_requests: false,
+            start: Instant::now(),
+            time: Some(Duration::from_secs(120)),
+            seed: 1,
+            jobs: Jobs::These(1),
+            shard: None,
+            strict: false,
+            bug: None,
+            accepted: &self.accepted,
+            out: Path::new("runs"),
+            shown_out: Path::new("runs"),
+        };
+        let builds = Builds {
+            subjects: [self.subject.clone(), self.subject.clone()],
+            bug: None,
+            out: options.out,
+        };
+        let mut scheduler = Scheduler::new(&options, &builds, Changes::default());
+        let mut now = options.start;
+        while let Some(job) = scheduler.next(now) {
+            let observation = run(job.trial.name(), job.build);
+            scheduler.record(job, observation).unwrap();
+            now += Duration::from_secs(1);
+        }
+        scheduler.finish().unwrap().0
+    }
+}
+
+fn write_pause(seconds: f64) -> Observation {
+    let mut observation = Observation::default();
+    observation.add_measurement(Measurement {
+        name: "write_pause".into(),
+        member: None,
+        step: Some(2),
+        action: Some("terminate".into()),
+        value: seconds,
+        unit: Unit::Seconds,
+        worse: Worse::Higher,
+        tolerance: Tolerance {
+            absolute: 0.2,
+            relative: 1.0,
+        },
+    });
+    observation
+}
+
+fn violation_if(is_violated: bool, what: &str) -> Observation {
+    let mut observation = Observation::default();
+    let symptom = Symptom {
+        by: "durable".into(),
+        what: what.into(),
+        ..Symptom::default()
+    };
+    if is_violated {
+        observation.add_violation(&symptom, "a write was lost", None);
+    }
+    observation
+}
+
+fn results(comparison: &Comparison) -> Vec<(&str, Effect, Status)> {
+    let differences = comparison.differences.iter();
+    differences
+        .map(|found| (found.id.as_str(), found.effect, found.status))
+        .collect()
+}
+
+const PAUSE: &str = "measurement:write_pause:terminate";
+
+#[test]
+fn a_longer_pause_ends_the_comparison_with_both_values() {
+    let comparison = Simulation::new("").compare(|scenario, build| {
+        write_pause(if (scenario, build) == ("scenario-3", NEW) {
+            2.0
+        } else {
+            0.1
+        })
+    });
+    assert_eq!(
+        results(&comparison),
+        [(PAUSE, Effect::Worse, Status::Confirmed)]
+    );
+    let difference = &comparison.differences[0];
+    assert!(difference.new.starts_with(&Unit::Seconds.format(2.0)));
+    assert!(difference.base.starts_with(&Unit::Seconds.format(0.1)));
+    assert!(
+        difference
+            .command
+            .starts_with("gauntlet ci scenario-3 --store ")
+    );
+    assert!(comparison.coverage.runs < 30);
+}
+
+#[test]
+fn an_improvement_is_listed_and_the_comparison_continues() {
+    let comparison = Simulation::new("").compare(|_, build| write_pause([0.1, 2.0][build]));
+    assert_eq!(
+        results(&comparison),
+        [(PAUSE, Effect::Better, Status::Confirmed)]
+    );
+    assert!(comparison.coverage.runs >= 120);
+}
+
+#[test]
+fn a_steady_difference_below_the_minimum_effect_is_ignored() {
+    let comparison = Simulation::new("").compare(|_, build| write_pause([1.5, 1.0][build]));
+    assert_eq!(results(&comparison), []);
+    assert_eq!(comparison.coverage.scenarios.len(), 4);
+}
+
+#[test]
+fn an_accepted_difference_does_not_hide_another() {
+    let known = "[[accept]]\ndifference = \"violation:durable:lost\"\nreason = \"intended\"";
+    let comparison = Simulation::new(known).compare(|scenario, build| {
+        let what = if scenario == "scenario-2" {
+            "phantom"
+        } else {
+            "lost"
+        };
+        let mut run = violation_if(build == NEW, "lost");
+        run.signals.extend(violation_if(build == NEW, what).signals);
+        run
+    });
+    let expected = [
+        (
+            "violation:durable:phantom",
+            Effect::Worse,
+            Status::Confirmed,
+        ),
+        ("violation:durable:lost", Effect::Worse, Status::Accepted),
+    ];
+    assert_eq!(results(&comparison), expected);
+}
+
+#[test]
+fn a_bug_that_looks_different_in_each_run_is_confirmed() {
+    let mut runs = 0;
+    let comparison = Simulation::new("").compare(|_, build| {
+        runs += usize::from(build == NEW);
+        violation_if(build == NEW && runs % 4 != 0, &format!("kind-{runs}"))
+    });
+    assert!(comparison.differences[0].is_regression());
+}
+
+#[test]
+fn noise_and_a_flaky_bug_of_both_builds_are_rarely_a_regression() {
+    let (simulation, mut stream) = (Simulation::new(""), Stream::new(1, "noise"));
+    let mut dismissed = 0;
+    let has_false_alarm = |_: &u32| {
+        let comparison = simulation.compare(|_, _| {
+            let mut run = write_pause(0.1 * 1.5_f64.powi(stream.below(10) as i32));
+            run.signals
+                .extend(violation_if(stream.below(2) == 0, "lost").signals);
+            run
+        });
+        dismissed += comparison.coverage.dismissed;
+        comparison.differences.iter().any(Difference::is_regression)
+    };
+    assert!((0..100).filter(has_false_alarm).count() <= 1);
+    assert!(dismissed > 100);
+}
+
+#[test]
+fn a_build_that_does_not_start_is_a_regression() {
+    let comparison = Simulation::new("").compare(|_, build| match build {
+        NEW => Observation::failed("m1 exited".into()),
+        _ => violation_if(true, "lost"),
+    });
+    assert_eq!(
+        results(&comparison),
+        [("failure:run", Effect::Worse, Status::Confirmed)]
+    );
+}

@@ -1,0 +1,146 @@
+//! `gauntlet ci --against`: compares two builds.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use checker::verdict::Exit;
+use compare::{AcceptedDifferences, Options, Progress};
+use hunter::sequence::Sequence;
+use reports::suite::comparison::Results;
+use reports::suite::{Problem, Suite};
+use runner::campaign::suite::store as store_summary;
+use runner::campaign::upload::Uploader;
+use runner::campaign::{random_seed, resolve};
+use runner::subject::{self, Subject};
+use runner::system::console::{causes, errln};
+use runner::system::signals;
+use runner::system::usage::usage;
+use scenarios::Scenario;
+
+use super::{Args, SuiteName, millis, publish};
+use crate::cli::conclusion::Conclusion;
+use crate::cli::hunt::replay;
+
+/// The interval between progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Compares `--store` with `base`. `suite` has the fields of the results that do not depend on the stores.
+pub(super) fn main(
+    args: &Args,
+    base: &str,
+    mut suite: Suite,
+    (start, out): (Instant, &Path),
+    mut uploader: Uploader,
+) -> anyhow::Result<Conclusion> {
+    let [new] = &args.store[..] else {
+        return Err(usage(
+            "--against compares one build with another; pass --store once",
+        ));
+    };
+    let accepted = args.known.known.as_deref().map(AcceptedDifferences::read);
+    let accepted = accepted.transpose()?.unwrap_or_default();
+    let inputs = args.scenarios.iter().cloned();
+    let (files, names): (Vec<_>, Vec<_>) = inputs.partition(|name| replay::is_sequence(name));
+    let sequences = files.iter().map(|file| read_sequence(file));
+    let sequences = sequences.collect::<anyhow::Result<Vec<_>>>()?;
+    let (mut required, mut optional) = (crate::cli::scenarios(&names)?, Vec::new());
+    if args.scenarios.is_empty() {
+        required = args.suite.scenarios();
+        optional = SuiteName::Nightly.scenarios();
+        optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
+    }
+    let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));
+    let builds = [resolve(new, &[])?, resolve_base(base)?];
+    suite.stores = builds.iter().map(store_summary).collect();
+    let options = Options {
+        required: &required,
+        runs: args
+            .runs
+            .unwrap_or_else(|| args.time.map_or(args.suite.runs(), |_| 1)),
+        optional: &optional,
+        sequences: &sequences,
+        generates_requests: args.scenarios.is_empty(),
+        // Installing a release does not count against the time.
+        start: Instant::now(),
+        time: args.time,
+        seed: args.seed.unwrap_or_else(random_seed),
+        jobs: args.jobs,
+        shard: args.shard,
+        strict: args.strict,
+        bug: args.bug.as_deref(),
+        accepted: &accepted,
+        out,
+        shown_out: &args.out,
+    };
+    let _held = signals::held();
+    let (comparison, problems) = compare::compare(builds, &options, progress_printer())?;
+    suite.problems = problems;
+    suite.took_ms = millis(start.elapsed());
+    let mut results = Results { suite, comparison };
+    for difference in &results.comparison.differences {
+        let dirs = difference.new_dir.iter().chain(&difference.base_dir);
+        for dir in dirs.map(|dir| out.join(dir)) {
+            if difference.is_regression() && !uploader.has(&dir) {
+                uploader.send(&dir, &difference.scenario);
+            }
+        }
+    }
+    if uploader.has_pending() {
+        // A job that was cancelled may be killed during the retries.
+        let _ = publish::write_comparison(&mut results, &args.out)?;
+    }
+    if let Err(error) = uploader.finish() {
+        let problem = Problem::new(Exit::HarnessFault, "upload", &causes(&error));
+        results.suite.problems.push(problem);
+    }
+    publish::publish_comparison(&mut results, args)
+}
+
+fn resolve_base(spec: &str) -> anyhow::Result<Subject> {
+    subject::resolve(spec, &[], &mut |line| errln!("{line}")).map_err(|error| {
+        if error.is_usage() {
+            usage(format!("--against: {error}"))
+        } else {
+            error.into()
+        }
+    })
+}
+
+fn read_sequence(file: &str) -> anyhow::Result<Sequence> {
+    let sequence = replay::read(Path::new(file))?;
+    let setup = &sequence.setup;
+    if (setup.members, setup.clients) != (1, 1) || setup.other_store().is_some() {
+        return Err(usage(format!(
+            "{file}:1: responses can be compared only with one member, one client and no second store"
+        )));
+    }
+    Ok(sequence)
+}
+
+/// The scenarios that `--shard` assigns to this machine.
+fn of_shard(mut scenarios: Vec<Scenario>, args: &Args) -> Vec<Scenario> {
+    scenarios.sort_by(|left, right| left.name.cmp(&right.name));
+    let numbered = scenarios.into_iter().enumerate();
+    let own = numbered.filter(|(index, _)| args.shard.is_none_or(|shard| shard.has(*index)));
+    own.map(|(_, scenario)| scenario).collect()
+}
+
+/// Prints each regression as soon as it is confirmed, and the number of runs at intervals.
+fn progress_printer() -> impl FnMut(Progress<'_>) {
+    let (mut last_line, mut printed) = (Instant::now(), 0);
+    move |progress| {
+        let differences = progress.differences.iter();
+        for regression in differences
+            .filter(|found| found.is_regression())
+            .skip(printed)
+        {
+            let summary = checker::history::words::printable(&regression.summary);
+            errln!("✕ {}: {summary}", regression.scenario);
+            printed += 1;
+        }
+        if last_line.elapsed() >= PROGRESS_INTERVAL {
+            last_line = Instant::now();
+            errln!("{} runs, the last of {}", progress.runs, progress.scenario);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! `gauntlet ci --against`, as a pipeline calls it.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use serde_json::{Value, json};
+
+use crate::support::{Gauntlet, text};
+
+const SCENARIO: &str = "name = 'brief'\ntitle = 'Brief traffic'\n[cluster]\nmembers = 1\nheartbeat = '10 ms'\n\
+                        election = '100 ms'\n[traffic]\ntime = '300 ms'\nclients = 1\n";
+
+/// Runs `ci --json` with these arguments. Returns the exit code and the results.
+fn compare(gauntlet: &Gauntlet, line: &str) -> (i32, Value) {
+    let words = shlex::split(line).unwrap();
+    let mut command = gauntlet.command(&["ci", "--json"]);
+    let summary = gauntlet.out.path().join("summary.md");
+    let output = command.args(words).env("GITHUB_STEP_SUMMARY", summary);
+    let output = output.output().unwrap();
+    let results = serde_json::from_slice(&output.stdout);
+    let results = results.unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
+    (output.status.code().unwrap(), results)
+}
+
+#[test]
+fn a_different_response_is_reported_everywhere_and_can_be_accepted() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    let put = json!({"requestPut": {"key": "YQ=="}});
+    let other_put = json!({"requestPut": {"key": "Yg=="}});
+    let txn = json!({"call": "KV/Txn", "request": {"success": [put, other_put]}});
+    fs::write(
+        dir.join("txn.jsonl"),
+        format!("{{\"members\":1,\"clients\":1}}\n{txn}\n"),
+    )
+    .unwrap();
+    let store = format!(
+        "cmd:{} store {{etcd_flags}}",
+        env!("CARGO_BIN_EXE_gauntlet")
+    );
+    let line = format!("txn.jsonl --store '{store} --max-txn-ops=1' --against '{store}'");
+
+    let (code, results) = compare(&gauntlet, &line);
+    let comparison = &results["comparison"];
+    let difference = &comparison["differences"][0];
+    assert_eq!(
+        (code, &difference["status"]),
+        (1, &json!("confirmed")),
+        "{results}"
+    );
+    assert_eq!(
+        difference["id"],
+        "response:KV/Txn:too many operations in txn request"
+    );
+    assert_eq!(difference["base"], "accepted");
+    assert!(comparison["functions"]["unaimed"].is_string(), "{results}");
+    let run = dir
+        .join("runs")
+        .join(difference["new_dir"].as_str().unwrap());
+    assert!(run.join("report.html").is_file());
+    for file in ["runs/index.html", "runs/junit_gauntlet.xml", "summary.md"] {
+        let report = text(&dir.join(file));
+        for part in ["etcdserver: too many", "accepted", "requests.jsonl"] {
+            assert!(report.contains(part), "{file} lacks {part}: {report}");
+        }
+    }
+
+    let known = "[[accept]]\ndifference = 'response:KV/Txn:*'\nreason = 'A lower limit'\n";
+    fs::write(dir.join("known.toml"), known).unwrap();
+    let command = difference["command"].as_str().unwrap();
+    let arguments = command.strip_prefix("gauntlet ci ").unwrap();
+    let (code, results) = compare(&gauntlet, &format!("{arguments} --known known.toml"));
+    let difference = &results["comparison"]["differences"][0];
+    assert_eq!(
+        (code, &difference["reason"]),
+        (0, &json!("A lower limit")),
+        "{results}"
+    );
+    assert!(!text(&dir.join("runs/junit_gauntlet.xml")).contains("<failure"));
+}
+
+#[test]
+fn invalid_arguments_are_named() {
+    let gauntlet = Gauntlet::new();
+    let known = "[[accept]]\ndifference = 'readyz'\nreason = 'gone'\n";
+    fs::write(gauntlet.out.path().join("known.toml"), known).unwrap();
+    for (line, expected) in [
+        ("--against embedded", "--store"),
+        (
+            "--store embedded --store embedded --against embedded",
+            "pass --store once",
+        ),
+        ("--store embedded --against ./missing", "--against: "),
+        (
+            "--store embedded --against embedded --known known.toml",
+            "known.toml:1: ",
+        ),
+    ] {
+        let output = gauntlet
+            .command(&["ci"])
+            .args(line.split(' '))
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(64), "{line}: {error}");
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.7.4 and ptrace"]
+fn a_disabled_function_is_reached_and_reported_by_its_effect() {
+    let gauntlet = Gauntlet::new();
+    let dir = gauntlet.out.path();
+    assert!(
+        gauntlet
+            .call(&["etcd", "install", "3.7.4"])
+            .status
+            .success()
+    );
+    let release = String::from_utf8(gauntlet.call(&["etcd", "path", "3.7.4"]).stdout).unwrap();
+    let symbols = failpoints::symbol::Symbols::open(release.trim().as_ref()).unwrap();
+    let mut binary = fs::read(release.trim()).unwrap();
+    let names = ["etcdhttp.installLivezEndpoints", "etcdmain.startGRPCProxy"];
+    let functions = names.map(|name| symbols.find(name).unwrap());
+    for function in functions {
+        // Go's linker maps the start of the file to this address. 0xc3 is RET.
+        binary[(function.entry - 0x40_0000) as usize] = 0xc3;
+    }
+    fs::write(dir.join("etcd"), binary).unwrap();
+    fs::set_permissions(dir.join("etcd"), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(dir.join("brief.toml"), SCENARIO).unwrap();
+
+    let (code, results) = compare(&gauntlet, "brief.toml --store ./etcd --against etcd@3.7.4");
+    let comparison = &results["comparison"];
+    assert_eq!(code, 1, "{results}");
+    assert_eq!(
+        comparison["differences"][0]["id"], "endpoint:/livez",
+        "{results}"
+    );
+    assert_eq!(
+        comparison["functions"]["reached"],
+        json!([functions[0].name])
+    );
+    assert_eq!(
+        comparison["functions"]["not_reached"],
+        json!([functions[1].name])
+    );
+}

@@ -1,0 +1,262 @@
+//! The result of comparing two builds with `gauntlet ci --against`.
+//!
+//! [`Results`] is the content of `results.json`. [`text()`], [`html()`], [`junit()`], [`github_summary`] and
+//! [`github_annotations`] render it.
+
+mod page;
+mod pipelines;
+mod text;
+
+use checker::history::words::count;
+use checker::verdict::Exit;
+use serde::{Deserialize, Serialize};
+
+use super::Suite;
+use crate::grouped;
+
+pub use page::html;
+pub use pipelines::{github_annotations, github_summary, junit};
+pub use text::text;
+
+/// A suite without cells, whose stores are the new build and the base build, and their comparison.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Results {
+    #[serde(flatten)]
+    pub suite: Suite,
+    pub comparison: Comparison,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Comparison {
+    /// The highest probability that a whole comparison of two equal builds reports a regression.
+    pub false_alarm_rate: f64,
+    /// Regressions first.
+    pub differences: Vec<Difference>,
+    pub functions: ChangedFunctions,
+    pub coverage: Coverage,
+}
+
+/// Something that one build did and the other did not.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Difference {
+    /// The name by which a `--known` file accepts it, such as `endpoint:/readyz`.
+    pub id: String,
+    pub kind: DifferenceKind,
+    pub effect: Effect,
+    pub status: Status,
+    /// One sentence.
+    pub summary: String,
+    /// The value in each build.
+    pub new: String,
+    pub base: String,
+    pub scenario: String,
+    pub seed: String,
+    /// The pairs of runs that looked for it, and those in which it appeared.
+    pub pairs: u32,
+    pub pairs_differing: u32,
+    /// The command that compares the builds on this scenario and seed again.
+    pub command: String,
+    /// The directories of the first pair's runs, relative to `results.json`.
+    pub new_dir: Option<String>,
+    pub base_dir: Option<String>,
+    /// The reason in the `--known` file, if the difference is accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// What differs, from the most to the least serious.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DifferenceKind {
+    /// A violated guarantee.
+    Violation,
+    /// The response to a generated request.
+    Response,
+    /// An HTTP status, or the presence of a metric.
+    Endpoint,
+    /// A run, step or check that could not be completed.
+    Failure,
+    Measurement,
+    /// A logged error.
+    Log,
+}
+
+/// How the new build compares. A change that is not evidently an improvement counts as worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Effect {
+    Worse,
+    Better,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// It passed the statistical test.
+    Confirmed,
+    /// It matches the `--known` file, and was not tested.
+    Accepted,
+    /// The comparison ended before the test did, or a violation did not repeat.
+    Unconfirmed,
+}
+
+/// The functions whose code differs between the builds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChangedFunctions {
+    /// Why the comparison was not aimed at the changed functions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unaimed: Option<String>,
+    /// Modified or added functions that a member executed.
+    pub reached: Vec<String>,
+    pub not_reached: Vec<String>,
+    /// Modified or added functions that had no breakpoint.
+    pub not_watched: Vec<String>,
+    pub removed: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Coverage {
+    pub runs: u64,
+    /// The scenarios on which the builds were compared.
+    pub scenarios: Vec<String>,
+    /// Scenarios that ran only on the new build, because they reached no changed function.
+    pub probed: Vec<String>,
+    /// Scenarios that could not be compared, each with the reason.
+    pub skipped: Vec<(String, String)>,
+    /// The sequences of generated requests that were compared, and their responses.
+    pub sequences: u64,
+    pub responses: u64,
+    /// Pairs of runs that held or killed a member in a changed function.
+    pub function_faults: u64,
+    /// Differences in one pair of runs that did not repeat, and those that there was no time to retest.
+    pub dismissed: u64,
+    pub not_retested: u64,
+}
+
+impl Difference {
+    pub fn is_regression(&self) -> bool {
+        (self.status, self.effect) == (Status::Confirmed, Effect::Worse)
+    }
+
+    fn label(&self) -> &'static str {
+        match (self.status, self.effect) {
+            (Status::Confirmed, Effect::Worse) => "Worse",
+            (Status::Confirmed, Effect::Better) => "Better",
+            (Status::Accepted, _) => "Accepted",
+            (Status::Unconfirmed, _) => "Unconfirmed",
+        }
+    }
+
+    /// The labelled values that every report lists under the summary.
+    fn facts(&self) -> Vec<(&'static str, String)> {
+        let pairs = count(self.pairs as usize, "pair");
+        let (differing, scenario) = (self.pairs_differing, &self.scenario);
+        let mut facts = vec![
+            ("New", self.new.clone()),
+            ("Base", self.base.clone()),
+            (
+                "Seen",
+                format!("in {differing} of {pairs} of runs of {scenario}"),
+            ),
+            ("ID", self.id.clone()),
+        ];
+        facts.extend(self.reason.clone().map(|reason| ("Reason", reason)));
+        facts
+    }
+}
+
+impl ChangedFunctions {
+    fn sentence(&self) -> String {
+        if let Some(why) = &self.unaimed {
+            return format!("The comparison was not aimed at changed functions: {why}.");
+        }
+        let counts = self.lists().into_iter().filter(|(_, all)| !all.is_empty());
+        let counts = counts
+            .map(|(label, all)| format!("{} {}", grouped(all.len() as u64), label.to_lowercase()));
+        match Vec::from_iter(counts).join(", ") {
+            counts if counts.is_empty() => "No function differs between the builds.".into(),
+            counts => format!("Changed functions: {counts}."),
+        }
+    }
+
+    fn lists(&self) -> [(&'static str, &[String]); 4] {
+        [
+            ("Reached", &self.reached),
+            ("Not reached", &self.not_reached),
+            ("Not watched", &self.not_watched),
+            ("Removed", &self.removed),
+        ]
+    }
+}
+
+/// A function's name without the directories of its package.
+pub fn short_name(function: &str) -> &str {
+    let path = function.split(['(', '[']).next().unwrap_or_default();
+    &function[path.rfind('/').map_or(0, |slash| slash + 1)..]
+}
+
+impl Results {
+    /// The exit code: 1 for a regression, and otherwise that of the most serious problem.
+    pub fn exit_code(&self) -> Exit {
+        let regressions = self.regressions().map(|_| Exit::Violated);
+        let problems = self.suite.problems.iter();
+        let problems = problems.map(|problem| Exit::of(problem.exit));
+        regressions.chain(problems).fold(Exit::Holds, Exit::merge)
+    }
+
+    fn regressions(&self) -> impl Iterator<Item = &Difference> {
+        let differences = self.comparison.differences.iter();
+        differences.filter(|difference| difference.is_regression())
+    }
+
+    fn store_name(&self, index: usize) -> &str {
+        self.suite.stores.get(index).map_or("", |store| &store.name)
+    }
+
+    fn headline(&self) -> String {
+        let (new, base) = (self.store_name(0), self.store_name(1));
+        match Exit::of(self.suite.exit) {
+            Exit::Violated => format!("✕ {new} is worse than {base}"),
+            Exit::Holds => format!("✓ No regression in {new} against {base}"),
+            Exit::NothingRan => format!("✕ Incomplete: {new} against {base}"),
+            Exit::Inconclusive => format!("✕ Inconclusive: {new} against {base}"),
+            _ => format!("✕ gauntlet failed to compare {new} with {base}"),
+        }
+    }
+
+    /// What was compared, and how far the result can be trusted.
+    fn coverage(&self) -> String {
+        let coverage = &self.comparison.coverage;
+        let number = |number: u64, noun| count(number as usize, noun);
+        let mut text = format!(
+            "Compared {} and the responses to {} generated requests, in {} and {}.",
+            count(coverage.scenarios.len(), "scenario"),
+            grouped(coverage.responses),
+            number(coverage.runs, "run"),
+            super::rows::took(&self.suite),
+        );
+        for (amount, noun, label) in [
+            (
+                coverage.probed.len() as u64,
+                "scenario",
+                "Reached no changed function",
+            ),
+            (
+                coverage.function_faults,
+                "pair",
+                "Held or killed a member in a changed function",
+            ),
+            (coverage.dismissed, "difference", "Did not repeat"),
+            (coverage.not_retested, "difference", "Not retested"),
+        ] {
+            if amount > 0 {
+                text += &format!(" {label}: {}.", number(amount, noun));
+            }
+        }
+        let percent = 100.0 * self.comparison.false_alarm_rate;
+        text + &format!(" False-alarm rate of the comparison: at most {percent} %.")
+    }
+}
