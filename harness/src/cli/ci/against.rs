@@ -16,10 +16,10 @@ use runner::system::console::{causes, errln};
 use runner::system::signals;
 use runner::system::usage::usage;
 use scenarios::Scenario;
+use triage::replay;
 
 use super::{Args, SuiteName, millis, publish};
 use crate::cli::conclusion::Conclusion;
-use crate::cli::hunt::replay;
 
 /// The interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
