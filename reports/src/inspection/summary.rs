@@ -119,7 +119,9 @@ impl Inspection {
         let mut sentences = Vec::new();
         for member in &self.members {
             for finding in &member.findings {
-                let mut text = format!("{}.", finding.text);
+                let own_name = format!("{}: ", member.name);
+                let text = finding.text.strip_prefix(&own_name);
+                let mut text = format!("{}.", text.unwrap_or(&finding.text));
                 if let Some(error) = &finding.etcd_error {
                     text += &format!(" etcd reports \"{error}\".");
                 }
@@ -247,7 +249,13 @@ impl Inspection {
             };
             sentences.push(format!("Read {read} of {voters}{absent}."));
         }
-        sentences.extend(coverage.unchecked.iter().cloned());
+        for text in &coverage.unchecked {
+            // An entry about one member is its name and a phrase; the others are sentences.
+            let mut members = self.members.iter();
+            let is_phrase = members.any(|member| text.starts_with(&format!("{}: ", member.name)));
+            let label = if is_phrase { "Not checked in " } else { "" };
+            sentences.push(format!("{label}{text}"));
+        }
         sentences
     }
 
