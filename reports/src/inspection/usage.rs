@@ -56,6 +56,7 @@ impl Usage {
         let noun = if self.keys == 1 { "key" } else { "keys" };
         let free = bytes(self.freed_by_defragmentation);
         let gain = match self.freed_by_compaction {
+            Some(0) => format!("Defragmentation would free {free}, and compaction nothing."),
             Some(history) => format!(
                 "Defragmentation would free {free}, or about {} after a compaction.",
                 bytes(history + self.freed_by_defragmentation)
