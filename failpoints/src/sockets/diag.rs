@@ -27,6 +27,7 @@ const ENOENT: i32 = 2;
 const REQUEST: usize = 16 + 56;
 /// The offsets of the socket's ports, addresses and inode in an `inet_diag_msg` response.
 const PORTS: std::ops::Range<usize> = 20..24;
+const FAMILY: usize = 16;
 const SOURCE: std::ops::Range<usize> = 24..28;
 const DESTINATION: std::ops::Range<usize> = 40..44;
 const INODE: std::ops::Range<usize> = 84..88;
@@ -93,9 +94,13 @@ fn read(response: &[u8], local: SocketAddrV4, remote: SocketAddrV4) -> io::Resul
             let inode = word(INODE).ok_or_else(malformed)?;
             // The lookup falls back to a listener on the local port.
             let wanted = socket_id(local, remote);
+            // A dual-stack socket, as gRPC's C core and Java use, has the IPv4 address in the last of four words.
+            let offset = if response[FAMILY] == AF_INET { 0 } else { 12 };
+            let address =
+                |at: std::ops::Range<usize>| &response[at.start + offset..at.end + offset];
             let same = response[PORTS] == wanted[0..4]
-                && response[SOURCE] == wanted[4..8]
-                && response[DESTINATION] == wanted[20..24];
+                && *address(SOURCE) == wanted[4..8]
+                && *address(DESTINATION) == wanted[20..24];
             Ok((same && inode != 0).then_some(inode.into()))
         }
         _ => Err(malformed()),

@@ -111,6 +111,17 @@ mod tests {
         assert_sockets_are_found("[::1]:0");
     }
 
+    #[test]
+    #[ignore = "needs IPv6"]
+    fn the_owner_of_a_dual_stack_connection_is_found() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let _dialled = TcpStream::connect(("::ffff:127.0.0.1", address.port())).unwrap();
+        let (_accepted, client) = listener.accept().unwrap();
+        let own = std::process::id() as i32;
+        assert_eq!(connection_owner(client, address, &[]), Some(own));
+    }
+
     fn assert_sockets_are_found(host: &str) {
         let listener = TcpListener::bind(host).unwrap();
         let address = listener.local_addr().unwrap();

@@ -2,17 +2,17 @@
 //!
 //! A key counts as protected by a lock if its other writers held the lock when they wrote it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use checker::history::words::{Detail, count};
 use checker::history::{Bytes, EventKind, KeyValue};
-use checker::run::{Class, Op, OperationId};
+use checker::run::{Class, Op};
 
 use super::{Expiry, OwnerId, Owners, creation_of, lock_name};
 use crate::clients::ClientRequest;
 use crate::finding::{ClientFinding, Evidence, Findings, HarmKind, key_list, seconds};
 use crate::keys::is_unconditional_write;
-use crate::revisions::Revisions;
+use crate::revisions::{Cause, Revisions};
 
 /// A protected key has at least this many writes under the lock for each write outside it.
 const PROTECTED_RATIO: usize = 10;
@@ -29,6 +29,8 @@ struct StaleWrites<'e, 'c, 'a> {
 #[derive(Default)]
 struct LockHistory<'a> {
     holders: HashMap<Bytes, Vec<(i64, Option<OwnerId>)>>,
+    /// For each lock and owner, whether an expiry has left the owner without a key.
+    lapses: HashMap<(Bytes, OwnerId), Vec<(i64, bool)>>,
     puts: HashMap<Bytes, Vec<(i64, &'a Op<'a>)>>,
 }
 
@@ -47,8 +49,6 @@ pub(super) fn check<'a>(
         return;
     }
     let history = LockHistory::of(owners, revisions);
-    let writes = candidates.iter().flat_map(|candidate| &candidate.writes);
-    let stale: HashSet<_> = writes.map(|write| write.id).collect();
     for mut candidate in candidates {
         let (lock, owner) = (&candidate.lock, candidate.expiry.owner);
         let mut protected = HashMap::new();
@@ -56,7 +56,7 @@ pub(super) fn check<'a>(
             write.op.request.puts().any(|put| {
                 *protected
                     .entry(&put.key)
-                    .or_insert_with(|| history.protects(lock, &put.key, owner, owners, &stale))
+                    .or_insert_with(|| history.protects(lock, &put.key, owner, owners))
             })
         });
         if let Some(finding) = candidate.describe(&history, owners) {
@@ -187,12 +187,22 @@ impl<'a> LockHistory<'a> {
                     continue;
                 };
                 let queue = queues.entry(lock.clone()).or_default();
-                match change.kind {
+                let owner = match change.kind {
                     EventKind::Put => {
                         let owner = revision.request().and_then(|op| owners.of_request(op));
-                        queue.entry(kv.create_revision).or_insert(owner);
+                        *queue.entry(kv.create_revision).or_insert(owner)
                     }
-                    EventKind::Delete => drop(queue.remove(&kv.create_revision)),
+                    EventKind::Delete => queue.remove(&kv.create_revision).flatten(),
+                };
+                // The expiry of a key that its owner has replaced does not affect the owner.
+                if let Some(owner) = owner {
+                    let has_lapsed = matches!(revision.cause, Cause::Expiry { .. })
+                        && !queue.values().any(|other| *other == Some(owner));
+                    history
+                        .lapses
+                        .entry((lock.clone(), owner))
+                        .or_default()
+                        .push((revision.number, has_lapsed));
                 }
                 let holder = queue.values().next().copied().flatten();
                 history
@@ -206,10 +216,12 @@ impl<'a> LockHistory<'a> {
     }
 
     fn holder(&self, lock: &Bytes, revision: i64) -> Option<OwnerId> {
-        let holders = self.holders.get(lock)?;
-        holders[..holders.partition_point(|(since, _)| *since <= revision)]
-            .last()?
-            .1
+        value_at(self.holders.get(lock)?, revision)?
+    }
+
+    fn has_lapsed(&self, lock: &Bytes, owner: OwnerId, revision: i64) -> bool {
+        let lapses = self.lapses.get(&(lock.clone(), owner));
+        lapses.and_then(|lapses| value_at(lapses, revision)) == Some(true)
     }
 
     /// Whether clients other than `suspect` write the key under the lock, and hardly anybody writes it without.
@@ -219,7 +231,6 @@ impl<'a> LockHistory<'a> {
         key: &Bytes,
         suspect: OwnerId,
         owners: &Owners<'_, 'a>,
-        stale: &HashSet<OperationId>,
     ) -> bool {
         let (Some(puts), Some([(first_held, _), ..])) = (
             self.puts.get(key),
@@ -229,11 +240,13 @@ impl<'a> LockHistory<'a> {
         };
         let (mut held, mut held_by_others, mut outside) = (0, 0, 0);
         for (revision, op) in puts {
-            // Writes before the lock's first use initialize the key.
-            if revision < first_held || stale.contains(&op.id) {
+            let writer = owners.of_request(op);
+            // Writes before the lock's first use initialize the key. Those of other victims of an expiry say nothing.
+            if revision < first_held
+                || writer.is_some_and(|writer| self.has_lapsed(lock, writer, *revision))
+            {
                 continue;
             }
-            let writer = owners.of_request(op);
             if writer.is_some() && writer == self.holder(lock, *revision) {
                 held += 1;
                 held_by_others += usize::from(writer != Some(suspect));
@@ -243,4 +256,10 @@ impl<'a> LockHistory<'a> {
         }
         held_by_others > 0 && outside * PROTECTED_RATIO <= held
     }
+}
+
+/// The value at a revision, from a list of changes in ascending order.
+fn value_at<T: Copy>(changes: &[(i64, T)], revision: i64) -> Option<T> {
+    let later = changes.partition_point(|(since, _)| *since <= revision);
+    changes[..later].last().map(|(_, value)| *value)
 }

@@ -51,6 +51,19 @@ fn a_former_lock_holder_must_not_write_protected_keys() {
 }
 
 #[test]
+fn another_former_holder_does_not_make_a_key_look_unprotected() {
+    let (mut script, holder, _) = takeover(false);
+    let rival = (2, "m2");
+    script.send(holder, put("balance", "3"));
+    // This write may explain the next revision too, so the rival's expiry is not proven.
+    script.lose_request(rival, put("other", "1"));
+    script.wait(2_500);
+    script.expire(0xb2);
+    script.send(rival, put("balance", "4"));
+    assert_eq!(script.titles().len(), 1);
+}
+
+#[test]
 fn fenced_and_unrelated_writes_after_an_expiry_are_correct() {
     let (mut script, holder, locked_at) = takeover(false);
     script.send(

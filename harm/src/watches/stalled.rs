@@ -9,9 +9,12 @@ use crate::clients::Process;
 use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
 use crate::revisions::Revisions;
 
-/// The shortest delay of an event that counts as a stall. With etcd's default timeouts, a member without a leader
+/// The shortest silence that counts as a stall. With etcd's default timeouts, a member without a leader
 /// takes about this long to cancel the watches that require one.
 const STALL_TIME: u64 = 4_000 * MS;
+
+/// The shortest delay of an event in a stall. It is less than the silence, since nothing is committed during an election.
+const EVENT_DELAY: u64 = 2_000 * MS;
 
 /// A client that closes its connection this shortly before it exits has not given up on the watch.
 const EXIT_TIME: u64 = 500 * MS;
@@ -38,7 +41,7 @@ pub(super) fn check<'a>(
         if at.saturating_sub(silent_since) >= STALL_TIME {
             let later = revisions.since(next_revision);
             let overdue =
-                &later[..later.partition_point(|revision| revision.known_at <= at - STALL_TIME)];
+                &later[..later.partition_point(|revision| revision.known_at <= at - EVENT_DELAY)];
             if let Some(event) = watch.events(overdue).next() {
                 let from = event.revision.known_at.max(silent_since);
                 if let Some(finding) = describe(run, process, watch, &event, (from, at)) {
@@ -64,24 +67,33 @@ fn describe(
     let member_was_current = run.traffic().iter().any(|op| {
         op.member == member
             && op.revision() >= Some(event.revision.number)
-            && op.latest() < from + STALL_TIME / 2
+            && op.latest() < from + EVENT_DELAY
     });
     if member_was_current || watch.watch.request.require_leader {
         return None;
     }
-    let mut faults = run.recorded.faults.list.iter().rev();
-    let (fault_at, action) = faults.find_map(|fault| match fault {
+    let faults = run.recorded.faults.list.iter().rev();
+    let faults = faults.filter_map(|fault| match fault {
         FaultRecord::Fault {
             at,
             action,
             targets,
             phase: FaultPhase::Begin,
             ..
-        } if *at <= from && targets.iter().any(|target| target == member) => {
-            Some((*at, action.replace('_', " ")))
+        } if *at <= from && !targets.is_empty() => {
+            Some((*at, action, targets.iter().any(|target| target == member)))
         }
         _ => None,
-    })?;
+    });
+    let (later_faults, (fault_at, action, _)) = faults
+        .enumerate()
+        .find(|(_, (.., hits_member))| *hits_member)?;
+    // The stall is counted from the fault only if no later fault can have caused it.
+    let start = if later_faults == 0 { fault_at } else { from };
+    if until - start < STALL_TIME {
+        return None;
+    }
+    let action = action.replace('_', " ");
     let delay = seconds(until - from);
     Some(ClientFinding {
         kind: HarmKind::StalledWatch,
