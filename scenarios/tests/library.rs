@@ -189,11 +189,15 @@ fn releases_break_what_they_were_seen_to_break() {
     let in_3_4_23 = "auth-trespass auth-txn-read compact-crash compact-resume defrag-snapshot force-new-cluster \
                      kubernetes quota space-trespass watch-progress watch-slow watch-snapshot watch-starved \
                      watch-tombstone";
-    let in_3_5_5 = format!("{in_3_4_23} auth-member-add auth-stale-permissions defrag-crash");
+    let in_early_3_5 = format!(
+        "{in_3_4_23} corrupt-compacted auth-member-add auth-stale-permissions defrag-crash"
+    );
+    let in_3_5_5 = format!("{in_early_3_5} compact-hash-resume");
     let in_3_5_1 =
-        format!("{in_3_5_5} apply-crash lease-negative lease-revoked reads-given-up wal-crash");
+        format!("{in_early_3_5} apply-crash lease-negative lease-revoked reads-given-up wal-crash");
+    let in_3_4_23 = format!("{in_3_4_23} corrupt-compacted isolated-member");
     for (version, broken) in [
-        ("3.4.23", in_3_4_23),
+        ("3.4.23", in_3_4_23.as_str()),
         ("3.5.0", &in_3_5_1),
         ("3.5.1", &in_3_5_1),
         ("3.5.5", &in_3_5_5),

@@ -17,6 +17,7 @@ mod deployments;
 mod disk;
 mod effects;
 mod embedded;
+mod expectations;
 mod hunt;
 mod inspect;
 mod killed;

@@ -99,7 +99,7 @@ fn set_corrupt_bit(path: &Path, key: &str, corrupt: bool) -> anyhow::Result<()> 
         "{} is too large to search for a value",
         path.display()
     );
-    let bytes = fs::read(path)?;
+    let bytes = read_used_part(path)?;
     let file = fs::OpenOptions::new().write(true).open(path)?;
     let mut found = false;
     for row in database.rows("key")? {
@@ -121,6 +121,16 @@ fn set_corrupt_bit(path: &Path, key: &str, corrupt: bool) -> anyhow::Result<()> 
     }
     ensure!(found, "{} has no value of {key:?}", path.display());
     Ok(())
+}
+
+/// Reads a database without the zeros at its end. bbolt grows its file by megabytes at a time.
+fn read_used_part(path: &Path) -> anyhow::Result<Vec<u8>> {
+    const ZEROS: &[u8] = &[0; 4096];
+    let mut bytes = fs::read(path)?;
+    let last_used = bytes.chunks(ZEROS.len()).rposition(|chunk| chunk != ZEROS);
+    // A row may end with zeros, so one more chunk is kept.
+    bytes.truncate(last_used.map_or(0, |index| (index + 2) * ZEROS.len()));
+    Ok(bytes)
 }
 
 /// Checks that a snapshot is a database followed by its SHA-256. The error describes the defect.

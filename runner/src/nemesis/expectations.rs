@@ -15,6 +15,8 @@ use crate::workload::http::HttpClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+const NOT_FOUND: u16 = 404;
+
 /// How much of a page is quoted in a finding, in characters.
 const QUOTE_MAX: usize = 120;
 
@@ -31,6 +33,8 @@ pub(super) struct Claim<'a> {
 pub(super) enum Reading {
     Met(String),
     Unmet(String),
+    /// The member has no such page, which waiting cannot change.
+    Missing(String),
     /// No response, or one that proves nothing.
     Unknown(String),
 }
@@ -77,6 +81,9 @@ impl Nemesis {
             let is_late = Instant::now() >= deadline;
             match read().await? {
                 Reading::Met(observed) => return self.record_claim(claim, observed, true).await,
+                Reading::Missing(observed) => {
+                    return self.record_claim(claim, observed, false).await;
+                }
                 Reading::Unmet(observed) if is_late && is_final => {
                     ensure!(
                         within.is_zero() || waits.starved().is_empty(),
@@ -233,6 +240,9 @@ async fn read_page(
     let quote: String = response.body.trim().chars().take(QUOTE_MAX).collect();
     let is_met = response.status == status && response.body.contains(contains);
     let observed = format!("status {} with {quote:?}", response.status);
+    if !is_met && response.status == NOT_FOUND {
+        return Ok(Reading::Missing(observed));
+    }
     Ok(Reading::of(is_met, observed))
 }
 
@@ -245,7 +255,9 @@ async fn read_metric(
     let Some(response) = http.get("/metrics").await else {
         return Ok(Reading::Unknown("no response".into()));
     };
-    let bounds = min as f64..=max.map_or(f64::INFINITY, |max| max as f64);
+    // Some of etcd's gauges drift below zero, so a minimum of 0 is no bound.
+    let min = if min == 0 { f64::MIN } else { min as f64 };
+    let bounds = min..=max.map_or(f64::MAX, |max| max as f64);
     Ok(match measure::parse_metrics(&response.body).get(name) {
         Some(value) => Reading::of(bounds.contains(value), value.to_string()),
         None => Reading::Unmet("no such metric".into()),

@@ -47,7 +47,7 @@ pub(super) struct Args {
     /// Scenario names or files to run instead of a suite.
     #[arg(conflicts_with = "suite")]
     scenarios: Vec<String>,
-    /// The suite to run: smoke (about a minute), full (every scenario except lease-checkpoints), or nightly (every scenario
+    /// The suite to run: smoke (about a minute), full (every scenario except the slowest), or nightly (every scenario
     /// ten times, including one long run, and a hunt for unknown bugs).
     #[arg(long, value_enum, default_value = "smoke")]
     suite: SuiteName,
@@ -238,18 +238,33 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
     suite.hunt = Some(summary.covered);
 }
 
-/// The scenarios of `smoke`: one for each kind of fault that works with stock binaries on most machines.
-const SMOKE: [&str; 6] = [
+/// The scenarios of `smoke`, chosen by how many disabled etcd functions they detect per second. None needs root or ptrace.
+const SMOKE: [&str; 13] = [
     "steady",
     "random-kills",
     "partitions",
     "defrag-crash",
     "auth-stale-permissions",
     "watch-progress",
+    "clients-leave",
+    "compact-space",
+    "retention",
+    "auth-admin",
+    "health-alarms",
+    "reconfig-learner",
+    "corrupt-periodic",
 ];
 
-/// Scenarios that take minutes each, while all others together take two. Only the nightly suite runs them.
-const SLOW: [&str; 1] = ["lease-checkpoints"];
+/// Scenarios that only the nightly suite runs. They wait minutes for etcd's timers, or wait out a stall that no release
+/// tolerates.
+const SLOW: [&str; 6] = [
+    "lease-checkpoints",
+    "compact-revision",
+    "partial-partition",
+    "stalled-leader",
+    "removed-stuck-disk",
+    "blocked-log",
+];
 
 /// How long the nightly suite hunts.
 const HUNT: Duration = Duration::from_secs(600);
@@ -260,7 +275,7 @@ const LONG_MS: u64 = 180_000;
 enum SuiteName {
     /// For every change; takes at most a minute.
     Smoke,
-    /// Every scenario except those that take minutes.
+    /// Every scenario except the slowest.
     Full,
     /// Every scenario, repeatedly, with long runs of those whose faults can repeat.
     Nightly,
