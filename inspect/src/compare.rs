@@ -316,6 +316,8 @@ fn judge(participants: &[Participant<'_>], conflicts: &Conflicts) -> Vec<(usize,
                 "it agrees with another member, but not with a replay of the WAL, according to which {}",
                 divergence.text
             ))
+        } else if has_peer && replay.is_none() && participant.member.is_data_dir() {
+            Judgement::Unchecked("its database against the WAL, which could not be replayed".into())
         } else if has_peer {
             continue;
         } else if let Some(replay) = replay {

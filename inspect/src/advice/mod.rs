@@ -3,6 +3,7 @@
 mod steps;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use api::pb::etcdserverpb::AlarmType;
@@ -186,13 +187,10 @@ impl Advisor<'_> {
             .filter(|peer| !self.is_broken(peer))
             .cloned()
             .collect();
-        let names = and(running.iter().map(peer_name));
+        let names = and(BTreeSet::from_iter(running.iter().map(peer_name)));
         let mut steps = vec![step(format!(
-            "Make sure that {names} are running: they are a quorum."
+            "Start {names}, if needed: the cluster has a quorum."
         ))];
-        if running.len() == 1 {
-            steps = vec![step(format!("Make sure that {names} is running."))];
-        }
         let is_needed = |member: &&&InspectedMember| {
             member.id.is_none() || self.sound.iter().all(|other| other.id != member.id)
         };
@@ -444,7 +442,7 @@ fn change_release(members: &[InspectedMember]) -> Option<Advice> {
     if let Some(member) = having(FindingKind::WrongRelease) {
         let (major, minor) = member.branch.unwrap_or_default().max((3, 5));
         steps.push(step(format!(
-            "Start the members with the newest patch release of etcd {major}.{minor}. To downgrade from there, use `etcdctl downgrade`."
+            "Start the members with the newest patch release of etcd {major}.{minor}."
         )));
     }
     if having(FindingKind::V2Data).is_some() {

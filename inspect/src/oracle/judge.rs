@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use api::pb::mvccpb::KeyValue;
 use reports::inspection::{Answer, Answers, FindingKind, Inspection, Verdict};
@@ -123,19 +124,7 @@ pub(super) fn check_damaged(
         (Behaviour::Serves(data), ..)
             if !is_own_cluster && (is_pass || expected.right_data == Answer::Yes) =>
         {
-            let has_value = |kv: &KeyValue| {
-                data.iter()
-                    .any(|served| (&served.key, &served.value) == (&kv.key, &kv.value))
-            };
-            // Values are unique, apart from a short one.
-            let is_in_wal = |kv: &KeyValue| {
-                kv.value.len() >= 16 && wal.windows(kv.value.len()).any(|bytes| bytes == kv.value)
-            };
-            match state
-                .acknowledged
-                .iter()
-                .find(|kv| !has_value(kv) && (has_peers || is_in_wal(kv)))
-            {
+            match find_lost_write(state, data, (!has_peers).then_some(&wal)) {
                 Some(kv) => format!(
                     "the write of revision {} is lost, and the files prove it",
                     kv.mod_revision
@@ -149,6 +138,26 @@ pub(super) fn check_damaged(
         _ => return Ok(behaviour),
     };
     Err(error)
+}
+
+/// Finds an acknowledged value that `data` lacks. If a WAL is the only evidence, the value must be in it.
+fn find_lost_write<'s>(
+    state: &'s State,
+    data: &[KeyValue],
+    wal: Option<&Vec<u8>>,
+) -> Option<&'s KeyValue> {
+    let has_value = |kv: &KeyValue| {
+        data.iter()
+            .any(|served| (&served.key, &served.value) == (&kv.key, &kv.value))
+    };
+    // Values are unique, apart from a short one.
+    let is_in = |wal: &Vec<u8>, value: &[u8]| {
+        value.len() >= 16 && wal.windows(value.len()).any(|bytes| bytes == value)
+    };
+    state
+        .acknowledged
+        .iter()
+        .find(|kv| !has_value(kv) && wal.is_none_or(|wal| is_in(wal, &kv.value)))
 }
 
 /// The start of the newest WAL file, which has all entries since the padding.
@@ -210,31 +219,27 @@ fn observe(
 }
 
 /// Salvages a member. If that reports no loss, restores the result and compares it with the acknowledged data.
-/// Returns whether it reported no loss. `verified` has the digests of the snapshots that were restored already.
+/// Returns a description of the result. `verified` has the digests of the snapshots that were restored already.
 pub(super) fn check_salvage(
     testbed: &Testbed,
     state: &State,
     member: usize,
+    has_changed_row: bool,
     verified: &mut HashSet<u64>,
-) -> Result<bool, String> {
+) -> Result<&'static str, String> {
+    const EXACT: &str = "salvages without loss, equal to the acknowledged data";
     let dir = tempfile::tempdir().unwrap();
     let snapshot = dir.path().join("salvaged.db");
     if !salvage(&state.member(member), &snapshot) {
-        return Ok(false);
+        return Ok("salvages that report a loss or doubt");
     }
-    let acknowledged = digest(
-        format!(
-            "{:?}",
-            state
-                .acknowledged
-                .iter()
-                .map(|kv| kv.mod_revision)
-                .collect::<Vec<_>>()
-        )
-        .as_bytes(),
-    );
-    if !verified.insert(digest(&fs::read(&snapshot).unwrap()) ^ acknowledged) {
-        return Ok(true);
+    let revisions = state
+        .acknowledged
+        .iter()
+        .flat_map(|kv| kv.mod_revision.to_be_bytes());
+    let identity = digest(&fs::read(&snapshot).unwrap()) ^ digest(&Vec::from_iter(revisions));
+    if verified.contains(&identity) {
+        return Ok(EXACT);
     }
     let mut restore = Command::new(&testbed.etcdctl);
     restore
@@ -252,11 +257,22 @@ pub(super) fn check_salvage(
         if process.has_exited() {
             Some(None)
         } else {
-            testbed.probe(0).ok().map(Some)
+            let client = testbed.connect(0, "root", Duration::from_secs(1));
+            client.and_then(|client| client.data()).ok().map(Some)
         }
     });
     match data.flatten() {
-        Some(data) if data == state.acknowledged => Ok(true),
+        Some(data) if data == state.acknowledged => {
+            verified.insert(identity);
+            Ok(EXACT)
+        }
+        // bbolt has no checksums, so nothing in a member's files shows that a row older than its WAL has changed.
+        Some(data)
+            if has_changed_row
+                && find_lost_write(state, &data, Some(&read_wal(state, member))).is_none() =>
+        {
+            Ok("salvages without reported loss, with a changed row that is older than the WAL")
+        }
         Some(_) => {
             Err("the salvage reports no loss, but differs from the acknowledged data".into())
         }

@@ -6,9 +6,9 @@
 //!
 //! | variable | meaning | default |
 //! | --- | --- | --- |
-//! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | 24 |
+//! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | 16 |
 //! | `ORACLE_SEED` | the seed | 1 |
-//! | `ORACLE_RELEASES` | releases, separated by commas | the newest of each branch |
+//! | `ORACLE_RELEASES` | releases, separated by commas | two; four for more than 16 states |
 
 mod damage;
 mod etcd;
@@ -34,7 +34,9 @@ use self::states::State;
 use crate::inspect;
 
 const RELEASES: &str = "3.4.23,3.5.37,3.6.17,3.7.4";
-const QUICK_STATES: usize = 24;
+/// One release that starts from snapshot files, and one that does not.
+const QUICK_RELEASES: &str = "3.5.37,3.7.4";
+const QUICK_STATES: usize = 16;
 /// A quick run follows this many outages, which include every kind of advice that has commands.
 const QUICK_OUTAGES: usize = 6;
 
@@ -88,12 +90,10 @@ impl Generator<'_> {
         }
     }
 
-    fn check_salvage(&mut self, state: &State, member: usize) {
-        match judge::check_salvage(&self.testbed, state, member, &mut self.verified_salvages) {
-            Ok(true) => self
-                .tally
-                .count("salvages without loss, equal to the acknowledged data"),
-            Ok(false) => self.tally.count("salvages that report a loss or doubt"),
+    fn check_salvage(&mut self, state: &State, member: usize, has_changed_row: bool) {
+        let verified = &mut self.verified_salvages;
+        match judge::check_salvage(&self.testbed, state, member, has_changed_row, verified) {
+            Ok(result) => self.tally.count(result),
             Err(error) => self
                 .tally
                 .fail_with(state, &format!("m{}: {error}", member + 1)),
@@ -110,7 +110,7 @@ impl Generator<'_> {
         }
         if variation.is_complete() {
             let member = self.rng.random_range(0..state.size);
-            self.check_salvage(&state, member);
+            self.check_salvage(&state, member, false);
         }
         let is_plain = matches!(
             variation,
@@ -144,7 +144,7 @@ impl Generator<'_> {
         };
         // What the cluster acknowledged is not what a member of another cluster, or one that lags, has to hold.
         if damage != Damage::OwnCluster && !is_behind {
-            self.check_salvage(&state, member);
+            self.check_salvage(&state, member, damage.may_change_row());
         }
         let original = state.fork("before etcd ran");
         let verdict = if found.verdict == Verdict::Same {
@@ -191,7 +191,12 @@ fn inspect_predicts_what_etcd_does() {
         number("ORACLE_STATES", QUICK_STATES),
         number("ORACLE_SEED", 1),
     );
-    let releases = std::env::var("ORACLE_RELEASES").unwrap_or(RELEASES.into());
+    let releases = if states > QUICK_STATES {
+        RELEASES
+    } else {
+        QUICK_RELEASES
+    };
+    let releases = std::env::var("ORACLE_RELEASES").unwrap_or(releases.into());
     let testbeds: Vec<_> = releases.split(',').map(Testbed::new).collect();
     let (tally, count) = (&Tally::default(), testbeds.len());
     std::thread::scope(|scope| {

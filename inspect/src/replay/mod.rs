@@ -100,6 +100,9 @@ pub(crate) fn verify(member: &Member, source: &ReplaySource<'_>) -> Result<Verif
             break;
         }
     }
+    if verification.replay.is_none() {
+        verification.divergence = old_keys::find_unindexed_write(member, wal, &puts)?;
+    }
     if verification.divergence.is_none() && source.committed >= applied {
         verification.divergence = old_keys::check(member, wal, from, &admission, &puts)?;
     }
@@ -178,6 +181,10 @@ fn find_anchors(member: &Member, puts: &PutIndex, last: u64) -> Result<Vec<(i64,
     }
     let is_usable =
         |(revision, index): &(i64, u64)| *revision > member.meta.compacted() && *index <= last;
-    let anchors: BTreeSet<_> = anchors.into_values().flatten().filter(is_usable).collect();
-    Ok(anchors.into_iter().take(ANCHORS_MAX).collect())
+    let mut anchors: Vec<_> = anchors.into_values().flatten().filter(is_usable).collect();
+    // A failed repetition of an old request has a low revision, but rarely a low index.
+    anchors.sort_unstable_by_key(|(revision, index)| (*index, *revision));
+    anchors.dedup();
+    anchors.truncate(ANCHORS_MAX);
+    Ok(anchors)
 }

@@ -12,7 +12,7 @@ use datadir::{Error, Member, Wal};
 use reports::inspection::Wrong;
 
 use super::admission::StoredAdmission;
-use super::contents::{load_store, put_digest};
+use super::contents::{load_store, put_digest, stored_revisions};
 use super::requests::{Operations, abbreviated_request};
 use super::{Divergence, PutIndex};
 use crate::rights::Applied;
@@ -112,6 +112,47 @@ pub(super) fn check(
             kv.mod_revision
         ),
     }))
+}
+
+/// Finds a write that the database has although its entry is after the consistent index. Only conditional puts count,
+/// because clients often repeat an unconditional one.
+pub(super) fn find_unindexed_write(
+    member: &Member,
+    wal: &Wal,
+    puts: &PutIndex,
+) -> Result<Option<Divergence>, Error> {
+    let applied = member.meta.consistent_index;
+    let mut candidates = BTreeMap::new();
+    for entry in wal.entries(applied.saturating_add(1)..=wal.last()) {
+        let entry = entry?;
+        let request = abbreviated_request(&entry).unwrap_or_default();
+        if let Some((put, Some(condition))) = single_put(&request) {
+            let digest = put_digest(&put.key, &put.value);
+            if puts.entries_with(digest).len() == 1 {
+                candidates.insert(digest, (entry.index, condition));
+            }
+        }
+    }
+    if candidates.is_empty() {
+        return Ok(None);
+    }
+    for stored in stored_revisions(member)? {
+        let stored = stored?;
+        let mut matches = stored
+            .put_digests()
+            .into_iter()
+            .filter_map(|digest| candidates.get(&digest));
+        if let Some((entry, _)) = matches.find(|(_, condition)| *condition < stored.revision) {
+            return Ok(Some(Divergence {
+                entry: *entry,
+                wrong: Wrong::Otherwise { instead: None },
+                text: format!(
+                    "its database has the write of WAL entry {entry}, but its consistent index is {applied}. At startup it applies entries a second time"
+                ),
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// A put without a lease, either alone or conditional on its key's modification revision.
