@@ -22,16 +22,17 @@ use tokio::time::sleep;
 /// Several samplers make the difference larger than the noise.
 const EXTRA_SAMPLERS: usize = 4;
 const SLICE: Duration = Duration::from_secs(1);
+/// The longest traffic that is sampled at the full rate. The run stops when the comparison is done.
+const TRAFFIC_SECONDS: u32 = 500;
 const COST_MAX: f64 = 0.05;
 
 fn main() -> anyhow::Result<()> {
     let pairs: usize = std::env::var("BENCH_PAIRS").map_or(Ok(60), |pairs| pairs.parse())?;
-    anyhow::ensure!(pairs >= 2, "BENCH_PAIRS must be at least 2");
+    anyhow::ensure!((2..=200).contains(&pairs), "BENCH_PAIRS must be 2 to 200");
     let store = std::env::var("BENCH_STORE").unwrap_or_else(|_| "etcd@3.7.4".into());
-    let seconds = pairs * 5 / 2 + 5;
     let text = format!(
         "name = \"bench\"\ntitle = \"Bench\"\n[cluster]\nsnapshot_count = 100000\n\
-         [traffic]\nprofile = \"writes\"\ntime = \"{seconds} s\"\nclients = 8\nvalue_bytes = 64"
+         [traffic]\nprofile = \"writes\"\ntime = \"{TRAFFIC_SECONDS} s\"\nclients = 8\nvalue_bytes = 64"
     );
     let out = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (scenario, subject) = (Scenario::parse("bench.toml", &text)?, resolve(&store, &[])?);
