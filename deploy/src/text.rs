@@ -94,8 +94,9 @@ mod tests {
 
     #[test]
     fn values_are_inserted_verbatim() {
-        let text = Text::parse("{{{a}}}:{env.CARGO_PKG_NAME}", &["a".into()]).unwrap();
-        assert_eq!(text.fill(|_| "{a} $x".into()), "{{a} $x}:gauntlet-deploy");
+        let text = Text::parse("{{{a}}}:{env.PATH}", &["a".into()]).unwrap();
+        let expected = "{{a} $x}:".to_owned() + &std::env::var("PATH").unwrap();
+        assert_eq!(text.fill(|_| "{a} $x".into()), expected);
         let error = Text::parse("{env.GAUNTLET_UNSET}", &[]).unwrap_err();
         assert!(error.to_string().contains("set the environment variable"));
     }

@@ -12,6 +12,7 @@ mod disks;
 mod ends;
 pub(crate) mod environment;
 mod exhaustion;
+mod exit_watch;
 mod flags;
 mod flip_bit;
 mod functions;
@@ -55,6 +56,7 @@ use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::database::has_valid_checksum;
 use self::environment::Environment;
+pub(crate) use self::exit_watch::ExitWatch;
 pub use self::functions::{Unfit, check_faults};
 pub use self::logs::LogTail;
 pub use self::member::Life;

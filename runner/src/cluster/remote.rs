@@ -15,6 +15,7 @@ use deploy::{Host, LinkFault, LinkFaults, Site};
 use failpoints::network::{Effect, How as CutHow, Link};
 use futures_util::future::join_all;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::ends::InjectedFaults;
@@ -39,6 +40,8 @@ pub(super) struct RemoteState {
     pub(super) client_address: String,
     pub(super) peer_url: String,
     pub(super) is_running: bool,
+    /// Notified at each exit.
+    pub(super) exits: watch::Sender<()>,
     /// Aborts the forwarding of connections when dropped.
     forwarder: JoinSet<()>,
 }
@@ -49,6 +52,7 @@ impl RemoteState {
             client_address: host.client.clone(),
             peer_url: host.peer_url.clone(),
             is_running: false,
+            exits: watch::Sender::new(()),
             forwarder: JoinSet::new(),
         }
     }
@@ -82,6 +86,9 @@ impl Member {
     fn set_running(&mut self, is_running: bool) {
         if let Control::Remote(remote) = &mut self.control {
             remote.is_running = is_running;
+            if !is_running {
+                remote.exits.send_replace(());
+            }
         }
         self.paused = false;
     }

@@ -8,7 +8,7 @@ use checker::history::{ErrorOrigin, Outcome, Purpose, Request};
 use checker::run::error_text;
 
 use super::Nemesis;
-use super::requests::has_ended;
+use crate::cluster::ExitWatch;
 
 const PAGES: [&str; 4] = ["/metrics", "/health", "/readyz", "/version"];
 const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ impl Nemesis {
     pub async fn inspect(&self, member: &str) -> anyhow::Result<String> {
         // The newest revision, the first (which may be compacted), and a future revision.
         let hashes = [0, 1, i64::MAX].map(|revision| HashKv { revision });
-        let process = self.admin.cluster().process(member).await;
+        let process = self.admin.cluster().watch_exit(member).await;
         let mut hash = String::new();
         for request in hashes.into_iter().chain([Hash]) {
             let request = Request::Maintenance(request);
@@ -28,7 +28,7 @@ impl Nemesis {
                 refused if is_server_error(&refused) => {
                     format!("{member} refused: {}", error_text(&refused))
                 }
-                _ if has_ended(process.clone()).await => {
+                _ if has_exited(process.clone()).await => {
                     return Ok(format!("{member} exited while it was inspected"));
                 }
                 lost => bail!("{member} was not inspected: {}", error_text(&lost)),
@@ -43,6 +43,14 @@ impl Nemesis {
             served.copied().collect::<Vec<_>>().join(" ")
         });
         Ok(format!("{hash}; pages: {}", served.await?))
+    }
+}
+
+/// Whether the member was down already, or exits soon.
+async fn has_exited(process: Option<ExitWatch>) -> bool {
+    match process {
+        Some(process) => process.has_exited().await,
+        None => true,
     }
 }
 

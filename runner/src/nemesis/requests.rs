@@ -9,8 +9,6 @@ use checker::history::{
     Request, Response, TxnOp, TxnRequest,
 };
 use checker::run::{Class, class_of, error_text, is_last_word};
-use failpoints::process::Handle;
-use tokio::time::timeout;
 
 use super::{Nemesis, STEP_LIMIT};
 use crate::workload::traffic::sorted_reads;
@@ -19,17 +17,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// TTL of the harness's own leases, in seconds. Longer than a run.
 const LEASE_TTL_S: i64 = 600;
-
-/// How long a process may take to exit after its connections have closed.
-const EXIT_LIMIT: Duration = Duration::from_secs(2);
-
-/// Whether the process has exited, or exits within [`EXIT_LIMIT`].
-pub(super) async fn has_ended(process: Option<Handle>) -> bool {
-    match process {
-        Some(process) => timeout(EXIT_LIMIT, process.exit()).await.is_ok(),
-        None => false,
-    }
-}
 
 impl Nemesis {
     /// Sends one request to a member. The step counts as effective if the member responded, or exited while it handled
@@ -40,10 +27,9 @@ impl Nemesis {
         request: MaintenanceRequest,
     ) -> anyhow::Result<String> {
         let request = Request::Maintenance(request);
-        let process = self.admin.cluster().process(member).await;
-        if !process.as_ref().is_some_and(Handle::is_running) {
+        let Some(process) = self.admin.cluster().watch_exit(member).await else {
             bail!("{member} is not running");
-        }
+        };
         let asked = self.admin.ask(Purpose::Nemesis, 0, member, request.clone());
         let outcome = asked.await?;
         if let Outcome::Ok { response } = &outcome {
@@ -52,7 +38,7 @@ impl Nemesis {
                 _ => format!("{member} responded"),
             });
         }
-        if class_of(&request, &outcome) == Class::Unknown && has_ended(process).await {
+        if class_of(&request, &outcome) == Class::Unknown && process.has_exited().await {
             return Ok(format!("{member} exited before it responded"));
         }
         let did = if is_last_word(&request, &outcome) {
