@@ -118,6 +118,8 @@ struct V2Request {
     method: String,
     #[prost(string, tag = "3")]
     path: String,
+    #[prost(bytes = "vec", tag = "4")]
+    value: Vec<u8>,
 }
 
 impl Entry {
@@ -126,6 +128,15 @@ impl Entry {
         let change = ConfChange::decode(self.data.as_slice()).ok()?;
         (self.is_change && change.kind == REMOVE_NODE && change.request_id == 0)
             .then_some(change.node_id)
+    }
+
+    /// The ID, name and client URLs that a member of etcd 3.5 or earlier publishes with this entry when it starts.
+    pub fn published_attributes(&self) -> Option<Peer> {
+        let request = V2Request::decode(self.data.as_slice()).ok()?;
+        let member = request.path.strip_prefix("/0/members/")?;
+        let id = parse_id(member.strip_suffix("/attributes")?.as_bytes())?;
+        let peer = Peer::parse(&request.value)?;
+        Some(Peer { id, ..peer })
     }
 
     /// Whether the entry writes a key through the v2 API. etcd keeps its own v2 data under `/0`.

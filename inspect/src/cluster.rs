@@ -275,7 +275,7 @@ fn identify(members: &mut [InspectedMember], cluster: &Cluster) {
             .get(&id)
             .or(cluster.membership.peers.get(&id))
             .cloned();
-        let peer = peer.unwrap_or_default();
+        let peer = peer.or(member.former_peer.clone()).unwrap_or_default();
         member.report.etcd_name = Some(peer.name).filter(|name| !name.is_empty());
         if peer.is_learner {
             member.note("it is a learner, which rejects writes until it is promoted");

@@ -477,12 +477,25 @@ fn resolve_membership(
         if let Some(known) = stored
             .peers
             .get(&peer.id)
-            .filter(|known| !known.name.is_empty())
+            .filter(|known| !known.client_urls.is_empty())
         {
             peer.name.clone_from(&known.name);
             peer.client_urls.clone_from(&known.client_urls);
         }
     }
+    // The database may lack client URLs, which only the advice needs.
+    let mut entries = wal.entries(0..=committed).map_while(Result::ok);
+    while membership
+        .peers
+        .values()
+        .any(|peer| peer.client_urls.is_empty())
+        && let Some(published) = entries.find_map(|entry| entry.published_attributes())
+    {
+        if let Some(peer) = membership.peers.get_mut(&published.id) {
+            (peer.name, peer.client_urls) = (published.name, published.client_urls);
+        }
+    }
+    drop(entries);
     member.former_peer = former_peer;
     if !membership.peers.is_empty() {
         member.membership = membership;
