@@ -1,7 +1,8 @@
 //! Measures what sampling for a run's measurements costs in throughput, within one run.
 //!
-//! The run has three members and unthrottled clients, and samples as usual. In every other second, additional samplers
-//! run beside the usual one. The drop in throughput, divided by their number, is the cost of one.
+//! The run has three members and unthrottled clients, and a limit, which makes it sample more often.
+//! In every other second, additional samplers run beside the usual one.
+//! The drop in throughput, divided by their number, is the cost of one.
 //!
 //! `cargo bench -p gauntlet --bench sampler`. `BENCH_PAIRS` sets the number of compared pairs of seconds (60), and
 //! `BENCH_STORE` the store (`etcd@3.7.4`, installed on first use).
@@ -32,7 +33,8 @@ fn main() -> anyhow::Result<()> {
     let store = std::env::var("BENCH_STORE").unwrap_or_else(|_| "etcd@3.7.4".into());
     let text = format!(
         "name = \"bench\"\ntitle = \"Bench\"\n[cluster]\nsnapshot_count = 100000\n\
-         [traffic]\nprofile = \"writes\"\ntime = \"{TRAFFIC_SECONDS} s\"\nclients = 8\nvalue_bytes = 64"
+         [traffic]\nprofile = \"writes\"\ntime = \"{TRAFFIC_SECONDS} s\"\nclients = 8\nvalue_bytes = 64\n\
+         [[limit]]\nmeasure = \"elections\"\nmax = 0"
     );
     let out = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (scenario, subject) = (Scenario::parse("bench.toml", &text)?, resolve(&store, &[])?);

@@ -12,7 +12,10 @@ use crate::workload::admin::Admin;
 use crate::workload::http::HttpClient;
 use crate::workload::traffic::Gate;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval for an endpoint that a limit names.
+const LIMIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of probes per member and path. Longer runs probe less often.
 const PROBES_MAX: u32 = 1_000;
@@ -29,7 +32,6 @@ pub(super) async fn poll(
     if paths.is_empty() {
         return Ok(());
     }
-    let interval = super::interval(plan, INTERVAL, PROBES_MAX);
     let mut present = admin.cluster().present();
     let (mut polled, mut tasks) = (BTreeSet::new(), JoinSet::new());
     loop {
@@ -39,7 +41,7 @@ pub(super) async fn poll(
                 continue;
             }
             let http = HttpClient::new(&admin.cluster().endpoint(&member).await?)?;
-            for &path in &paths {
+            for &(path, interval) in &paths {
                 let endpoint = HealthEndpoint {
                     admin: admin.clone(),
                     http: http.clone(),
@@ -56,9 +58,9 @@ pub(super) async fn poll(
     }
 }
 
-/// The health endpoints that the store has. A probe makes a read, which could trigger a fault that is meant for a
+/// The store's health endpoints, with intervals. A probe makes a read, which could trigger a fault that is meant for a
 /// client's request. Plans with such faults therefore poll only the endpoints that their limits name.
-fn paths_to_poll(plan: &Plan, at_start: &[ResourceSample]) -> Vec<&'static str> {
+fn paths_to_poll(plan: &Plan, at_start: &[ResourceSample]) -> Vec<(&'static str, Duration)> {
     let has_trigger = plan.steps.iter().any(|step| match &step.action {
         Action::Arm(arm) => arm.act != Act::Report,
         action => matches!(action, Action::Gofail { .. }),
@@ -74,7 +76,15 @@ fn paths_to_poll(plan: &Plan, at_start: &[ResourceSample]) -> Vec<&'static str> 
     let wanted = HEALTH_PATHS
         .into_iter()
         .filter(|(path, name)| exists(path) && (!has_trigger || has_limit(name)));
-    wanted.map(|(path, _)| path).collect()
+    let with_interval = |(path, name): (&'static str, &'static str)| {
+        let shortest = if has_limit(name) {
+            LIMIT_INTERVAL
+        } else {
+            INTERVAL
+        };
+        (path, super::interval(plan, shortest, PROBES_MAX))
+    };
+    wanted.map(with_interval).collect()
 }
 
 struct HealthEndpoint {

@@ -10,7 +10,11 @@ use scenarios::plan::{Action, Plan};
 use crate::cluster::usage::{self, ThreadTimes};
 use crate::workload::admin::Admin;
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval in plans with limits, which need to know when the machine was busy.
+const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
+
 const SAMPLES_MAX: u32 = 10_000;
 
 type Threads = BTreeMap<PathBuf, ThreadTimes>;
@@ -27,10 +31,15 @@ pub(super) struct SchedulerSampler<'a> {
 
 impl<'a> SchedulerSampler<'a> {
     pub(super) async fn start(admin: &'a Admin, plan: &Plan) -> anyhow::Result<Self> {
+        let shortest = if plan.limits.is_empty() {
+            INTERVAL
+        } else {
+            LIMIT_INTERVAL
+        };
         let mut steps = plan.steps.iter();
         let mut sampler = Self {
             admin,
-            interval: super::interval(plan, INTERVAL, SAMPLES_MAX),
+            interval: super::interval(plan, shortest, SAMPLES_MAX),
             counts_io: !steps.any(|step| matches!(step.action, Action::DiskFault(_))),
             since: admin.recorder().clock().now(),
             previous: Threads::new(),
