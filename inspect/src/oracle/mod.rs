@@ -74,17 +74,13 @@ struct Generator<'t> {
 }
 
 impl Generator<'_> {
-    /// Picks a base, and prefers those with a purged WAL. Those with two WAL files are slow to copy.
+    /// Picks a base, and prefers those with a purged WAL.
     fn pick_base(&mut self, needs_peers: bool) -> usize {
         loop {
             let index = self.rng.random_range(0..self.bases.len());
             let base = &self.bases[index];
-            let weight = match (base.is_purged(0), base.wal_files(0).len()) {
-                (true, _) => 6,
-                (false, 1) => 4,
-                (false, _) => 2,
-            };
-            if (base.size > 1 || !needs_peers) && self.rng.random_ratio(weight, 6) {
+            let weight = if base.is_purged(0) { 3 } else { 1 };
+            if (base.size > 1 || !needs_peers) && self.rng.random_ratio(weight, 3) {
                 return index;
             }
         }
