@@ -161,9 +161,9 @@ impl Gateway {
 
     /// Writes the first key under the run's prefix, and starts recording the revisions that change keys there.
     pub async fn open(&self, recorder: Recorder) -> anyhow::Result<()> {
-        for member in 0..self.upstream.logins.len() {
+        for login in &self.upstream.logins {
             // If this fails, the first request to the member tries again.
-            let _ = self.upstream.logins[member].lock().await.log_in().await;
+            let _ = login.lock().await.log_in().await;
         }
         let root = self.upstream.namespace.root();
         let note = format!(
