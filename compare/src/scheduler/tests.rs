@@ -192,10 +192,13 @@ fn an_accepted_difference_does_not_hide_another() {
 
 #[test]
 fn a_bug_that_looks_different_in_each_run_is_confirmed() {
-    let mut runs = 0;
+    let mut runs = 0_usize;
     let comparison = Simulation::new("").compare(|_, build| {
         runs += usize::from(build == NEW);
-        violation_if(build == NEW && runs % 4 != 0, &format!("kind-{runs}"))
+        violation_if(
+            build == NEW && !runs.is_multiple_of(4),
+            &format!("kind-{runs}"),
+        )
     });
     assert!(comparison.differences[0].is_regression());
 }
