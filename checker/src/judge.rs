@@ -32,7 +32,7 @@ pub struct Options<'a> {
     pub planted: Vec<String>,
     /// Guarantees that the scenario is meant to test. If one of their checks does not apply, it is inconclusive.
     pub tests: Vec<Guarantee>,
-    /// Violations whose evidence is outside the records.
+    /// Violations that the caller found itself, from evidence that is not in the run's records.
     pub seen: Vec<(Guarantee, Finding)>,
     /// The check of [`Guarantee::Limits`], if the scenario states limits. The `measure` crate computes it.
     pub limits: Option<CheckReport>,
@@ -197,7 +197,8 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
     )
 }
 
-/// Applies the coverage rule of the other checks to the linearizability engine's report.
+/// Adds to the linearizability report how many operations were judged. As in the other checks, the guarantee cannot
+/// hold if none were.
 fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
     let mut figures = report.figures.iter();
     let operations = figures
@@ -223,8 +224,8 @@ fn add_coverage(report: &mut CheckReport, rest: Option<&linearizable::Rest>) {
     }
 }
 
-/// Adds the transaction anomalies to a report without an order. Each is a proof, so they turn an inconclusive report
-/// into a violation. In a violated report they are listed last.
+/// Adds the anomalies of the list-append check to a linearizability report that is violated or inconclusive. Each
+/// anomaly proves a violation, so an inconclusive report becomes violated.
 fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     let Some(first) = opinion.violations.first() else {
         return;
@@ -255,7 +256,7 @@ fn add_violation(check: &mut CheckReport, finding: &Finding) {
     check.findings.push(finding.clone());
 }
 
-/// If there are `reasons`, makes every check that holds inconclusive.
+/// Changes every "holds" verdict to inconclusive, citing `reasons`. Does nothing if `reasons` is empty.
 fn mark_inconclusive(checks: &mut [CheckReport], reasons: &[Finding], summary: &str) {
     if reasons.is_empty() {
         return;

@@ -148,7 +148,7 @@ pub struct Facts {
     /// The watch's misbehaviour, as a phrase that follows its name.
     #[serde(skip_serializing_if = "is_default")]
     pub watch: String,
-    /// The number of lost acknowledged writes. `keys` is the number of wrong keys.
+    /// The number of acknowledged writes that were lost.
     #[serde(skip_serializing_if = "is_default")]
     pub writes: usize,
     #[serde(skip_serializing_if = "is_default")]

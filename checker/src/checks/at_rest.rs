@@ -174,8 +174,8 @@ fn target(run: &Run<'_>) -> Option<u64> {
         })
 }
 
-/// Besides Status, a successful write, linearizable read or login after healing proves that a member caught up, because
-/// it must first apply all earlier entries.
+/// Determines whether a member caught up after healing. The evidence is its applied index in Status responses, or a
+/// successful write, linearizable read or login, for which it must first apply all earlier entries.
 pub(super) fn catch_up(run: &Run<'_>, member: &str) -> CatchUp {
     let through_log = run.asked().find(|asked| {
         asked.member == member && asked.outcome.response().is_some() && proves_catch_up(asked)

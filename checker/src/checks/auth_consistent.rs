@@ -242,9 +242,9 @@ fn response_text(asked: &Asked) -> String {
     }
 }
 
-/// Reports voters whose auth layer rejected their last liveness request. That is a violation if another voter served
-/// the same user, who had logged in since healing ended and the rejecting member started. Returns the number of
-/// rejections, whether or not they are violations.
+/// Reports voters that rejected their last liveness request with an auth error. This is a violation if the voter had
+/// caught up, another voter served the same user, and the user logged in after both healing and the voter's last start.
+/// Returns the number of rejections, whether or not they are violations.
 fn check_rejected_liveness(run: &Run<'_>, roster: &Roster<'_>, findings: &mut Findings) -> usize {
     let healed = run.phase_at(Phase::Liveness).unwrap_or(0);
     let mut refusals = 0;

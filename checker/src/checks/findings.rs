@@ -44,7 +44,8 @@ impl Findings {
         self.remarks.push(finding);
     }
 
-    /// Counts cases that were judged. A check that judged none cannot hold. `what` is a singular noun.
+    /// Adds `count` to the number of cases that the check judged. A check that judged none cannot report that its
+    /// guarantee holds. `what` names a case, as a singular noun.
     pub(super) fn judged(&mut self, count: usize, what: &str) {
         self.coverage.add_judged(count, what);
     }

@@ -24,8 +24,8 @@ use crate::verdict::{Finding, FindingKind};
 
 /// The time that a cluster has to serve again after healing.
 const LIMIT_NS: u64 = 30_000_000_000;
-/// Retries that stop this close to the liveness deadline count as reaching it, since the next attempt would end after
-/// it.
+/// If the harness stopped retrying this close to the liveness deadline, it counts as having tried until the deadline:
+/// another attempt would have ended too late.
 const SLACK_NS: u64 = 2_000_000_000;
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
@@ -317,7 +317,8 @@ fn catches_up(run: &Run<'_>, member: &str, began: u64, deadline: u64, findings: 
 /// The amount by which one write can grow a database: one page.
 const PAGE: i64 = 4096;
 
-/// The reason why the member must reject requests, if its last response is such a rejection.
+/// Explains why a member was right to reject its last request: the plan raised an alarm, or the database is full.
+/// `None` if there is no such reason.
 fn refusal(run: &Run<'_>, member: &str, last: &Outcome) -> Option<String> {
     let Outcome::Error { code, message, .. } = last else {
         return None;

@@ -104,7 +104,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds.join("; "), &figures)
 }
 
-/// Reports the removed members that did not exit. Returns the titles of the cases that are not violations.
+/// Reports members that kept running after their removal from the cluster. If a fault or a slow machine explains that,
+/// it is only a remark; returns the titles of those remarks.
 fn judge_removals(run: &Run<'_>, findings: &mut Findings) -> Vec<String> {
     let mut excused = Vec::new();
     for record in &run.recorded.observations.list {
@@ -242,7 +243,8 @@ fn how_it_ended(event: &ProcessEvent) -> String {
     }
 }
 
-/// Describes what the plan did to a process; `None` if it killed, stopped or removed the member.
+/// Describes the injected fault that explains a process's crash. `None` if the plan simply killed, stopped or removed
+/// the member.
 fn describe(cause: &Cause) -> Option<String> {
     let by = &cause.by;
     let what = match cause.how {

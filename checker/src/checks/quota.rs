@@ -83,7 +83,7 @@ fn adds(request: &Request, response: &Response) -> Option<FindingKind> {
     }
 }
 
-/// The nesting depth of the outermost put in the executed branches.
+/// How deeply the least nested put that a transaction executed is nested. `None` if it executed no put.
 fn puts(txn: &TxnRequest, response: &TxnResponse, depth: usize) -> Option<usize> {
     let depths = txn
         .taken(response)

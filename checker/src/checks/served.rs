@@ -7,8 +7,8 @@ use crate::run::{Class, Op, Run};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// For each second of the run, the number of seconds so far with a successful response. Time limits are measured in
-/// such seconds, so they pause while the store has no quorum or no CPU time.
+/// A running count of the seconds in which the store served at least one request, indexed by second of the run. Time
+/// limits count only these seconds, so they pause while the store has no quorum or no CPU time.
 #[derive(Default)]
 pub(super) struct ServedSeconds(Vec<u64>);
 

@@ -3,7 +3,7 @@
 use crate::history::Exhaustion;
 use crate::verdict::{CheckReport, Finding, Guarantee, Judgement, Verdict};
 
-/// The name under which a verdict's options state the problem.
+/// The key in [`Judgement::options`] under which a problem of the test machine is recorded.
 pub(super) const OPTION: &str = "machine_problem";
 
 /// The problem of the test machine, such as a full disk, that made a member of the judged run fail.

@@ -91,7 +91,7 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     missing
 }
 
-/// The step range of each round that started. The first round is always required.
+/// The step indexes of each round (repetition of the scenario's steps) that started. Always includes the first round.
 fn started_rounds(about: &About, noted: &BTreeSet<usize>) -> Vec<Range<usize>> {
     let last = noted.range(..about.steps).next_back().copied().unwrap_or(0);
     let mut rounds = Vec::new();
@@ -106,8 +106,10 @@ fn started_rounds(about: &About, noted: &BTreeSet<usize>) -> Vec<Range<usize>> {
     rounds
 }
 
-/// Withdraws the violations that flipped bits may explain: everything seen after a member first read one, except exits
-/// of other members. Violations attributed to a known bug remain. Returns whether any was withdrawn.
+/// Withdraws violations that injected bit flips may explain, and returns whether there were any.
+///
+/// These are the violations seen after any member first read flipped bits. Crashes of members that read none, and
+/// violations attributed to a known bug, still count.
 pub(super) fn discount_bit_flips(checks: &mut [CheckReport], run: &Run<'_>) -> bool {
     let damaged = damaged(run);
     let Some(since) = damaged.values().min().copied() else {

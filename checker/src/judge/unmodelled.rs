@@ -27,7 +27,8 @@ impl Guarantee {
     }
 }
 
-/// The first request that limits a guarantee's check.
+/// The first client request that the history cannot represent and that affects a guarantee. The guarantee can be
+/// checked only up to this request.
 pub(super) struct Limit<'a> {
     at: u64,
     what: &'a str,
@@ -49,7 +50,7 @@ impl<'a> Limit<'a> {
         limits.min_by_key(|limit| limit.at)
     }
 
-    /// Runs `check` on the records from before the request.
+    /// Runs `check` on the part of the run that precedes the unmodelled request.
     pub(super) fn check_before<T>(&self, run: &Run<'_>, check: impl FnOnce(&Run<'_>) -> T) -> T {
         let mut recorded = run.recorded.until(self.at);
         let why = "a later request is not in the history";
@@ -59,7 +60,7 @@ impl<'a> Limit<'a> {
         check(&prefix)
     }
 
-    /// Replaces a report with one that names the request.
+    /// Marks a check as not run, and names the unmodelled request as the reason.
     fn mark_not_judged(&self, report: &mut CheckReport) {
         report.verdict = Verdict::NotRun;
         report.rest = None;
@@ -74,7 +75,8 @@ impl<'a> Limit<'a> {
     }
 }
 
-/// Applies the limits to the reports of a run. The linearizability report must already cover only its prefix.
+/// Revises the reports of checks that an unmodelled request affects: violations from before the request are kept, and
+/// most other results become "not run". The linearizability report must already cover only the time before the request.
 pub(super) fn limit_reports(run: &Run<'_>, reports: &mut [CheckReport]) {
     for report in reports {
         let guarantee = report.guarantee;

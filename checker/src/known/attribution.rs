@@ -52,7 +52,8 @@ impl KnownBug {
                 .any(|signature| signature.is_required_for(guarantee))
     }
 
-    /// The bug's entry for the verdict, or `None` if no process in `scope` ran an affected release.
+    /// Describes this bug for the verdict, with the release in which it occurred. `None` if no process in `scope` ran
+    /// an affected release.
     fn in_release(&self, run: &Run<'_>, finding: &Finding, scope: Scope) -> Option<Known> {
         let (release, state) = match releases::processes(run, finding, scope) {
             None => (String::new(), &self.state),
@@ -113,7 +114,7 @@ impl Attribution {
     }
 }
 
-/// A bug that matched by signature, and the extent of the damage that it may have done.
+/// A known bug whose signature matched a finding, with the members that it may have damaged and since when.
 struct MatchedBug<'b> {
     bug: &'b KnownBug,
     known: Known,
@@ -282,7 +283,7 @@ struct Unmatched<'f> {
 }
 
 impl Unmatched<'_> {
-    /// The bug's entry for the verdict, or `None` if the bug cannot have caused this violation.
+    /// Describes `bug` for the verdict, as the cause of this violation. `None` if the bug cannot have caused it.
     fn as_bug(&self, bug: &KnownBug) -> Option<Known> {
         bug.in_release(self.run, self.finding, Scope::ProducersSince(0))
             .filter(|_| bug.can_break(self.guarantee))
@@ -301,7 +302,8 @@ impl Unmatched<'_> {
     }
 }
 
-/// Attributes the remaining violations to the bugs of the scenario, if together these explain all of them.
+/// Attributes violations that matched no signature to the bugs that the scenario is known to reproduce, but only if
+/// those bugs explain every such violation.
 fn attribute_by_scenario<'b>(
     attribution: &mut Attribution,
     unmatched: &[Unmatched<'_>],

@@ -1,4 +1,5 @@
-//! The preconditions that signatures can name, and their evaluation on a run's records.
+//! Preconditions: events that must occur in a run before a finding for it to match a known bug's signature. This module
+//! defines them and searches the run's records for them.
 
 mod emptied;
 
@@ -95,8 +96,8 @@ preconditions! {
 }
 
 impl Precondition {
-    /// Whether the precondition only identifies the wrong response. A bug with such a signature leaves the store's data
-    /// intact.
+    /// Whether the precondition describes the wrong response itself, such as "the first events of a watch", and not an
+    /// earlier event. A bug with such a precondition leaves the stored data intact.
     pub(super) fn only_selects_response(self) -> bool {
         matches!(
             self,
@@ -109,14 +110,15 @@ impl Precondition {
         self.only_selects_response() || self == Self::Tls
     }
 
-    /// Whether, after this precondition, members with the bug can outnumber a correct member and make it look faulty.
+    /// Whether the bug can affect a majority of the members after this precondition, so that the member that differs
+    /// from the rest may be the correct one.
     pub(super) fn involves_all_members(self) -> bool {
         self == Self::RejectedReadInTxn
     }
 }
 
-/// The first event between `since` and the finding that satisfies the named precondition or plan action. An action
-/// must have targeted a faulty member, if the finding names any.
+/// Finds the first event between `since` and the finding that matches `name`, which is a precondition or a plan action.
+/// If the finding names faulty members, an action must have targeted one of them.
 pub(super) fn find(name: &str, run: &Run<'_>, finding: &Finding, since: u64) -> Option<Trigger> {
     let trigger = match Precondition::from_name(name) {
         Some(precondition) => precondition.find(run, finding, since),
@@ -283,7 +285,7 @@ fn events<'w>(watch: &'w Watch<'_>) -> impl DoubleEndedIterator<Item = (u64, &'w
     })
 }
 
-/// Whether the finding covers only the leading events that lack a previous value.
+/// Whether the finding concerns only the unbroken series of events without `prev_kv` at the start of `events`.
 fn covers_only_leading_events<'e>(
     finding: &Finding,
     events: impl Iterator<Item = (u64, &'e Event)>,
@@ -387,8 +389,8 @@ fn may_have_acted(op: &Op<'_>) -> bool {
     matches!(op.class, Class::Ok | Class::Unknown)
 }
 
-/// Whether a transaction writes, and has a read that a member can reject while applying it: for its revision, or,
-/// if `checks_permissions`, for its key.
+/// Whether the request is a transaction with both a write and a read that can fail at apply. A read can fail if it
+/// names a revision or, with `checks_permissions`, because the user may not read its key.
 pub fn writes_with_rejectable_read(request: &Request, checks_permissions: bool) -> bool {
     let Request::Txn(txn) = request else {
         return false;

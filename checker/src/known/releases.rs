@@ -18,7 +18,8 @@ pub(super) enum Scope {
     ClusterSince(u64),
 }
 
-/// The processes in `scope`, or `None` if all members run one release.
+/// The member processes that may have caused a finding, each with the release that it ran. `scope` says which members
+/// count, and how far back. `None` if the whole run used a single release.
 pub(super) fn processes<'r>(
     run: &'r Run<'_>,
     finding: &Finding,

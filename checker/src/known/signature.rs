@@ -28,7 +28,8 @@ pub struct Signature {
     /// Part of the name of a function in which the process crashed, or the [fingerprint] of the innermost one if
     /// the name would disclose an unfixed bug.
     pub site: String,
-    /// Names of [`Precondition`]s or plan actions that must precede the finding, in this order.
+    /// Events that must have occurred before the finding, in the listed order. Each is the name of a [`Precondition`]
+    /// or of a plan action, such as `kill`.
     #[serde(deserialize_with = "one_or_more")]
     pub after: Vec<String>,
 }
@@ -96,7 +97,7 @@ impl Signature {
         "apart",
     ];
 
-    /// Whether the finding has this kind, crash message and crash site. Preconditions are not evaluated.
+    /// Whether the finding has the signature's kind, crash message and crash site. Preconditions are not evaluated.
     pub fn describes(&self, finding: &Finding) -> bool {
         let site = finding.facts.site.as_str();
         finding
@@ -125,8 +126,8 @@ impl Signature {
         self.what.is_empty() || self.what.iter().any(|name| name == kind.name())
     }
 
-    /// Whether a violation of this guarantee is attributed to the bug only if it matches a signature. Other violations
-    /// may be consequences of damage that the bug has done.
+    /// Whether a violation of `guarantee` must match a signature to be attributed to the bug. If not, it can also be
+    /// attributed as a consequence of damage that the bug did earlier.
     pub(super) fn is_required_for(&self, guarantee: Guarantee) -> bool {
         self.is_kind_only()
             || self
@@ -141,7 +142,8 @@ impl Signature {
             .filter_map(|name| Precondition::from_name(name))
     }
 
-    /// Matches a finding, including the preconditions. Preconditions alone never match a crash.
+    /// Matches a finding against this signature, including its preconditions. A signature that has only preconditions
+    /// never matches a crash.
     pub(super) fn match_finding(
         &self,
         run: &Run<'_>,

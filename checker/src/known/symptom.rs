@@ -38,8 +38,8 @@ impl Symptom {
         self == other || self.is_crash() && other.is_crash() && (same_function || same_reason)
     }
 
-    /// Whether one minimal input fails in the same way on two releases. Any two crashes count, because releases
-    /// rename functions and reword messages.
+    /// A looser [`is_same`](Self::is_same), for comparing runs on different releases. Any two crashes count as alike,
+    /// because releases rename functions and reword messages.
     pub fn is_like(&self, other: &Self) -> bool {
         self.is_same(other) || self.is_crash() && other.is_crash()
     }
@@ -48,7 +48,8 @@ impl Symptom {
         innermost_function(&self.site)
     }
 
-    /// The part of a crash message before its details, if that identifies a cause.
+    /// The start of the crash message, up to the first colon or bracket. `None` if it is generic, such as "runtime
+    /// error".
     fn reason(&self) -> Option<&str> {
         let message = self.says.strip_prefix("panic: ").unwrap_or(&self.says);
         let end = [": ", " ["]

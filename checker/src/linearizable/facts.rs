@@ -27,8 +27,8 @@ pub(super) struct KeyFacts<'a> {
     pub puts: Vec<(i64, Op)>,
     /// The spans between consecutive observed versions of one generation of the key, ascending.
     pub spans: Vec<Span>,
-    /// Pairs of a revision at which a response is compared, and the latest revision at which the responses up to then
-    /// fully determine the key's state; ascending.
+    /// Revisions at which responses reveal the key's exact state, ascending. Each pair has the revision at which the
+    /// replay checks a response, and the latest revision whose state is known after that check.
     settled: Vec<(i64, i64)>,
 }
 
@@ -140,7 +140,8 @@ impl<'a> Facts<'a> {
         (last.current_at >= revision).then_some(*last)
     }
 
-    /// The latest revision at which the key's state is determined by responses compared before `revision`; 0 if none.
+    /// The latest revision at which the key's exact state is known from the responses that the replay checks before
+    /// `revision`; 0 if there is none.
     pub(super) fn settled(&self, key: &Bytes, revision: i64) -> i64 {
         let settled = self.keys.get(key).map_or(&[][..], |facts| &facts.settled);
         let before = settled.partition_point(|(compared, _)| *compared < revision);

@@ -119,7 +119,7 @@ pub(super) struct ReplayedOrder {
 
 /// A backtracking point: a revision that several indeterminate writes could have produced.
 struct Guess {
-    /// The index of that revision's step. `done` is the length of the order at that point.
+    /// The position of that revision in the sequence being replayed. `done` is the number of steps ordered before it.
     at: usize,
     done: usize,
     mark: Savepoint,
@@ -218,7 +218,7 @@ pub(super) fn order<'a>(
     })
 }
 
-/// How well a change at a revision agrees with later observations, best first.
+/// How well a guessed write agrees with the responses that come after it, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
     /// Later observations require such a change by this revision.
@@ -572,8 +572,8 @@ impl<'a> LookAhead<'a> {
         }
     }
 
-    /// How well several changes agree with later responses: the worst fit or, if none is bad, that of the most urgently
-    /// needed change.
+    /// Rates a guessed write, which makes these `changes`, against later responses. The result is the worst rating of
+    /// any change or, if none is unlikely or excluded, the best.
     fn fit(
         &self,
         store: &Store,

@@ -46,7 +46,8 @@ pub(super) enum LayoutError {
 struct Compaction {
     op: Op,
     revision: i64,
-    /// The compaction precedes the write that follows this revision; `i64::MAX` if there is no such bound.
+    /// The revision in the compaction's response header, or `i64::MAX` if unknown. The compaction took effect before
+    /// the next revision was written.
     header: i64,
     earliest: (u64, Option<Op>),
     after: usize,
@@ -67,7 +68,7 @@ pub(super) struct Layout<'a, 's> {
     /// Whether the store may be compacted by something other than the recorded clients.
     foreign_compactions: bool,
     chain: Vec<Node>,
-    /// For each revision, the number of ordered operations up to and including its write.
+    /// For each revision, the length of the order up to and including the write that produced it.
     through_write: Vec<usize>,
     earliest_write: Vec<(u64, Option<Op>)>,
     pins: Vec<PinnedRead>,
@@ -230,7 +231,8 @@ impl Layout<'_, '_> {
         Ok(())
     }
 
-    /// The earliest time of a step that must come after `latest`.
+    /// The earliest time at which `step` can take effect, given that it follows the time in `latest`. Also returns the
+    /// operation that imposes this bound.
     fn not_before(&self, latest: (u64, Option<Op>), step: Step) -> (u64, Option<Op>) {
         let all = &self.operations.all;
         latest.max(match step {

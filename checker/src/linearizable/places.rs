@@ -43,7 +43,7 @@ pub(super) struct RevisionOrder {
     pub deadline: Vec<u64>,
 }
 
-/// The position of an operation without a revision of its own: the preceding revision, and a time within it.
+/// A place in the order, as (revision, time), for an operation such as a compaction whose response does not fix one.
 type Position = (usize, u64);
 
 struct Floating {
@@ -222,8 +222,8 @@ fn place_floating(
     Some(placed)
 }
 
-/// For each explicit revision that a linearizable range reads at, ascending: the latest position of any read at that
-/// revision or a lower one.
+/// Lists the revisions that linearizable ranges explicitly read at, ascending. Each comes with the position of the last
+/// read at that revision or below: a compaction above the revision must come after that position.
 fn pinned(calls: &Calls<'_>) -> Vec<(i64, Position)> {
     let mut pinned = Vec::new();
     for call in calls.aside() {

@@ -5,13 +5,13 @@ use super::operation::{Op, Operations, Role};
 
 /// Revisions 1 to [`Revisions::last`]; vectors are indexed by revision.
 pub(super) struct Revisions {
-    /// The highest revision considered: the highest that any response proves to exist, or, if the history has too few
-    /// writes to reach that, the first unreachable revision.
+    /// The last revision to check. Normally the highest that any response shows. If the history has too few writes to
+    /// reach that one, it is the first revision that they cannot reach.
     pub last: i64,
     /// The acknowledged write that produced each revision; the one with the lowest ID if several claim it.
     pub writer: Vec<Option<Op>>,
-    /// The earliest return of any operation after each revision's write. An operation invoked later cannot have
-    /// produced the revision.
+    /// For each revision, the time by which its write must have been invoked: the earliest return of any operation that
+    /// is ordered after that write.
     pub deadline: Vec<u64>,
     /// For each revision, the earliest return of its write or of any operation after that write.
     pub deadline_with: Vec<u64>,

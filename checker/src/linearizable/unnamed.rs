@@ -12,8 +12,8 @@ use super::leases::lease_of;
 use super::operation::{CallResult, Operation, OperationId, Operations, Role};
 use crate::history::{ObservationRecord, Record, Request};
 
-/// Copies the records, and assigns the lease IDs that no grant explains to the grants that got no response. `None` if
-/// there is nothing to assign.
+/// Returns a copy of the records in which lease grants that got no response are given the IDs of leases that were used
+/// but never seen granted. `None` if there is nothing to assign.
 pub(super) fn named(
     history: &[Record],
     observations: &[ObservationRecord],

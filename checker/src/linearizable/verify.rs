@@ -111,7 +111,7 @@ pub(super) struct Replay<'a, 's> {
     compactions: Vec<(i64, u64)>,
     /// Acknowledged compactions, each with its header revision and return time.
     acknowledged: Vec<(OperationId, i64, u64)>,
-    /// The number of store changes kept for backtracking. `forgotten` counts how often they were discarded.
+    /// The maximum number of store changes kept for backtracking. `forgotten` counts how often they were discarded.
     changes_max: usize,
     forgotten: usize,
 }
@@ -187,7 +187,8 @@ impl<'a, 's> Replay<'a, 's> {
         true
     }
 
-    /// The sole indeterminate grant of a lease that an operation needs and that does not exist yet.
+    /// If the operation needs a lease that does not exist yet, finds the grant with an unknown outcome that must have
+    /// created it. `None` unless there is exactly one such grant.
     pub(super) fn missing_grant(&self, id: OperationId) -> Option<OperationId> {
         if self.leases.maybe_grants.is_empty() {
             return None;

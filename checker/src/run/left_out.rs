@@ -17,7 +17,7 @@ pub(crate) enum ExcludedPart {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeftOut {
     pub(crate) answers: BTreeMap<OperationId, ExcludedPart>,
-    /// The number of excluded responses that belong to contradictory writes.
+    /// The number of write responses that were excluded because their revisions contradict each other.
     pub(crate) writes: usize,
     pub(crate) phantoms: usize,
     pub(crate) from: Option<i64>,

@@ -6,8 +6,8 @@ use super::Run;
 use crate::history::{FaultPhase, FaultRecord, ProcessEventKind};
 
 impl Run<'_> {
-    /// The steps that swapped members' binaries, each with whether the new binary was started: by one of those members,
-    /// or by a member that joined later with the same binary.
+    /// For each `swap` step that changed members' binary, whether the new binary ever ran: on one of those members, or
+    /// on a member that joined later.
     pub fn swaps(&self) -> BTreeMap<usize, bool> {
         let faults = self.recorded.faults.list.iter();
         let swaps: Vec<_> = faults

@@ -25,8 +25,9 @@ impl Recorded {
         history.into_iter().chain(observations).min()
     }
 
-    /// The time up to which observations without checkpoints (before format 1.2) are complete. A request is numbered
-    /// when it is sent and recorded when it returns, so the first missing request was sent after its predecessor.
+    /// The time up to which a truncated `observations.jsonl` is complete, for files without checkpoints (before format
+    /// 1.2). Requests are numbered as they are sent, so this is the send time of the last request before the first
+    /// missing ID.
     fn covered_without_marks(&self) -> u64 {
         let asked = self
             .observations

@@ -129,7 +129,8 @@ impl<'a> ReadsBuilder<'a, '_> {
         });
     }
 
-    /// Merges a read into its key's order.
+    /// Compares a list that was read with the longest list read from that key so far, and keeps the longer. One must be
+    /// a prefix of the other.
     fn observe(&mut self, reader: u32, key: u32, elements: &'a [u64]) {
         if self.index.ambiguous[key as usize] {
             return;

@@ -9,7 +9,7 @@ pub(super) struct Versions<'a> {
     pub(super) key: u32,
     /// The appends that took effect, in order.
     pub(super) chain: Vec<u32>,
-    /// For each length of a read, the number of appends from `chain` that it contains.
+    /// `rank[n]` is the number of appends from `chain` that a read of `n` elements contains.
     pub(super) rank: Vec<u32>,
     /// Appends that took effect after the chain, in unknown order.
     pub(super) rest: Vec<u32>,

@@ -138,7 +138,7 @@ fn report_difference(
     findings.add_violation(FindingKind::Content, diverged);
 }
 
-/// Whether the content was read at the member's final revision.
+/// Whether the member's key-values were read at its final revision.
 fn at_rest(content: &FinalRead<'_>, quiet: &StatusRounds<'_>) -> bool {
     quiet
         .settled(content.member)

@@ -225,7 +225,8 @@ pub(super) fn diverged_groups<K: Ord, T>(
 }
 
 impl<K, T> DivergedGroup<'_, K, T> {
-    /// Names these members as faulty if they differ from a majority.
+    /// Adds the members in `names` to the finding. They are marked as faulty only if the group that they differ from is
+    /// the single largest.
     pub(super) fn name_faulty(&self, finding: Finding, names: &[&str]) -> Finding {
         if self.has_majority {
             finding.accusing(names)

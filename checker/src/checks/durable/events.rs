@@ -52,7 +52,8 @@ pub(super) struct KeyChanges<'a> {
     revoked: HashMap<i64, u64>,
     /// The earliest time at which each lease that was certainly or possibly granted can expire.
     expires: HashMap<i64, u64>,
-    /// Requests with a definite outcome, indexed by the keys and values of their puts in any branch.
+    /// Requests that certainly succeeded or certainly failed, indexed by the key and value of each put that they
+    /// contain, in any branch.
     carried: HashMap<(&'a Bytes, &'a Bytes), Op<'a>>,
 }
 
@@ -74,8 +75,8 @@ impl<'a> KeyChanges<'a> {
         events
     }
 
-    /// A request with a definite outcome that contains a put of this value. If no such put can have taken effect, the
-    /// request failed or was a transaction that took its other branch.
+    /// Finds a request that contains a put of this key and value, and that certainly succeeded or certainly failed.
+    /// Used to explain a value that no put can have written: that request failed, or took its other branch.
     pub(super) fn carrier(&self, key: &'a Bytes, value: &'a Bytes) -> Option<&Op<'a>> {
         self.carried.get(&(key, value))
     }

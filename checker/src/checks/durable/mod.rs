@@ -108,7 +108,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     findings.finish(holds, &figures)
 }
 
-/// Counts the acknowledged writes whose durability the final reads can and cannot show. Returns the first count.
+/// Counts each acknowledged write as judged if a final read can show whether it survived, and otherwise as not judged.
+/// Returns the number judged.
 fn count_coverage(
     events: &KeyChanges<'_>,
     final_reads: &[(&FinalRead<'_>, u64)],
@@ -166,12 +167,12 @@ struct Loss<'c, 'a> {
     key: &'a Bytes,
     content: &'c FinalRead<'a>,
     how: LossKind<'c, 'a>,
-    /// The latest time at which the present value can have been written.
+    /// The latest time at which the value that the member still holds can have been written.
     stale_since: Option<u64>,
 }
 
 enum LossKind<'c, 'a> {
-    /// The last of the key's lost acknowledged writes, and their number.
+    /// Acknowledged writes to the key were lost. Holds the last of them, and how many there are.
     Lost(&'c Write<'a>, usize),
     Undeleted(&'c Removal<'a>),
     /// No request can have written the value. Holds the request that contained it but had no effect, if any.
@@ -221,7 +222,8 @@ fn losses<'c, 'a>(
     keys.into_iter().filter_map(loss).collect()
 }
 
-/// How a key's final value is wrong, if it is, and the latest time at which that value can have been written.
+/// Checks a key's final value on one member. If it is wrong, returns the kind of loss and the latest time at which that
+/// value can have been written.
 fn lost<'c, 'a>(
     key: &'a Bytes,
     content: &'c FinalRead<'a>,

@@ -28,7 +28,7 @@ pub(super) struct Sighting<'a> {
 pub(super) enum Expiry {
     /// The lease was found gone, and no request can have revoked it.
     Expired,
-    /// The lease outlived its deadline. The finding's `at` orders such leases.
+    /// The lease outlived its deadline, which is a violation.
     Late(Box<Finding>),
     /// The lease outlived its deadline by the wall clock, but elections or outages may explain that.
     Excused,
@@ -119,8 +119,8 @@ impl Deadlines {
         }
     }
 
-    /// Finds a period with a stable leader in which a lease outlived its TTL by more than the limit. `due` is the end
-    /// of the TTL if the leader never changed; the lease existed without a renewal up to `alive_until`.
+    /// Finds a period with a stable leader in which a lease outlived its TTL by too long. `due` is when the lease would
+    /// expire without leader changes, and `alive_until` the last time at which it is known to have existed.
     fn lateness(&self, due: u64, ttl: u64, alive_until: u64) -> Option<Lateness> {
         let first = self.periods.partition_point(|period| period.end <= due);
         let mut periods = self.periods[first..]
@@ -196,7 +196,8 @@ struct Term<'a> {
 }
 
 impl Term<'_> {
-    /// A time by which the leader had restarted the TTLs. A header has the term of the member's last applied entry.
+    /// A time by which this term's leader had reset all lease TTLs: its first response in the term. If the leader is
+    /// unknown, the time by which every responding member had responded in the term.
     fn start(&self) -> Option<u64> {
         match self.leader {
             Some(leader) => self.first_response.get(leader).copied(),

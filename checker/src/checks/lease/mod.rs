@@ -139,7 +139,8 @@ impl<'a> Lease<'a> {
             .max_by_key(|gone| gone.call)
     }
 
-    /// Whether the lease may have been granted again between `gone` and the response to `op`.
+    /// Whether the lease may have been granted again after `gone` showed that it no longer existed, and before `op`
+    /// returned.
     fn granted_again(&self, gone: &Op<'_>, op: &Op<'_>) -> bool {
         let doubtful = self.doubtful(grants);
         let mut granted = self.granted.iter().copied().chain(doubtful);
@@ -321,9 +322,12 @@ fn spread(leases: usize) -> u64 {
 }
 
 impl<'a> Lease<'a> {
-    /// Finds the first "not found" response that arrived within a granted TTL, with no revocation sent before it.
-    /// Returns the grant or renewal, and that response. TimeToLive responses are not used: they come from the leader,
-    /// which may not have applied a grant that another member acknowledged.
+    /// Finds evidence that the lease expired early: a "lease not found" response that arrived before the TTL had
+    /// passed, although no revocation had been sent. Returns the grant or renewal that started the TTL, and that
+    /// response.
+    ///
+    /// TimeToLive responses are not used: they come from the leader, which may not have applied a grant that another
+    /// member acknowledged.
     fn ended_early(&self) -> Option<(&'a Op<'a>, &'a Op<'a>)> {
         let deadlines = self.granted.iter().chain(&self.renewed);
         let deadlines: Vec<_> = deadlines

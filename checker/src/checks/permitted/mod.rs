@@ -30,7 +30,8 @@ struct Violation<'a> {
     at: u64,
 }
 
-/// The maximum number of lease responses with other users' keys to examine. Usually the first is conclusive.
+/// The maximum number of cases to examine in which a lease request touched a key that the user may not access. The
+/// first case is usually conclusive.
 const LEASES_MAX: usize = 200;
 
 const AUTH_MAY_BE_OFF: &str = "the member may have had auth disabled";
@@ -226,9 +227,11 @@ fn is_empty(txn: &TxnRequest) -> bool {
 }
 
 impl Violation<'_> {
-    /// Whether the member had applied every put that can have attached the key to the lease. If not, it checked
-    /// permissions against its own stale key list and then returned the leader's. Every release does that, so it is
-    /// only a remark.
+    /// For a TimeToLive response that listed a forbidden key: whether the member had applied every put that can have
+    /// attached that key to the lease.
+    ///
+    /// If not, the member checked permissions against its own stale key list and then returned the leader's list. Every
+    /// etcd release does that, so it is reported as a remark and not as a violation.
     fn member_knew(&self, run: &Run<'_>) -> bool {
         let (Request::LeaseTimeToLive { id }, Some(need)) = (self.op.request, &self.need) else {
             return true;
@@ -249,7 +252,7 @@ impl Violation<'_> {
         !puts.is_empty() && puts.iter().all(known)
     }
 
-    /// Classifies the breach by the way in which the permission check was bypassed.
+    /// Classifies the violation by the way in which the permission check was bypassed.
     fn kind(&self) -> FindingKind {
         let Some(need) = &self.need else {
             let nests = |op: &TxnOp| matches!(op, TxnOp::Txn(_));

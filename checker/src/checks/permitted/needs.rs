@@ -220,7 +220,8 @@ pub(super) fn was_attached_throughout(
     (!is_local(used.request) || knew()) && !others.any(|op| may_write(op.request, key, lease))
 }
 
-/// The revision that a member had certainly applied before a request was sent to it.
+/// The highest revision that a member had returned before the request `before` was sent to it, and so had certainly
+/// applied.
 pub(super) fn applied(run: &Run<'_>, before: &Op<'_>) -> Option<i64> {
     let responses = run.traffic().iter().filter(|op| {
         let states_its_own = matches!(

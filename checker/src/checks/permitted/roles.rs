@@ -13,7 +13,8 @@ const ROOT: &str = "root";
 pub(super) struct Roles<'a> {
     roles_of: HashMap<&'a str, Vec<&'a str>>,
     permissions: HashMap<&'a str, Vec<Permission<'a>>>,
-    /// The response and request times of each member's successful logins. A member with auth disabled rejects logins.
+    /// Each member's successful logins, as (response time, request time). A login proves that the member had auth
+    /// enabled.
     log_ins: HashMap<&'a str, Vec<(u64, u64)>>,
     /// The times of each member's process starts and exits.
     changes: HashMap<&'a str, Vec<u64>>,

@@ -34,7 +34,7 @@ pub(super) struct Deliveries<'a> {
     pub(super) previous_excused: usize,
     /// The client has asked to cancel the watch. etcd then forgets its options, even for events that are still queued.
     is_canceling: bool,
-    /// The last revision and the arrival time of the latest message with events.
+    /// For the latest message that had events: the revision of its last event, and its arrival time.
     ended_with: Option<(i64, u64)>,
     /// Whether the latest message with events was a fragment, so that more events of its last revision will follow.
     unfinished: bool,
@@ -469,7 +469,8 @@ fn wrong_previous<'a>(
         }
     })
 }
-/// Whether a key-value's version and create revision are consistent. Only a partial history may omit them.
+/// Whether a key-value's version, create revision and mod revision are consistent with each other. With `partial`, a
+/// key-value that lacks its version or create revision passes.
 fn has_history(kv: &KeyValue, partial: bool) -> bool {
     if partial && (kv.version == 0 || kv.create_revision == 0) {
         return true;

@@ -139,7 +139,8 @@ pub(super) struct EventIndex<'a> {
     writers: HashMap<i64, (Op<'a>, bool)>,
     /// Revisions about which responses contradict each other.
     pub(super) disputed: BTreeSet<i64>,
-    /// Compactions that may have taken effect, in request order: the request time and the highest revision so far.
+    /// For each compaction that may have taken effect: when it was sent, and the highest compaction revision requested
+    /// by then. Sorted by time.
     compactions: Vec<(u64, i64)>,
     compacted_at: BTreeMap<i64, Op<'a>>,
     /// Whether there may be compactions that the history does not record.
@@ -233,7 +234,7 @@ impl<'a> EventIndex<'a> {
         self.created(kv, origin);
     }
 
-    /// A key-value with a version above 1 shows that its key was created at an earlier revision.
+    /// Records the put that created a key, which a later version of the key reveals through its create revision.
     fn created(&mut self, kv: &'a KeyValue, origin: Origin<'a>) {
         if kv.version > 1 && kv.create_revision > 0 {
             let fact = Fact {
@@ -453,8 +454,8 @@ impl<'a> EventIndex<'a> {
         }
     }
 
-    /// Whether an event may be gone although its revision is kept. A compaction at exactly that revision keeps only the
-    /// last change of each key.
+    /// Whether a compaction at exactly `revision` may have discarded this event. If a transaction changed a key twice,
+    /// such a compaction keeps only the last change.
     pub(super) fn may_be_compacted(&self, revision: i64, key: &Bytes, kind: EventKind) -> bool {
         if !self.foreign_compactions && !self.compacted_at.contains_key(&revision) {
             return false;
@@ -519,9 +520,10 @@ pub(super) struct MemberRevisions<'a>(HashMap<&'a str, MemberTimeline>);
 
 #[derive(Debug, Default)]
 struct MemberTimeline {
-    /// For each response time, the highest revision since the process started.
+    /// Pairs of a response's arrival time and the highest revision that the member's process had returned by then.
     highest: Vec<(u64, i64)>,
-    /// For each request time, the lowest revision returned to that request or any later one.
+    /// For each request: when it was sent, the lowest revision returned to it or to any later request, and the request
+    /// that got that revision.
     lowest: Vec<(u64, i64, OperationId)>,
 }
 

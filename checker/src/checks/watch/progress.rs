@@ -23,8 +23,8 @@ const IGNORED_MIN: usize = 10;
 /// How long a stream must stay open after a progress request for that request to count as ignored.
 const RESPONSE_NS: u64 = 250_000_000;
 
-/// The recorder keeps only the first and last request between two messages. On a quiet stream, requesting for this long
-/// counts as many requests.
+/// If clients requested progress notifications for this long and none arrived, the check is inconclusive. A duration is
+/// needed besides a count, because only the first and last request between two messages are recorded.
 const REQUESTING_NS: u64 = 2_000_000_000;
 
 pub(super) fn judge<'a>(
@@ -121,8 +121,10 @@ fn request_times(span: &Meanwhile) -> impl Iterator<Item = u64> {
     first.into_iter().chain(last)
 }
 
-/// The times of the requests that were sent while the watch was certainly synced: in an unbroken series of live
-/// messages that continues to a write sent after the request.
+/// The send times of the progress requests that a member ignored although the watch was certainly synced.
+///
+/// A watch counts as synced while it receives each revision as it is written, from before the progress request until a
+/// write that was sent after it.
 fn ignored_requests(
     watch: &Watch<'_>,
     known_events: &EventIndex<'_>,

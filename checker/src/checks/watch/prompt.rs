@@ -30,8 +30,9 @@ const BATCH_MAX: i64 = 1_000;
 /// A watch's time limit grows by one second for each multiple of this many bytes of undelivered values.
 const BYTES_PER_SECOND: usize = 500_000;
 
-/// Whether a watch that has all events up to `reported` has been silent for too long. Its next message, or that of
-/// another watch on its stream, may be large, and is recorded only when it has fully arrived.
+/// Whether a silence of `seconds` exceeds the time limit, for a watch that has received all events up to revision
+/// `reported`. The limit grows with the size of the values that follow, since a message is recorded only when it has
+/// fully arrived.
 fn is_too_long(seconds: u64, known_events: &EventIndex<'_>, reported: i64) -> bool {
     let on_its_way = || {
         let all = Bytes::from([0]);
@@ -120,8 +121,8 @@ impl<'a> WatchActivity<'a> {
         stream.is_some_and(|stream| stream.start <= reached.before(watch.op.member, at))
     }
 
-    /// The number of seconds for which a watch requested progress while its stream was silent, if etcd had no valid
-    /// reason to drop the requests.
+    /// The number of seconds in which the client kept requesting progress notifications and its stream received
+    /// nothing. Returns 0 if etcd may have had a valid reason to drop the requests.
     fn without_progress(
         &self,
         watch: &Watch<'_>,

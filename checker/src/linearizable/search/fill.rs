@@ -143,8 +143,8 @@ impl<'a> Search<'a, '_> {
         Err(Box::new((mismatch, frame.conflict)))
     }
 
-    /// Whether a mismatching response is more likely to be wrong than the candidate: it differs only in a lease, it is
-    /// invalid in every state, or the candidate is a revocation acknowledged at this revision.
+    /// Whether to blame a mismatch on the response instead of on the guessed write. That is so if only a lease differs,
+    /// if the response lists a key twice, or if the guess is an acknowledged revocation.
     fn is_likely(&self, candidate: Candidate, mismatch: &Mismatch<'a>) -> bool {
         let (Some(op), Reason::Answer(difference)) = (mismatch.op, &mismatch.why) else {
             return false;
@@ -184,8 +184,9 @@ impl<'a> Search<'a, '_> {
         domain
     }
 
-    /// The latest time at which the write that produced an unexplained revision can have been invoked. Every revocation
-    /// acknowledged at this revision comes after that write, unless it is the write (`made_by`).
+    /// For a revision that no acknowledged write produced, the time by which its write must have been invoked. Lease
+    /// revocations acknowledged at this revision tighten the bound, except for `made_by`, which is taken to be that
+    /// write.
     fn gap_deadline(&self, revision: i64, made_by: Option<Op>) -> u64 {
         let revokes = self
             .revisions
@@ -270,7 +271,8 @@ impl<'a> Search<'a, '_> {
         self.after_write(revision)
     }
 
-    /// Counts an indeterminate put against the number of puts that the surrounding observed versions allow.
+    /// Checks that a guessed put fits the key's version numbers, and counts it. Two observed versions of a key
+    /// determine how many puts lie between them.
     fn supply(&mut self, op: Op, fill: Fill, before: Checkpoint) -> Result<(), Mismatch<'a>> {
         let revision = fill.revision;
         let facts = self.facts;

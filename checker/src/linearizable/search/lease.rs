@@ -64,8 +64,8 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// Applies a grant, or a revocation of a lease without keys. With `hidden`, first applies any indeterminate
-    /// operation or expiry that it needs.
+    /// Applies a lease operation that creates no revision: a grant, or the revocation of a lease without keys. With
+    /// `hidden`, first applies any expiry or unacknowledged operation that it depends on.
     fn between_write(
         &mut self,
         revision: i64,

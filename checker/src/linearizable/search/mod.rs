@@ -82,7 +82,7 @@ pub(super) struct Placement {
     pub writes: Vec<Option<Step>>,
     /// The lease operations in order, each with the revision that precedes it.
     pub between: Vec<(i64, Step)>,
-    /// Set if the search skipped an alternative placement, with the reason.
+    /// Set if the search did not try every order of lease operations, with the reason.
     pub lossy: Option<&'static str>,
 }
 
@@ -153,7 +153,7 @@ pub(super) struct Search<'a, 's> {
     /// Dead ends: pairs of a revision and a hash of the store's state for which every candidate write has failed.
     failed: HashSet<(i64, u128)>,
     steps: u64,
-    /// Set if a choice was made without keeping its alternatives, with the reason.
+    /// Set if the search did not try every order of lease operations, with the reason.
     lossy: Option<&'static str>,
     /// Whether to backtrack to the latest choice instead of jumping to the one that a contradiction depends on.
     step_by_step: bool,
