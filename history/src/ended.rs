@@ -27,7 +27,7 @@ pub enum How {
     Failed,
     /// Bits were flipped in data that the process read.
     Damaged,
-    /// The member joined before every peer that it may have contacted knew about it.
+    /// The member was started before every peer had applied its MemberAdd. It exits if it contacts such a peer.
     Unheard,
     /// A failpoint made the process panic.
     Panicked,
@@ -112,7 +112,7 @@ impl ProcessEvent {
         }
     }
 
-    /// The last planned action that explains this exit.
+    /// The most recent action of the plan or the harness that explains this process's exit, if any.
     pub fn excuse(&self) -> Option<&Cause> {
         let killed = self.event == ProcessEventKind::Signalled { signal: SIGKILL };
         let says = |words: &str| self.last_lines.iter().any(|line| line.contains(words));

@@ -94,9 +94,9 @@ pub struct OwnRevisions {
     /// The prefix of the run's keys in the cluster. The other records omit it.
     pub prefix: String,
     pub revisions: Vec<i64>,
-    /// The records so far list every such revision up to this one.
+    /// This record and the earlier ones list every revision that changed the run's keys, up to this revision.
     pub until: i64,
-    /// Whether they list every such revision of the run.
+    /// Whether this record and the earlier ones cover the whole run.
     pub complete: bool,
 }
 

@@ -275,7 +275,8 @@ impl<R: BufRead, T: StreamRecord> Reader<R, T> {
         Ok(None)
     }
 
-    /// Checks the recorded line count against the current line number.
+    /// Checks that no lines were lost or added, by comparing the line count in a checkpoint or footer with the number
+    /// of lines read.
     fn counted(&self, records: u64) -> Result<(), ReadError> {
         let written = records.saturating_add(2);
         if written == self.line as u64 {

@@ -240,12 +240,12 @@ pub struct WatchResponse {
     pub meanwhile: Meanwhile,
 }
 
-/// The times of a client's actions on its stream between two messages of a watch. 0 means that the action did not
-/// occur.
+/// What a client did on its watch stream between two messages. Each field is a time, or 0 if the action did not occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Meanwhile {
-    /// Until this time, the client was not reading the stream, or was reading earlier messages for other watches.
+    /// When the client became ready to read this message. Before that it was not reading the stream, or was reading
+    /// messages for other watches.
     #[serde(skip_serializing_if = "is_default")]
     pub read_from: u64,
     /// When the client sent its first progress request since the previous message.

@@ -54,14 +54,14 @@ pub struct SchedulerSample {
     pub at: u64,
     /// The CPU time of all members.
     pub cpu: u64,
-    /// The time that the threads of one member together waited for a CPU or a stalled disk, or by which the harness
-    /// itself was late, whichever is greatest.
+    /// The longest delay that the machine caused. It is the larger of two times: how long one member's threads waited
+    /// in total for a CPU or a stalled disk, and how late the harness itself ran.
     pub waited: u64,
     /// Like `waited`, for a single thread.
     pub stalled: u64,
 }
 
-/// The lines of a member's log that contain the text of a limit.
+/// How many lines of a member's log contain `text`, which one of the scenario's `[[limit]]` tables names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogMatches {
     pub at: u64,
@@ -73,7 +73,7 @@ pub struct LogMatches {
     pub first: String,
 }
 
-/// The result of a step that states what the store must do, such as rejecting a request.
+/// The result of a `request` or `expect` step: what the scenario expected of the store, and what was observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expectation {
     pub at: u64,
