@@ -11,7 +11,7 @@ pub(crate) const VERIFY: &str = "ETCD_VERIFY";
 /// The key in [`Plan::drawn`] that lists the bug triggers that the run avoids.
 const AVOIDED: &str = "avoided";
 
-/// The maximum for `lease_free_digits`: keys that start with half of the ten digits can be kept free of leases.
+/// The maximum for `lease_free_digits`. At 5, keys whose number starts with 0 to 4 never get a lease.
 const LEASE_FREE_DIGITS_MAX: u32 = 5;
 
 /// A trigger that runs can avoid: the `avoid` field of a known bug.
@@ -34,15 +34,15 @@ impl Trigger {
 }
 
 impl Bug {
-    /// Whether the entry names the plan's scenario as one that reproduces the bug, always or sometimes.
+    /// Whether the plan's scenario is listed as reproducing this bug, always or sometimes.
     pub(crate) fn lists_scenario(&self, plan: &Plan) -> bool {
         self.lists(&self.scenarios, plan) || self.lists(&self.sometimes, plan)
     }
 }
 
 impl Plan {
-    /// Restricts traffic that would trigger a minor known bug of the plan's releases, unless the scenario is about
-    /// that bug. The stores must be pinned.
+    /// Restricts traffic that would trigger a minor known bug of the plan's releases, unless the scenario is about that
+    /// bug. The plan's stores must already be resolved to versions.
     pub fn avoid_known_bugs(&mut self) {
         let weights = &self.traffic.profile.weights;
         let reads_keys_only = weights.count > 0 || weights.kube_count > 0;
@@ -56,7 +56,8 @@ impl Plan {
         }
     }
 
-    /// Enables etcd's own assertions, unless the plan already sets their variable. The stores must be pinned.
+    /// Enables etcd's own assertions, unless the plan already sets `ETCD_VERIFY`. The plan's stores must already be
+    /// resolved to versions.
     pub fn enable_assertions(&mut self) {
         let prefix = format!("{VERIFY}=");
         let mut variables = self.cluster.env.iter();

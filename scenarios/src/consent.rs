@@ -35,8 +35,8 @@ impl Plan {
         texts
     }
 
-    /// Whether the command that regenerates this plan is safe to paste without reading the plan, because nothing in it
-    /// needs consent. False for a shrunk plan, which no command regenerates.
+    /// Whether the `gauntlet run` command that regenerates this plan is safe to paste into a shell: nothing in it needs
+    /// the user's consent. False for a shrunk plan, which no command regenerates.
     pub fn is_plain(&self) -> bool {
         let shrunk = self.drawn.iter().any(|(name, _)| name == "shrunk");
         !shrunk

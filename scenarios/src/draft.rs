@@ -17,7 +17,7 @@ pub(crate) struct Draft {
     pub(crate) room: usize,
     /// The stores that members are upgraded or downgraded to, in order.
     pub(crate) releases: Vec<String>,
-    /// The store that `next` refers to in the current round.
+    /// The release that a step means by `store = "next"` at this point of the plan.
     pub(crate) next: Option<String>,
     pub(crate) flaws: Vec<Flaw>,
     /// A warning about an obsolete field that was ignored.
@@ -48,7 +48,8 @@ impl Draft {
         self.stream = Stream::new(self.seed, name);
     }
 
-    /// Samples a number in the plan's unit, and records it unless it is fixed.
+    /// Samples a number from a distribution, in the unit that the plan stores. Unless the distribution is a fixed
+    /// value, records the result under `path`.
     pub(crate) fn draw(&mut self, path: impl Into<String>, draw: &Dist, unit: Unit) -> u64 {
         let value = self.draw_one(draw, unit);
         if !draw.is_fixed() {

@@ -138,7 +138,8 @@ impl<'t, 'd> Fields<'t, 'd> {
         field.and_then(|field| field.boolean()).unwrap_or(default)
     }
 
-    /// Parses a number or time without sampling it.
+    /// Reads a numeric or time field as a distribution, such as `2..4` or `250 ms`, from which the caller samples
+    /// later.
     pub(crate) fn draw(
         &mut self,
         name: &'static str,
@@ -154,7 +155,7 @@ impl<'t, 'd> Fields<'t, 'd> {
         draw.unwrap_or(default)
     }
 
-    /// Samples a number or time, and records it under the name `noted`.
+    /// Reads a numeric or time field and samples a value from it. The plan records the sample under the name `noted`.
     pub(crate) fn number(
         &mut self,
         name: &'static str,
@@ -220,8 +221,8 @@ impl<'t, 'd> Fields<'t, 'd> {
         found.unwrap_or(&known[0]).1
     }
 
-    /// Reads a field that selects one of several kinds, each with its own fields. Reports fields that belong only to
-    /// other kinds. `None` if the kind is missing or unknown.
+    /// Reads a field such as `act`, whose value determines which other fields the table may have. Reports the fields
+    /// that this value does not allow. `None` if the value is missing or unknown.
     pub(crate) fn kind(
         &mut self,
         name: &'static str,

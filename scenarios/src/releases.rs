@@ -15,7 +15,7 @@ pub(crate) const UNDER_TEST: &str = "store";
 /// In `releases` and in steps: the minor release before the store under test.
 pub(crate) const PREVIOUS: &str = "previous";
 
-/// The release that stands for each minor release in upgrades and downgrades.
+/// The patch release that upgrade and downgrade scenarios use for each minor release.
 static BASELINES: [Version; 4] = [
     Version::new(3, 4, 23),
     Version::new(3, 5, 37),
@@ -24,11 +24,12 @@ static BASELINES: [Version; 4] = [
 ];
 
 impl Plan {
-    /// Replaces `store` and `previous` in the steps, and returns the spec of the store that members start on. The error
-    /// is the reason to skip the scenario.
+    /// Resolves the placeholders `store` and `previous` in the steps to actual stores, and returns the spec of the
+    /// store that members start on. The error is the reason to skip the scenario.
     ///
-    /// The plan starts on the store and goes to the next minor release instead if the store has no previous release,
-    /// cannot be downgraded as the plan requires, or has a known bug that this scenario reproduces when it starts there.
+    /// An upgrade normally goes from the previous minor release to the store under test. It goes from that store to the
+    /// next minor release instead if the store has no previous release, cannot be downgraded as the plan requires, or
+    /// has a known bug that this scenario reproduces.
     pub fn bind_releases(&mut self, tested: &StorePin) -> Result<String, String> {
         let mut uses = |name: &str| self.step_stores().any(|store| store == name);
         let upgrades = uses(UNDER_TEST);

@@ -13,7 +13,8 @@ pub fn expectations(scenario: &str) -> Vec<Expectation> {
     expectations_of(scenario, false)
 }
 
-/// As [`expectations`]. Only the user's entries apply to a scenario that shadows a built-in one.
+/// Like [`expectations`]. If the scenario is a user's file with the name of a built-in one (`shadows_built_in`), only
+/// the bugs from the user's known-bug file count.
 pub(crate) fn expectations_of(scenario: &str, shadows_built_in: bool) -> Vec<Expectation> {
     let is_scenario = |name: &String| name == scenario;
     let shown: Vec<_> = record()

@@ -37,11 +37,11 @@ use crate::stores::pin::{StoreKind, StorePin};
 pub struct Bug {
     /// The etcd issue number. Without an issue: a pull request (`PR 21432`), an advisory ID, or a descriptive name.
     pub id: String,
-    /// Other accepted IDs: those of merged entries, and further names of advisories.
+    /// Other IDs that refer to this bug: those of duplicates that were merged into it, and other names of its advisory.
     #[serde(default)]
     aliases: Vec<String>,
-    /// Whether an entry with the same ID in a user's file replaces this one. Set on entries that are newer than
-    /// `--known`, so that existing files keep loading.
+    /// Whether a user's `--known` file may redefine this built-in bug. Set on bugs added after that flag was released,
+    /// so that files that already use the ID keep loading.
     #[serde(default)]
     replaceable: bool,
     /// A one-line description, worded to follow a colon.
@@ -80,7 +80,7 @@ pub struct Bug {
     /// The bug's signatures. A finding that matches one is attributed to the bug, in any scenario.
     #[serde(default, deserialize_with = "read::signatures")]
     pub shows: Vec<Signature>,
-    /// The trigger that scenarios avoid unless they are about this bug; only for minor bugs.
+    /// For a minor bug: what triggers it. Scenarios avoid this trigger unless they are meant to reproduce the bug.
     pub avoid: Option<crate::Trigger>,
     /// The symptoms in members' files by which `inspect` identifies the bug.
     #[serde(default)]
@@ -172,12 +172,13 @@ impl Bug {
         self.releases.range_of(&release)
     }
 
-    /// Whether `names`, which is one of this entry's lists of scenarios, includes the plan's scenario.
+    /// Whether the plan's scenario is in `names`, which is one of this bug's lists of scenarios.
     pub fn lists(&self, names: &[String], plan: &Plan) -> bool {
         self.can_name(plan.shadows_built_in) && names.contains(&plan.scenario)
     }
 
-    /// Whether this entry can refer to the plan's scenario. Built-in entries refer only to built-in scenarios.
+    /// Whether this bug's lists of scenarios apply. A built-in bug's lists do not apply to a user's scenario that
+    /// merely has the name of a built-in one (`shadows_built_in`).
     fn can_name(&self, shadows_built_in: bool) -> bool {
         self.is_users || !shadows_built_in
     }

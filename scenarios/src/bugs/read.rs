@@ -21,7 +21,7 @@ pub fn parse(file: &str, text: &str) -> Result<Vec<Bug>, Error> {
     Ok(bugs.into_iter().map(Spanned::into_inner).collect())
 }
 
-/// As [`parse`], with each bug's position. No bug may have the ID of one of `others`.
+/// Like [`parse`], but also returns each bug's position in the file, and rejects IDs that `others` already use.
 pub(super) fn parse_beside(
     others: &[Bug],
     file: &str,
@@ -32,7 +32,8 @@ pub(super) fn parse_beside(
     struct File {
         #[serde(default)]
         bug: Vec<Spanned<Bug>>,
-        /// Intended differences, which only `ci --against` reads.
+        /// The file's `[[accept]]` tables, which list intended differences between two stores. Ignored here; `ci
+        /// --against` reads them.
         #[serde(default, rename = "accept")]
         _accept: Vec<serde::de::IgnoredAny>,
     }

@@ -20,7 +20,7 @@ const TLS_FILES: [&str; 7] = [
     "rsa-public-key",
 ];
 
-/// Placeholders of a store's command for the files of TLS.
+/// The placeholders for TLS file paths in a custom store's command line.
 const TLS_PLACEHOLDERS: [&str; 3] = ["{cert_file}", "{key_file}", "{ca_file}"];
 
 pub(crate) fn flaws(plan: &Plan) -> Vec<Flaw> {
@@ -80,7 +80,8 @@ fn check_flag(flag: &str, tls: bool) -> Result<(), String> {
     }
 }
 
-/// Rejects values that cancel a network fault, unless the seed chose them: other seeds choose others.
+/// Rejects a network fault whose settings leave it without effect, such as a delay of 0. Skips steps with randomly
+/// sampled values, since other seeds give other values.
 fn check_fixed_values(plan: &Plan, index: usize) -> Result<(), String> {
     let prefix = format!("steps.{}.action.", index + 1);
     let mut sampled = plan.drawn.iter();

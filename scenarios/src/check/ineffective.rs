@@ -49,7 +49,8 @@ fn learners_max(plan: &Plan) -> usize {
     given.next().and_then(|most| most.parse().ok()).unwrap_or(1)
 }
 
-/// Whether this step may start a process, or stop one: stopped members are restarted at the end of the run.
+/// Whether this step may cause a member process to start. That includes steps that stop a member, because stopped
+/// members are restarted at the end of the run.
 fn may_start(step: &Step) -> bool {
     let starts = matches!(
         step.action,

@@ -118,7 +118,7 @@ struct StepValidator<'p> {
 }
 
 impl<'p> StepValidator<'p> {
-    /// Checks a step's event and its phase.
+    /// Checks that a step's `when` event can occur, and that a setup step does not follow a traffic step.
     fn before(&mut self, step: &'p Step) -> Result<(), String> {
         if self.traffic && step.phase == StepPhase::Setup {
             return Err("a setup step cannot follow a traffic step".into());
@@ -453,7 +453,7 @@ struct TargetSet<'p> {
     members: BTreeSet<&'p str>,
     /// Whether all of `members` are targeted, rather than a subset chosen at run time.
     exact: bool,
-    /// The alias bound at run time, and whether the target is every other member.
+    /// If the target is chosen at run time: its alias, and whether the step targets all members except that one.
     name: Option<(&'p str, bool)>,
     words: String,
 }

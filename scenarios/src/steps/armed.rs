@@ -20,7 +20,7 @@ pub struct Arm {
     /// The name of the failpoint at the same location, for gofail builds and the embedded store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<String>,
-    /// The fault first fires when the location is reached for this time, counted from 1 on each member.
+    /// The hit on which the fault first fires: 3 means the third time that a member reaches the location.
     pub hit: u64,
     /// How many times the fault fires; 0 means unlimited.
     pub times: u64,
@@ -98,8 +98,8 @@ impl Arm {
         arm
     }
 
-    /// Whether a failpoint can implement this fault: it can hold a thread, kill the process or report the hit.
-    /// `called_from` is irrelevant, since a failpoint is a single location.
+    /// Whether this fault can be injected through a failpoint, which can only hold a thread, kill the process or report
+    /// the hit. `called_from` is ignored, since a failpoint is a single location.
     pub fn fits_points(&self) -> bool {
         matches!(self.act, Act::Kill | Act::Hold { .. } | Act::Report)
     }

@@ -40,7 +40,7 @@ impl Fields<'_, '_> {
         leader
     }
 
-    /// Names the next member to be added, and binds its alias.
+    /// Returns the name of the next member to be added, such as `m4`, and gives it the step's `as` alias, if any.
     pub(super) fn new_member(&mut self) -> String {
         let name = self.binding();
         let cast = &mut self.draft.cast;
@@ -92,7 +92,8 @@ impl Fields<'_, '_> {
 }
 
 impl Draft {
-    /// Resolves a target for the current step. A leader or follower is bound to `name` at run time.
+    /// Parses a step's target, such as `m1`, `random` or `leader`. A leader or follower is chosen only at run time, and
+    /// gets the alias `name`.
     fn find(&mut self, text: &str, name: Option<&str>) -> Target {
         let at_run_time = format!("{}@{}", name.unwrap_or_default(), self.step + 1);
         match text {

@@ -13,7 +13,7 @@ pub struct When {
     pub within_ms: u64,
 }
 
-/// An event in a run. An event with a target is observed on the target's first member.
+/// An event that a step can wait for. If its target has several members, only the first is observed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "on", rename_all = "snake_case")]
 pub enum Event {

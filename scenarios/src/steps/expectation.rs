@@ -229,7 +229,8 @@ impl ExpectStep {
     }
 }
 
-/// The first release of each etcd branch to which a step applies. Later branches are included. Empty means all.
+/// A step's `since` field: for each etcd branch, the first release to which the step applies. It also applies to all
+/// later branches. Empty means all releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FirstReleases(Vec<String>);
 

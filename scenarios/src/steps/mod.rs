@@ -116,7 +116,7 @@ actions! { f;
     }
     /// Grow the WAL by `megabytes`, with sequential one-megabyte puts to one key.
     FillLog "fill_log" { megabytes: u32 = f.count("megabytes", 1..=1_000, 70) as u32 }
-    /// Compact at the newest revision less `behind`; `physical` waits for the disk.
+    /// Compact at `behind` revisions before the current one. With `physical`, wait until the old revisions are deleted.
     Compact "compact" [needs = &[Feature::Compact]] {
         behind: i64 = f.count("behind", 0..=1_000_000, 0) as i64,
         physical: bool = f.boolean("physical", false)
@@ -172,8 +172,8 @@ actions! { f;
     }
     /// SIGTERM and restart the members one at a time, waiting until each serves again.
     RollingRestart "rolling_restart" [effect = "was restarted"] { target: Target = f.target() }
-    /// The members' next start uses this binary, named as for `--store`: an upgrade or a downgrade.
-    /// Its pin is among the plan's `swaps`.
+    /// Make the members use the binary `store` from their next start on, for an upgrade or a downgrade. It is named as
+    /// for `--store`, and listed in the plan's `swaps`.
     Swap "swap" { target: Target = f.target(), store: String = f.store("store") }
     /// Maintenance.Downgrade: enable a downgrade to `store`, and wait until every member's data is ready. Does nothing
     /// unless `store` is an older minor release.
@@ -212,7 +212,7 @@ actions! { f;
     }
     /// Send requests that must succeed, or must be rejected.
     Request "request" (RequestStep)
-    /// Wait until a member's HTTP page, metric or log shows a condition, which it must within a time limit.
+    /// Wait until a member's HTTP endpoint, metric or log meets a condition. It must do so within a time limit.
     Expect "expect" [needs = &[Feature::Monitoring], quiet = true] (ExpectStep)
     /// Verify that a simple token stays valid while it is in use, and expires when it is idle.
     TokenLifetime "token_lifetime" [one = true, needs = &[Feature::Auth], quiet = true] { target: Target = f.target() }
@@ -231,8 +231,8 @@ actions! { f;
 }
 
 impl Action {
-    /// Whether this is a fault for clients. Such a fault selects its members from the clients' traffic, and heals
-    /// itself.
+    /// Whether this fault is meant to test clients. Such a fault picks its members by where clients send their
+    /// requests, and needs no later step to undo it.
     pub fn is_client_fault(&self) -> bool {
         matches!(
             self,

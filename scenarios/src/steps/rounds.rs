@@ -124,7 +124,7 @@ fn reset_steps(round: &[Step]) -> Result<Vec<Step>, &'static str> {
     Ok(steps.into_iter().map(step).collect())
 }
 
-/// Records a permission change, or cancels the earlier change that it reverts.
+/// Adds a permission grant or revocation to `changes`. If it undoes an earlier change, removes that one instead.
 fn permission<'s>(
     changes: &mut Vec<(&'s str, &'s str, bool)>,
     user: &'s str,

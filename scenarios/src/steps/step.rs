@@ -68,7 +68,8 @@ fn expand<'t>(f: &mut Fields<'t, '_>, field: &Field<'t>, label: &str, out: &mut 
 }
 
 impl<'t> Fields<'t, '_> {
-    /// Counts one step or repetition against the round's limit, which bounds nested repeats. Reports the first excess.
+    /// Counts one more step or repetition, and returns false once the round exceeds [`STEPS_MAX`]. The error is
+    /// reported only once.
     fn has_room(&mut self, table: &Table<'t>) -> bool {
         let room = &mut self.draft.room;
         if *room == 1 {

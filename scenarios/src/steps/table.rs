@@ -12,7 +12,8 @@ pub struct About {
     pub needs: &'static [Feature],
     /// The name of the action that undoes this one, such as `resume` for `pause`.
     pub until: Option<&'static str>,
-    /// If an earlier step must have acted on the target, the verb for error messages, such as "pauses".
+    /// For an action that undoes another: what an earlier step must have done to the target, as a verb for the error
+    /// message. For example, "pauses" for `resume`.
     pub after: Option<&'static str>,
     /// A phrase for reports, such as "was killed". Empty if the action would not explain a violation.
     pub effect: &'static str,

@@ -78,7 +78,8 @@ pub struct RemoteMember {
 }
 
 impl StoreFile {
-    /// Whether the file says more about running the store than a `cmd:` command can.
+    /// Whether the file uses settings that `--store cmd:…` cannot express, such as services, setup commands or remote
+    /// members.
     pub fn is_deployment(&self) -> bool {
         self.name.is_some()
             || self.members.is_some()

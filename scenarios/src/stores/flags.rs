@@ -16,8 +16,8 @@ enum SetBy {
     Default,
     /// The flag is never set. `text` explains why a scenario cannot set it.
     Nobody,
-    /// Scenarios may set it. It is spelled `flag` in `releases` and `text` in `others`, and omitted in any other release.
-    /// A row that includes a value applies only to that value.
+    /// Scenarios may set this flag. The row's `releases` spell it as `flag`, its `others` spell it as `text`, and all
+    /// remaining releases run without it. A row whose flag includes `=value` applies only to that value.
     Scenarios,
 }
 

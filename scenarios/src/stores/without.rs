@@ -102,7 +102,8 @@ impl Without {
             .collect()
     }
 
-    /// Removes unsupported operations. Returns their names, and those that the scenario needs, by feature.
+    /// Removes the operations that the store does not support from the traffic. Returns their names, and a description
+    /// of those that the scenario cannot do without, by missing feature.
     fn leave_out(&self, traffic: &mut Profile) -> (Vec<&'static str>, Vec<(Feature, String)>) {
         let weights = traffic.weights.entries();
         let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
@@ -137,7 +138,8 @@ impl Without {
     }
 }
 
-/// The features that a plan needs besides those that its actions and operations name.
+/// The features that a plan needs because of its flags and settings, such as TLS or auth. Each comes with a description
+/// of what needs it.
 fn needed_by_parts(plan: &Plan) -> Vec<(Feature, &'static str)> {
     let flags = [
         (Feature::Jwt, "--auth-token=jwt"),

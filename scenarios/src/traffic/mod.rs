@@ -77,8 +77,8 @@ pub struct Profile {
     /// Watches that a client has open at the same time.
     pub watches_max: u32,
     pub range_limit: i64,
-    /// If set, keys-only reads return no key with a lease. They cover the keys whose number starts with a digit below
-    /// this one, and only the other keys get leases.
+    /// If set, keeps keys-only reads away from keys with leases. Keys whose number starts with a digit below this value
+    /// never get a lease, and keys-only reads cover only those keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_free_digits: Option<u32>,
 }

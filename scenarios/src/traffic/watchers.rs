@@ -111,7 +111,8 @@ impl WatchStart {
     const USUAL: [Self; 4] = [Self::Past, Self::Now, Self::Future, Self::Compacted];
 }
 
-/// The settings of a group of watchers. Each member has `each` of them, sampled independently.
+/// The settings of a group of watchers. Every member gets `each` such watchers, whose settings are sampled
+/// independently.
 struct WatcherGroup {
     each: Dist,
     lives: Dist,
