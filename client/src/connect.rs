@@ -204,7 +204,8 @@ impl MemberConnection {
         &self.url
     }
 
-    /// Logs in, if there is a user and the cluster has auth enabled. Current releases require this even for Status.
+    /// Logs in, if a user was specified and the cluster has auth enabled. Current etcd releases require a login even
+    /// for Status requests.
     pub async fn log_in(&mut self) -> Result<(), Status> {
         let Some(login) = &self.login else {
             return Ok(());

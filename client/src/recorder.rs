@@ -44,7 +44,7 @@ enum QueueEntry {
 }
 
 impl QueueEntry {
-    /// Writes the entry to the debug log. Records have no passwords or tokens, so the log has none either.
+    /// Writes this queued record to the debug log. Records have no passwords or tokens, so the log has none either.
     fn log(&self) {
         fn json(record: &impl serde::Serialize) -> String {
             serde_json::to_string(record).unwrap_or_default()
@@ -59,9 +59,10 @@ impl QueueEntry {
     }
 }
 
-/// Sees each record of the clients' history before it is written, and before the recorded message is passed on.
+/// A hook that is called with each record of the clients' history, before the record is written and before the request
+/// or response is passed on.
 pub trait HistoryObserver: Send + Sync {
-    /// An observer that keeps a response from its client must replace the outcome in `record`.
+    /// Inspects a record. If the hook withholds a response from the client, it must replace the outcome in `record`.
     fn observe(&self, record: &mut Record);
 }
 
@@ -137,7 +138,8 @@ impl Recorder {
         let _ = self.secrets.set(secrets);
     }
 
-    /// Sets the observer of the history. Only the first call has an effect.
+    /// Installs a hook that is called with each client request and response before it is recorded. Only the first call
+    /// has an effect.
     pub fn set_observer(&self, observer: Arc<dyn HistoryObserver>) {
         let _ = self.observer.set(observer);
     }
@@ -160,7 +162,7 @@ impl Recorder {
         }
     }
 
-    /// Queues a line. Fails as soon as a failure is reported, since the writer closes the queue slightly later.
+    /// Queues a line for the writer thread. Fails once the run has been aborted, even if the queue is still open.
     async fn queue(&self, mut line: QueueEntry) -> Result<(), RecorderGone> {
         let failure = || self.failure.borrow().clone();
         if let Some(reason) = failure() {

@@ -16,8 +16,8 @@ use tonic::{Code, Status};
 use super::decode;
 use crate::connect::{Login, TlsPem, open_channel};
 
-/// Maximum response size in bytes. Exceeding tonic's default of 4 MiB yields `OutOfRange`, the code that etcd uses
-/// for a compacted revision.
+/// The maximum response size in bytes. It is far above tonic's default of 4 MiB, because a larger response fails with
+/// `OutOfRange`, which is also etcd's code for a compacted revision.
 pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// An HTTP/2 flow-control window that holds only a few messages, in bytes.
