@@ -71,8 +71,10 @@ impl UsageText {
     }
 }
 
-/// The few lines that best explain a failure, in their order: a rejected flag, the first fatal line or crash with the
-/// error logged before it, or else the first and last messages outside usage texts and stack traces.
+/// Picks the few lines of a process's output that best explain its failure.
+///
+/// These are the error about a rejected flag, or the first crash or fatal line with the error before it. If there is
+/// neither, they are the first and last messages, ignoring usage text and stack traces.
 pub fn failure_cause(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
     let mut usage = UsageText::default();
     let (mut first_plain, mut last_error, mut last) = (None, None, None);

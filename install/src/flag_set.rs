@@ -126,7 +126,8 @@ impl FlagSet {
 #[derive(Debug)]
 struct Probe {
     binary: PathBuf,
-    /// Accepted flags to pass before the probed flag, since a wrapper script may need them.
+    /// Flags that the binary is known to accept. They are passed before the flag being probed, since a wrapper script
+    /// may need them.
     arguments: Vec<String>,
     rejections: Mutex<BTreeMap<String, Option<String>>>,
 }
@@ -171,7 +172,7 @@ fn rejection(output: &str, flag: &str) -> Option<String> {
     Some(checker::history::words::printable(line))
 }
 
-/// Replaces a flag's placeholder with a value that parses, and that names no port in use.
+/// Replaces the `{placeholder}` in a flag with a dummy value that etcd can parse. URLs get port 0.
 fn fill(flag: &str) -> String {
     let Some((name, placeholder)) = flag.trim_end_matches('}').split_once("={") else {
         return flag.to_owned();

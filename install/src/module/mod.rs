@@ -23,8 +23,8 @@ use crate::{InstallError, Installable, Source, command, names};
 const MODULE: &str = "go.etcd.io/etcd/server/v3";
 /// The first release that was published as this module.
 const FIRST: Version = Version::new(3, 5, 0);
-/// Since 1.17, Go prunes unneeded dependencies from the module graph. Go itself raises this line to the version that
-/// etcd requires.
+/// The `go` directive in the wrapper module's `go.mod`. From 1.17 on, Go prunes unneeded dependencies from the module
+/// graph. Go raises the version by itself to the one that etcd requires.
 const GO_LINE: &str = "go 1.17";
 /// The first Go with toolchain management, which downloads a newer Go if permitted.
 const OLDEST_GO: (u32, u32) = (1, 21);
