@@ -17,7 +17,8 @@ const QUEUE_CAPACITY: usize = 64;
 pub(super) struct CompactionJob {
     pub(super) rev: i64,
     pub(super) previous: i64,
-    /// Whether the previous compaction finished. Only then does this compaction's hash cover all changes since.
+    /// Whether the previous compaction had finished when this one was scheduled. As in etcd, this compaction's hash is
+    /// stored only if it had.
     pub(super) previous_finished: bool,
     /// The backend generation. The job is abandoned if the database is replaced.
     pub(super) generation: u64,

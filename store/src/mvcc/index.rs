@@ -122,7 +122,7 @@ impl Index {
         kept
     }
 
-    /// The revisions that a hash at `at` includes even though they are compacted.
+    /// The revisions that HashKV includes from the history up to `at`: each key's latest, unless that is a tombstone.
     pub(super) fn keep(&self, at: i64) -> HashSet<Revision> {
         let mut kept = HashSet::new();
         for index in self.0.values() {

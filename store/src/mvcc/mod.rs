@@ -251,8 +251,8 @@ impl Store {
         events
     }
 
-    /// Retries `read` until the generation that it returns matches the backend's. They differ between
-    /// [`Backend::replace`] and [`Store::restore`], while the in-memory state belongs to the old database.
+    /// Retries `read` until it has read from the current database file. `read` returns the generation of the state that
+    /// it used, which is outdated between [`Backend::replace`] and [`Store::restore`].
     fn with_stable_generation<R>(&self, read: impl Fn() -> (u64, R)) -> R {
         let began = Instant::now();
         loop {

@@ -23,7 +23,7 @@ struct Waiter {
     reply: Reply,
 }
 
-/// An in-flight read index request, which serves the first `covers` waiters.
+/// An in-flight read index request. Its response completes the first `covers` reads in the queue.
 struct Attempt {
     context: Vec<u8>,
     covers: usize,

@@ -10,7 +10,7 @@ use super::{Caller, Server};
 use crate::Error;
 use crate::request::Body;
 
-/// The maximum number of compactions that can be awaited. Older ones are treated as done.
+/// The maximum number of completion signals that are kept. Waiting for an older compaction returns immediately.
 const MAX_AWAITED: usize = 16;
 
 /// Completion signals of scheduled compactions, by revision, kept until the caller takes them.

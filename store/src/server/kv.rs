@@ -189,7 +189,7 @@ pub(super) fn reuses_previous(put: &pb::PutRequest) -> bool {
     put.ignore_value || put.ignore_lease
 }
 
-/// Rejects a put whose lease, or whose required previous pair, does not exist.
+/// Rejects a put if its lease does not exist, or if it has `ignore_value` or `ignore_lease` and its key does not exist.
 pub(super) fn check_put(
     from: &impl Read,
     lessor: &Lessor,

@@ -312,7 +312,7 @@ impl<H: Host> Session<H> {
     }
 }
 
-/// Runs work that may block, on the store or in a failpoint, on a blocking thread.
+/// Runs `work` on tokio's blocking thread pool, because it may wait for a store lock or sleep in a failpoint.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Closed> {

@@ -61,7 +61,7 @@ pub(super) struct State {
     advanced: bool,
     /// The commit index has changed since the last write.
     unwritten_commit: bool,
-    /// The last index that was applied before being committed (#14370).
+    /// For the planted bug #14370: the index of the last entry that was applied before it was committed.
     applied_early: u64,
     sending_snapshots: usize,
     last_snapshot_sent: Option<Instant>,

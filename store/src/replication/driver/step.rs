@@ -101,7 +101,8 @@ impl Driver {
         }
     }
 
-    /// Whether there is a leader to request a read index from. A local leader must have committed in its term.
+    /// Whether a read index can be requested now. That needs a leader; if this member is the leader, it must have
+    /// committed an entry in its current term.
     pub(super) fn can_read(&self) -> bool {
         let raft = &self.raft.raft;
         let early = raft.state == StateRole::Leader && !raft.commit_to_current_term();
