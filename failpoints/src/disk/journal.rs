@@ -29,7 +29,8 @@ pub(super) struct Change {
     /// The inodes whose links changed. The parent directories are in `edits`.
     pub(super) inodes: Vec<Ino>,
     pub(super) moves_directory: bool,
-    /// A file that was renamed over another file. The journal writes its data before committing the rename.
+    /// For a rename that replaces an existing file: the renamed file, whose data becomes durable before the rename
+    /// does.
     pub(super) flush: Option<Ino>,
 }
 
@@ -79,7 +80,8 @@ impl Journal {
         self.changes.push_back(change);
     }
 
-    /// Removes and returns the changes that syncing a file commits. `grew` is set if the sync changed the durable size.
+    /// Removes and returns the directory operations that become durable when this file is synced. `grew` says whether
+    /// the sync changed the file's durable size.
     pub(super) fn commit_file(&mut self, ino: Ino, grew: bool) -> Vec<Change> {
         match self.metadata {
             Metadata::Ordered if grew => self.changes.drain(..).collect(),
@@ -88,7 +90,7 @@ impl Journal {
         }
     }
 
-    /// Removes and returns the changes that syncing a directory commits.
+    /// Removes and returns the directory operations that become durable when this directory is synced.
     pub(super) fn commit_directory(&mut self, dir: Ino) -> Vec<Change> {
         match self.metadata {
             Metadata::Ordered => {

@@ -62,7 +62,8 @@ struct LossPlan {
     tears: bool,
     /// All changes before this sequence number survive.
     cutoff: u64,
-    /// Files whose data the journal has already written, with the sequence number up to which it did.
+    /// Files whose data was written to disk because of a rename, each with the sequence number up to which its writes
+    /// survive.
     flushed: HashMap<Ino, u64>,
     rng: SplitMix64,
 }

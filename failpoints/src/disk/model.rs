@@ -59,8 +59,8 @@ impl Model {
         }
     }
 
-    /// Creates a model in which all files of `seen` are durable. `same` maps paths to inode numbers, which identify
-    /// hard links.
+    /// Creates a model that holds the files in `seen`, all of them durable. `same` maps paths to inode numbers, which
+    /// identify hard links.
     pub(super) fn settled(
         metadata: Metadata,
         seen: &TreeContents,

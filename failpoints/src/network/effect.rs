@@ -10,8 +10,8 @@ use crate::rng::{SplitMix64, fnv1a};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// Resets existing and new connections between the two members, in both directions, whichever direction the link
-    /// has.
+    /// Resets existing and new connections between the link's two members. Unlike a blackhole, it always affects both
+    /// directions.
     #[default]
     Reset,
     /// Silently stops all bytes in the link's direction, whichever side dialled. The bytes are held and delivered after

@@ -32,7 +32,8 @@ pub trait Conversation: Send + Sync {
     /// Reports that one side has closed or reset the connection. Not called if a fault resets it.
     fn closed(&self, _by: Side) {}
 
-    /// The proxy forwards the bytes after the returned future completes.
+    /// Called with each chunk of bytes that one side sends. The proxy forwards the chunk after the returned future
+    /// completes.
     fn observe<'a>(
         &'a self,
         from: Side,

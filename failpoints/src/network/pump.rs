@@ -145,7 +145,8 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Reports the receiver's failure to the sender once the reverse link is open.
+    /// Called when the receiving socket has failed. Waits until no fault blocks the reverse direction, then returns the
+    /// error that resets the sender's connection.
     async fn receiver_is_gone(&self) -> Result<(), ResetReason> {
         self.back.passing().await;
         Err(ResetReason::Broken)

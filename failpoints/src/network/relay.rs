@@ -144,7 +144,8 @@ impl Route<'_> {
         }
     }
 
-    /// Connects to the member once the link would deliver the dialler's first packet; `None` if the attempt fails.
+    /// Connects to the member on behalf of `dialler`, first waiting for any blackhole on the link to heal. `None` if
+    /// the attempt fails.
     async fn connect(&self, dialler: &TcpStream) -> Option<TcpStream> {
         self.wait_for_link(dialler).await?;
         let connect = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));

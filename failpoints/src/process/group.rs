@@ -36,7 +36,8 @@ pub(crate) fn group_holding(groups: &[i32], inode: u64) -> Option<i32> {
         .map(|stat| stat.pgrp)
 }
 
-/// The kernel lists listening sockets first, so the thousands of connections after them are not read.
+/// Finds the inode of the socket that listens on `port`, in a table such as `/proc/net/tcp`. The kernel lists listening
+/// sockets first, so the search stops at the first other socket.
 fn listening_inode(table: &str, port: u16) -> Option<u64> {
     let suffix = format!(":{port:04X}");
     for line in BufReader::new(File::open(table).ok()?).lines().skip(1) {

@@ -75,7 +75,8 @@ impl SharedProcess {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Requires the locked state, which guarantees that the process is not reaped, and its pid reused, during the call.
+    /// Sends a signal to the process group. The caller holds the lock on `state`, so the process cannot be reaped, and
+    /// its pid reused, during the call.
     fn send(&self, state: &State, signal: Signal) -> Result<(), SignalError> {
         let pid = self.pid.as_raw();
         if state.reaped {

@@ -136,7 +136,8 @@ impl Symbols {
         &code[..last.map_or(0, |last| last + 5).min(code.len())]
     }
 
-    /// The function that contains an address or that a closure at the address points to, and the offset in it.
+    /// The name of the function that contains `address`, and the offset within it. If the address holds a function
+    /// pointer, as a Go closure does, returns the function that it points to.
     fn function_at(&self, address: u64) -> Option<(&str, u64)> {
         let direct = |address| {
             if !self.image.is_code(address, address.saturating_add(1)) {
@@ -149,7 +150,8 @@ impl Symbols {
         direct(address).or_else(indirect)
     }
 
-    /// The string constant at an address. At least a word must be text, which rules out pointers and type descriptors.
+    /// The string constant at an address. At least 8 bytes there must be text, which rules out pointers and type
+    /// descriptors.
     fn text_at(&self, address: u64, length: u64) -> Option<&str> {
         let bytes = self.image.at(address, length.max(8) as usize)?;
         let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
@@ -157,7 +159,8 @@ impl Symbols {
         std::str::from_utf8(text?).ok()
     }
 
-    /// If two functions are equal apart from addresses of variables and types, returns those addresses.
+    /// Compares a function's code with its `original` in the base build, ignoring the addresses of variables and types.
+    /// Returns the pairs of those addresses if the code matches, and `None` if it differs.
     fn match_code(
         &self,
         function: Function<'_>,
@@ -275,8 +278,8 @@ fn string_length(instructions: &[Instruction], index: usize) -> Option<u64> {
     (1..=STRING_MAX).contains(&length).then_some(length)
 }
 
-/// The references that point to different data in the two builds. Each variable moves to one new address, so if the
-/// references disagree about that address, the less common ones have changed.
+/// Finds the references that point to a different variable in the new build than in the base build. A variable that
+/// merely moved has one new address, so references that disagree with the most common one have changed.
 fn retargeted<'a>(references: impl Iterator<Item = &'a AddressPair>) -> HashSet<AddressPair> {
     let mut counts: HashMap<AddressPair, u32> = HashMap::new();
     references.for_each(|pair| *counts.entry(*pair).or_default() += 1);

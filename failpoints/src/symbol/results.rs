@@ -54,8 +54,8 @@ const MAX_STEPS: usize = 1_000_000;
 const MAX_DEPTH: usize = 4;
 const CACHED_MAX: usize = 2048;
 
-/// A cache key: a function, the locations passed through it, and either `None` if they are its arguments or the caller
-/// depth if it returns them.
+/// The key for cached analysis results: a function, and the registers and stack slots being tracked. The last part is
+/// `None` when following them into the function, or the caller depth when following them out of it.
 type CacheKey = (u64, Locations, Option<usize>);
 
 #[derive(Clone, Copy)]

@@ -91,8 +91,8 @@ pub struct Arm {
     /// Code points only: reports each address once, with [`Event::Reached`], and then removes its breakpoint. Thousands
     /// of breakpoints thus cost almost nothing once the hot code has been hit.
     pub once: bool,
-    /// Whether a skipped function uses Go's calling convention, so that its other result registers are set to 0. C has
-    /// no further results, and one of those registers is callee-saved.
+    /// Whether the function to skip is a Go function. If so, skipping it also sets the result registers after the first
+    /// to 0. That must not be done for a C function, whose caller expects one of them to be preserved.
     pub go: bool,
 }
 

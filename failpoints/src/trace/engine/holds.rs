@@ -13,7 +13,8 @@ use super::thread::{Held, Hold, ResumeAction, State};
 use super::tracee::Tracee;
 use crate::trace::{Act, ArmId, Event, ReleasedBy, Returns};
 
-/// The CPU time that stopping a thread can itself add to the traced process.
+/// While a thread is held, the other threads count as making progress only if they use more CPU time than this. Smaller
+/// amounts can come from the tracer's own stops.
 const NOISE: Duration = Duration::from_micros(50);
 
 impl Tracee {

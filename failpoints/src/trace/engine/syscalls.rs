@@ -27,8 +27,8 @@ impl Tracee {
         self.at_syscall(tid, number, args, side);
     }
 
-    /// Completes a change begun at the call's entry. Returns the call's number and arguments if a fault is armed on
-    /// return.
+    /// Handles a thread's return from a system call, finishing any modification begun when it entered the call. Returns
+    /// the call's number and arguments if any fault is armed on system call returns.
     fn on_exit(&mut self, tid: i32) -> Option<(u64, [u64; 6])> {
         let at_exit = self.threads.get_mut(&tid)?.at_exit.take();
         let armed_on_return = self.arms.values().any(|armed| armed.is_at(Edge::Return));

@@ -100,8 +100,8 @@ impl Tracee {
         }
     }
 
-    /// Detaches from a stopped thread. If it has a pending trap or system call change, resumes it until that stop
-    /// instead.
+    /// Detaches from a stopped thread. If a breakpoint trap or a system call modification is still pending, resumes the
+    /// thread instead, so that it is detached at its next stop.
     fn detach_thread(&mut self, tid: i32, signal: i32) {
         let Some(thread) = self.threads.get_mut(&tid) else {
             return;
