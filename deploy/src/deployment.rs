@@ -314,7 +314,7 @@ fn parse_timeout(text: Option<&str>) -> anyhow::Result<Duration> {
         .map_or(Ok(DEFAULT_TIMEOUT), humantime::parse_duration)
         .ok();
     let timeout = timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
-    timeout.context("timeout: allowed: a time such as \"30s\", up to \"1h\"")
+    timeout.context("timeout must be a time such as \"30s\", up to \"1h\"")
 }
 
 #[cfg(test)]
@@ -355,7 +355,7 @@ pub(crate) mod tests {
         for (text, expected) in [
             ("members = 0".to_owned(), "members: allowed: 1 to 64"),
             ("members = 2\nsingle = true".into(), "contradicts"),
-            ("timeout = '5'".into(), "timeout: allowed"),
+            ("timeout = '5'".into(), "timeout must be"),
             (
                 "setup = 'no-such-program'".into(),
                 "setup: there is no program",

@@ -129,7 +129,9 @@ pub fn shrink(
                     outln!("{why}: {verdict_text} reproduced, and nothing smaller was tried");
                     keep(run, &plan, &out)?;
                 }
-                None => outln!("{why}: {verdict_text} had not reproduced, and nothing is saved"),
+                None => outln!(
+                    "{why}: the search stopped before {verdict_text} reproduced, so no run is saved"
+                ),
             }
             return Ok((Exit::Inconclusive, 0));
         }

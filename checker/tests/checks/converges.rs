@@ -152,7 +152,7 @@ fn equal_revisions_do_not_hide_other_content() {
         "the missing hashes are reported as well: {report:#?}"
     );
     let own_checks = |report: &CheckReport| report.findings[4].title.clone();
-    assert!(own_checks(&report).starts_with("the store did not detect this"));
+    assert!(own_checks(&report).starts_with("the store did not detect the divergence"));
 
     each_answer(&mut records, Purpose::ConvergenceStatus, "m3", |outcome| {
         if let Outcome::Ok {

@@ -103,7 +103,8 @@ pub fn compact_jsonl(input: impl BufRead) -> Result<History, ImportError> {
             }
             let lacks_mod = line.op == Kind::Get && line.v.is_some() && line.mod_revision.is_none();
             if has && lacks_mod {
-                return Err(place.error("a get that returned a value needs its revision mod"));
+                return Err(place
+                    .error("a get that returned a value needs the field mod, its mod revision"));
             }
         }
         lines.push((place, line));

@@ -30,8 +30,8 @@ Examples:
 Nothing is installed or run unless you pass --prove, which runs the bugs' scenarios against that
 release locally, for at most two minutes. A running cluster is only asked for its versions.
 
-Exit codes: 0 no bug that --fail-on selects affects the release, 1 at least one does, 2 the known-bug
-list does not cover the version, or a member did not respond.";
+Exit codes: 0 no bug that --fail-on selects affects the release, 1 at least one does, 2 the
+known-bug list does not cover the version, or a member did not respond.";
 
 /// The maximum size of pasted text in a file or on standard input.
 const TEXT_BYTES_MAX: u64 = 4 << 20;

@@ -96,7 +96,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     }
     let (all, works) = (checks.len(), checks.iter().filter(|check| check.1.is_ok()));
     let works = works.count();
-    outln!("{works} of {all} work on this machine");
+    outln!("{works} of {all} capabilities work on this machine");
     let exit = if works == all {
         Exit::Holds
     } else {

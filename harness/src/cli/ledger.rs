@@ -19,8 +19,8 @@ For each bug that has a scenario, runs that scenario on the last affected releas
 release and the newest release of each branch, if they can be installed. Each finished run is appended
 to OUT/ledger.jsonl, so the same command resumes after an interruption.
 
-Exit codes: 0 every bug reproduced on exactly the releases that the known-bug list names, 1 a bug did
-not, 2 a row is inconclusive.";
+Exit codes: 0 every bug reproduced on exactly the releases that the known-bug list names, 1 a bug
+did not, 2 a row is inconclusive.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

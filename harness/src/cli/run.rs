@@ -51,7 +51,8 @@ pub(super) struct Args {
     /// Scenarios by name (see `gauntlet list`), or paths of scenario files.
     #[arg(required = true)]
     scenarios: Vec<String>,
-    /// The store: embedded, etcd@VERSION (installed on first use), a binary's path, or 'cmd:COMMAND' (docs/stores.md).
+    /// The store: embedded, etcd@VERSION (installed on first use), a binary's path, 'cmd:COMMAND' or cmd-file:FILE
+    /// (docs/stores.md).
     #[arg(long, default_value = EMBEDDED)]
     store: String,
     /// etcd features that the store lacks, such as lease,auth. Traffic omits them; scenarios that need them are skipped.
@@ -362,7 +363,7 @@ impl Args {
                 ExpectedVerdict::Violated => "a violation",
             };
             let (store, because) = (&story.store, &stated.because);
-            outln!("  Expected of {store} is {expected}, since {because}.");
+            outln!("  The expected result for {store} is {expected}, because {because}.");
         }
     }
 }

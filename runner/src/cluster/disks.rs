@@ -75,7 +75,7 @@ impl Disks {
 impl Cluster {
     fn disks(&self) -> anyhow::Result<&Disks> {
         let disks = self.inner.disks.as_ref();
-        disks.ok_or_else(|| anyhow!("members have no disks: the plan has no disk in [cluster]"))
+        disks.ok_or_else(|| anyhow!("members have no simulated disks: set disk in [cluster]"))
     }
 
     /// Fails if the member has served requests without using its simulated disk.

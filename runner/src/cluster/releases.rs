@@ -16,7 +16,8 @@ impl Cluster {
 
     fn program(&self, store: &str) -> anyhow::Result<&Program> {
         let program = self.inner.options.swaps.get(store);
-        program.with_context(|| format!("{store} is not among the plan's swaps"))
+        program
+            .with_context(|| format!("{store} is not one of the stores that the plan switches to"))
     }
 
     pub fn release_of(&self, store: &str) -> anyhow::Result<Version> {

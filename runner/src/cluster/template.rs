@@ -46,7 +46,7 @@ enum Word {
 pub enum TemplateError {
     #[error("unknown placeholder {{{name}}}; allowed: {}", allowed())]
     Unknown { name: String },
-    #[error("the command has no {0}: it is required, because each member has its own")]
+    #[error("the command must contain {0}, because that value differs for each member")]
     Missing(&'static str),
     #[error("{0}")]
     Syntax(String),

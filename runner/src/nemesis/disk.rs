@@ -124,7 +124,7 @@ impl Nemesis {
         let mut table = self.disk_faults.0.lock().await;
         let armed = table
             .get_mut(name)
-            .ok_or_else(|| anyhow!("{name:?} is not a fault on any disk"))?;
+            .ok_or_else(|| anyhow!("{name:?} is not the name of an active disk fault"))?;
         let (off, on) = std::mem::take(&mut armed.rules)
             .into_iter()
             .partition::<Vec<_>, _>(|(member, _)| matches_member(member));
@@ -145,7 +145,7 @@ impl Nemesis {
                 let table = self.disk_faults.0.lock().await;
                 let armed = table
                     .get(name)
-                    .ok_or_else(|| anyhow!("{name:?} is not a fault on any disk"))?;
+                    .ok_or_else(|| anyhow!("{name:?} is not the name of an active disk fault"))?;
                 armed.rules.clone()
             };
             for (member, rule) in &rules {

@@ -56,7 +56,7 @@ impl Nemesis {
             bail!("the id of {to} is not known");
         }
         if self.admin.cluster().voters().await.len() < 2 {
-            bail!("there is no other voter to transfer leadership from");
+            bail!("leadership cannot be transferred: the cluster has only one voter");
         }
         let request = Request::Maintenance(MaintenanceRequest::MoveLeader { target });
         let until = Instant::now() + STEP_LIMIT;

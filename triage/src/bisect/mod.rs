@@ -40,7 +40,7 @@ impl Test {
         let sequence = replay::read(Path::new(name))?;
         match sequence.setup.other_store() {
             Some(_) => Err(usage(format!(
-                "{name}:1: it needs two stores, and bisect tests one release at a time; use gauntlet hunt --replay"
+                "{name}:1: these requests compare two stores, but bisect tests one release at a time; use gauntlet hunt --replay"
             ))),
             None => Ok(Self::Requests(sequence)),
         }

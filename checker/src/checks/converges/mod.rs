@@ -103,7 +103,7 @@ fn corruption_alarm_remark(run: &Run<'_>) -> Finding {
             Finding::new(title, vec![why]).citing([op.id])
         }
         None => Finding::new(
-            "the store did not detect this: no member reported a CORRUPT alarm",
+            "the store did not detect the divergence: no member reported a CORRUPT alarm",
             vec![
                 "etcd checks for corruption only if --corrupt-check-time or a feature gate enables it."
                     .to_owned(),

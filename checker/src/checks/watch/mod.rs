@@ -75,7 +75,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     if let Some(first) = lost.first() {
         findings.inconclusive(Finding::new(
             format!(
-                "messages of {} are missing from the history, first of {first}",
+                "messages of {} are missing from the history; the first such watch is {first}",
                 count(lost.len(), "watch stream")
             ),
             vec![

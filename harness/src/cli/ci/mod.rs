@@ -33,9 +33,10 @@ Examples:
   gauntlet ci steady mine/*.toml --store bin/etcd --runs 5
   gauntlet ci --suite full --store cmd-file:mine.toml --known mine-known.toml --shard 2/4
 
-Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an expected bug that
-did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4 nothing ran on a store (with --strict: a scenario
-was skipped), 70 gauntlet or an upload failed. A violation fails the suite even if later runs pass.
+Exit codes: 0 the results match the known-bug list (`gauntlet list --bugs`), 1 a new violation or an
+expected bug that did not reproduce, 2 inconclusive or interrupted, 3 a cluster did not recover, 4
+nothing ran on a store (with --strict: a scenario was skipped), 70 gauntlet or an upload failed. A
+violation fails the suite even if later runs pass.
 
 With --against: 0 no regression, 1 the build is worse than the base, 2 too little was compared. Bugs that both builds have
 are not reported. docs/comparing.md describes the comparison.
@@ -47,8 +48,7 @@ pub(super) struct Args {
     /// Scenario names or files to run instead of a suite.
     #[arg(conflicts_with = "suite")]
     scenarios: Vec<String>,
-    /// The suite to run: smoke (about a minute), full (every scenario except the slowest), or nightly (every scenario
-    /// ten times, including one long run, and a hunt for unknown bugs).
+    /// The suite to run.
     #[arg(long, value_enum, default_value = "smoke")]
     suite: SuiteName,
     /// A store to test, as for `gauntlet run`. May be repeated.
@@ -273,11 +273,11 @@ const LONG_MS: u64 = 180_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SuiteName {
-    /// For every change; takes at most a minute.
+    /// For every change; takes about a minute.
     Smoke,
     /// Every scenario except the slowest.
     Full,
-    /// Every scenario, repeatedly, with long runs of those whose faults can repeat.
+    /// Every scenario, repeatedly, with long runs of those whose faults can repeat, and a hunt for unknown bugs.
     Nightly,
 }
 

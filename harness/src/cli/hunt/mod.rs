@@ -39,8 +39,8 @@ Examples:
 Each distinct finding gets a directory under hunt/finds, with a README.md that can be filed as an issue. Run the same
 command again to resume a stopped hunt.
 
-Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested, 5 only known bugs
-(0 with --allow-known).";
+Exit codes: 0 no findings, 1 a new finding, 2 stopped before its time was up, 4 nothing was tested,
+5 only known bugs (0 with --allow-known).";
 
 pub(super) const STATE_FILES: [(&str, OutputKind); 2] = [
     (hunter::progress::FILE, OutputKind::HuntProgress),

@@ -32,8 +32,8 @@ Accepts data directories, database files and snapshots, also in .tar, .zip, .gz,
 to them. Copy them first anyway: starting a member on its data destroys the evidence. Running members only receive
 read requests.
 
-Exit codes: 0 no problem found, 1 members differ, or one will not start or take writes, 2 inconclusive, 64 not etcd's
-files.";
+Exit codes: 0 no problem found, 1 members differ, or one will not start or take writes, 2
+inconclusive, 64 not etcd's files.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

@@ -104,7 +104,7 @@ impl Nemesis {
             .client_activity()
             .intercept_writes(Box::new(interceptor));
         let mut interception =
-            Some(interception.context("a response is already about to be lost")?);
+            Some(interception.context("an earlier step is still waiting to drop a response")?);
         faults.announce_effect(step, Vec::new());
         let mut lost = Vec::new();
         while lost.len() < wanted as usize {

@@ -330,7 +330,7 @@ impl Admin {
             }
             tokio::time::sleep(POLL).await;
         }
-        bail!("failed for {} s; last: {last}", limit.as_secs())
+        bail!("failed for {} s; last error: {last}", limit.as_secs())
     }
 
     /// Waits up to `limit` until a member serves requests. A voter must respond to a linearizable read, or reject it
@@ -378,7 +378,7 @@ impl Admin {
             }
             if start.elapsed() > limit {
                 bail!(
-                    "{member} did not serve within {} s; last: {last}",
+                    "{member} did not serve within {} s; last error: {last}",
                     limit.as_secs()
                 );
             }
