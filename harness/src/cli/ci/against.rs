@@ -46,7 +46,7 @@ pub(super) fn main(
     let (mut required, mut optional) = (crate::cli::scenarios(&names)?, Vec::new());
     if args.scenarios.is_empty() {
         required = args.suite.scenarios();
-        optional = SuiteName::Nightly.scenarios();
+        optional = SuiteName::Full.scenarios();
         optional.retain(|scenario| required.iter().all(|other| other.name != scenario.name));
     }
     let [required, optional] = [required, optional].map(|scenarios| of_shard(scenarios, args));
