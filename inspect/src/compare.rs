@@ -410,25 +410,27 @@ fn find_start(
     Ok(Some(since))
 }
 
-/// Finds the first entry that puts the keys and values that a member has at a revision.
+/// Finds the entry that puts the keys and values that a member has at a revision. Repeated puts identify no entry.
 fn find_entry(wal: &Wal, rows: &Difference) -> Result<Option<datadir::Entry>, Error> {
+    // For each member: the last matching index, and the number of matches.
+    let mut matches = vec![(0, 0); rows.written.len()];
     for entry in wal.entries(0..=wal.last()) {
         let entry = entry?;
-        let Some(request) = entry.request() else {
-            continue;
-        };
+        let request = entry.request().unwrap_or_default();
         let puts = Operations::of(&request).puts;
         let is_put = |(key, value): &(Vec<u8>, Vec<u8>)| {
             puts.iter()
                 .any(|put| put.key == *key && put.value == *value)
         };
-        if rows
-            .written
-            .iter()
-            .any(|written| !written.is_empty() && written.iter().all(is_put))
-        {
-            return Ok(Some(entry));
+        for (written, (index, count)) in rows.written.iter().zip(&mut matches) {
+            if !written.is_empty() && written.iter().all(is_put) {
+                (*index, *count) = (entry.index, *count + 1);
+            }
         }
     }
-    Ok(None)
+    let unique = matches.into_iter().filter(|(_, count)| *count == 1);
+    unique
+        .map(|(index, _)| index)
+        .min()
+        .map_or(Ok(None), |index| wal.entry(index))
 }
