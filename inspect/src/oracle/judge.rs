@@ -15,6 +15,9 @@ use super::states::State;
 use crate::replay::digest;
 use crate::{inspect, salvage_member};
 
+/// The number of older current values that a purged WAL must have to prove that a write succeeded.
+const OLDER_VALUES: usize = 10;
+
 /// What etcd did with a member's files.
 #[derive(Debug)]
 pub(super) enum Behaviour {
@@ -154,10 +157,22 @@ fn find_lost_write<'s>(
     let is_in = |wal: &Vec<u8>, value: &[u8]| {
         value.len() >= 16 && wal.windows(value.len()).any(|bytes| bytes == value)
     };
-    state
-        .acknowledged
-        .iter()
-        .find(|kv| !has_value(kv) && wal.is_none_or(|wal| is_in(wal, &kv.value)))
+    // A request in a purged WAL may have failed. That the WAL also has older current values shows that it did not.
+    let is_proven = |wal: &Vec<u8>, kv: &KeyValue| {
+        let older = state
+            .acknowledged
+            .iter()
+            .filter(|other| other.mod_revision < kv.mod_revision);
+        let is_whole = (0..state.size).all(|member| !state.is_purged(member));
+        is_in(wal, &kv.value)
+            && (is_whole
+                || older
+                    .filter(|other| is_in(wal, &other.value))
+                    .nth(OLDER_VALUES - 1)
+                    .is_some())
+    };
+    let mut acknowledged = state.acknowledged.iter();
+    acknowledged.find(|kv| !has_value(kv) && wal.is_none_or(|wal| is_proven(wal, kv)))
 }
 
 /// The start of the newest WAL file, which has all entries since the padding.
@@ -271,7 +286,7 @@ pub(super) fn check_salvage(
             if has_changed_row
                 && find_lost_write(state, &data, Some(&read_wal(state, member))).is_none() =>
         {
-            Ok("salvages without reported loss, with a changed row that is older than the WAL")
+            Ok("salvages without reported loss, with a changed row that the WAL does not prove")
         }
         Some(_) => {
             Err("the salvage reports no loss, but differs from the acknowledged data".into())

@@ -1,6 +1,7 @@
 //! Decides whether etcd executed a committed request, or rejected it because of permissions or an alarm.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
 
 use api::pb::authpb::{self, permission};
 use api::pb::storagepb::InternalRequest;
@@ -53,6 +54,8 @@ impl TrackedAdmission {
 pub(super) struct StoredAdmission {
     /// Nothing is known up to and including this index.
     known_after: u64,
+    /// The entries after the last alarm and before auth was enabled, which were all admitted.
+    before_auth: Range<u64>,
     /// `None` if auth is disabled.
     users: Option<BTreeMap<Vec<u8>, UserRights>>,
     auth_revision: u64,
@@ -68,6 +71,7 @@ struct UserRights {
 impl StoredAdmission {
     pub(super) fn read(member: &Member, wal: &Wal, from: u64) -> Result<Self, Error> {
         let (mut known_after, mut granted, mut named) = (0, HashSet::new(), HashSet::new());
+        let (mut before_auth, mut may_have_auth) = (0..0, false);
         // The database of 3.4 may have leases and alarms from entries after its consistent index.
         for entry in wal.entries(from..=wal.last()) {
             let entry = entry?;
@@ -77,11 +81,21 @@ impl StoredAdmission {
             if changes_auth(&request) || changes_alarms(&request) {
                 known_after = entry.index;
             }
+            if changes_alarms(&request) {
+                before_auth.start = entry.index;
+            }
+            may_have_auth |= request
+                .header
+                .iter()
+                .any(|header| !header.username.is_empty());
+            if request.auth_enable.is_some() && !std::mem::replace(&mut may_have_auth, true) {
+                before_auth.end = entry.index;
+            }
             granted.extend(request.lease_grant.as_ref().map(|grant| grant.id));
             named.extend(Operations::of(&request).puts.iter().map(|put| put.lease));
         }
         if !stored_alarms(member)?.is_empty() {
-            known_after = u64::MAX;
+            (known_after, before_auth) = (u64::MAX, 0..0);
         }
         named.remove(&0);
         for lease in member
@@ -100,6 +114,7 @@ impl StoredAdmission {
         }
         Ok(Self {
             known_after,
+            before_auth,
             users: member.meta.auth.then(|| read_users(member)).transpose()?,
             auth_revision,
             doubtful_leases: named,
@@ -107,7 +122,7 @@ impl StoredAdmission {
     }
 
     pub(super) fn admit(&self, index: u64, request: &InternalRequest) -> Applied {
-        if index > self.known_after && self.permits(request) {
+        if self.before_auth.contains(&index) || index > self.known_after && self.permits(request) {
             Applied::Yes
         } else {
             Applied::Unsure
