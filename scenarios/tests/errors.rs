@@ -14,7 +14,8 @@ fn refused(rest: &str, expected: &str) {
 
 const ACTIONS: &str = "\
     defragment, kill, terminate, pause, resume, restart, cut, slow_link, \
-    drop_connections, heal_network, member_add, member_promote, member_remove, \
+    drop_connections, heal_network, flap_connections, lose_response, compact_past_watches, blackhole_member, \
+    expire_leases, expire_tokens, member_add, member_promote, member_remove, \
     member_update, accounts, grant_permission, revoke_permission, puts, fill_log, compact, wait_caught_up, arm, disarm, \
     release, snapshot, inspect, move_leader, alarm_raise, alarm_clear, corrupt_alarm, \
     auth_disable, auth_enable, \
@@ -33,7 +34,7 @@ fn unknown_table() {
     refused(
         "[clutser]\nmembers = 3\n",
         "my.toml:3:2: unknown field \"clutser\"; did you mean \"cluster\"? \
-         Allowed: name, title, issue, about, releases, tests, cluster, auth, traffic, step",
+         Allowed: name, title, issue, about, releases, tests, cluster, auth, traffic, step, limit",
     );
 }
 

@@ -52,6 +52,13 @@ fn every_scenario_has_a_plan_for_ten_minutes() {
             "upgrade-log",
             "upgrade-replace",
             "downgrade",
+            "wal-purge",
+            "snapshot-restore",
+            "corrupt-periodic",
+            "corrupt-compacted",
+            "corrupt-compact-hash",
+            "reconfig-strict",
+            "removed-stuck-disk",
         ]
     );
 }
