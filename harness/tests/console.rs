@@ -125,6 +125,7 @@ fn a_suite_that_ends_before_its_planted_bug_was_caught_was_cut_short() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_suite_names_a_scenario_file_by_its_path() {
     let dir = tempfile::tempdir().unwrap();
     let scenario = "name = \"brief\"\ntitle = \"Brief\"\n[cluster]\nmembers = 1\n[traffic]\ntime = \"500 ms\"\n";

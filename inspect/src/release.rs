@@ -1,5 +1,6 @@
 //! Checks whether a release can start on a member's files.
 
+use checker::known::DiskSymptom;
 use datadir::{Error, Membership, SnapFile};
 use reports::inspection::{Answer, FindingKind};
 use scenarios::bugs;
@@ -7,9 +8,15 @@ use semver::Version;
 
 use crate::member::{InspectedMember, parse_branch};
 
-/// The known bug that limits the size of a WAL record, and its limit.
-const RECORD_LIMIT_BUG: &str = "PR 14127";
+/// The size of the smallest WAL record that some releases cannot read.
 const RECORD_LIMIT_BYTES: u64 = 10 << 20;
+
+/// The names of the known bugs that have this symptom.
+fn bug_names(symptom: DiskSymptom) -> String {
+    let bugs = bugs::record().iter();
+    let bugs = bugs.filter(|bug| bug.on_disk.contains(&symptom));
+    Vec::from_iter(bugs.map(bugs::Bug::name)).join(", ")
+}
 
 pub(crate) fn check_version(member: &mut InspectedMember, release: Option<&Version>) {
     check_record_size(member, release);
@@ -46,13 +53,14 @@ fn check_record_size(member: &mut InspectedMember, release: Option<&Version>) {
         return;
     }
     let text = format!(
-        "its WAL has an entry of {} MB, which etcd 3.4.10 to 3.5.4 cannot read ({RECORD_LIMIT_BUG})",
-        largest / 1_000_000
+        "its WAL has an entry of {} MB, which etcd 3.4.10 to 3.5.4 cannot read ({})",
+        largest / 1_000_000,
+        bug_names(DiskSymptom::LargeRecord)
     );
     let is_affected = release.map(|release| {
         let bugs = bugs::of_release(release);
         bugs.iter()
-            .any(|(bug, _)| bug.name().ends_with(RECORD_LIMIT_BUG))
+            .any(|(bug, _)| bug.on_disk.contains(&DiskSymptom::LargeRecord))
     });
     match (is_affected, member.branch) {
         (Some(true), _) | (None, Some((3, 4))) => {
@@ -110,7 +118,7 @@ pub(crate) fn check_upgrade(
 
     if learners > 0 && has_applied_changes {
         member.note(format!(
-            "its database still marks {learners} of the voters as learners (etcd #19557); upgrade to 3.5.20 or later before 3.6"
+            "its database still marks {learners} of the voters as learners ({}); upgrade to 3.5.20 or later before 3.6", bug_names(DiskSymptom::StaleLearner)
         ));
     }
     if has_v2_data && branch >= Some((3, 6)) {
@@ -130,8 +138,9 @@ pub(crate) fn check_upgrade(
     }
     if !stale.is_empty() && is_complete {
         let text = format!(
-            "its database lists members that are not in the cluster ({}), and etcd 3.6 and later count them (etcd #20967)",
-            stale.join(", ")
+            "its database lists members that are not in the cluster ({}), and etcd 3.6 and later count them ({})",
+            stale.join(", "),
+            bug_names(DiskSymptom::StaleMember)
         );
         if branch >= Some((3, 6)) {
             member

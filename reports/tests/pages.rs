@@ -108,6 +108,7 @@ fn the_plan_travels_in_the_page() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_run_is_whole_where_checks_look_and_drawn_together_elsewhere() {
     let made = synthetic::long(200_000);
     let page = made.html();

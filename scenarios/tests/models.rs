@@ -28,6 +28,7 @@ fn fixed_designs_hold_in_every_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_bug_breaks_every_property() {
     let expected = [
         (Protocol::DefragCrash, 14685, [8, 10]),

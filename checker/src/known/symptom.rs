@@ -87,6 +87,12 @@ pub enum DiskSymptom {
     RevisionBehind,
     /// A member cannot start from its files.
     CannotStart,
+    /// The WAL has a record that is larger than some releases can read.
+    LargeRecord,
+    /// The database marks a voter as a learner.
+    StaleLearner,
+    /// The database lists a member that was removed.
+    StaleMember,
 }
 
 #[cfg(test)]

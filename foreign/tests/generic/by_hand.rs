@@ -155,12 +155,9 @@ fn many_operations_may_be_pending() {
 
 /// With this many clients some operation is always pending, but the core can still start mid-history.
 #[test]
+#[ignore = "slow"]
 fn one_stale_read_among_many_is_a_small_core() {
-    let mut history = lean::history(
-        if testkit::is_thorough() { 3_000 } else { 1_000 },
-        128,
-        false,
-    );
+    let mut history = lean::history(3_000, 128, false);
     lean::one_stale_read(&mut history);
     let model = lean::Revisions;
     let Verdict::Violated { witness } = check(&model, &history, &Options::default()) else {

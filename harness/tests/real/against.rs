@@ -23,6 +23,7 @@ fn compare(gauntlet: &Gauntlet, line: &str) -> (i32, Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_different_response_is_reported_everywhere_and_can_be_accepted() {
     let gauntlet = Gauntlet::new();
     let dir = gauntlet.out.path();

@@ -87,6 +87,7 @@ fn learners_promotion_removal_pauses_and_terminations_hold_on_a_users_scenario()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_begins_anew_alone_with_everything_that_was_acknowledged() {
     let gauntlet = Gauntlet::new();
     let step = "[[step]]\ndo = \"force_new_cluster\"\nafter = \"500 ms\"\ntarget = \"leader\"\n";

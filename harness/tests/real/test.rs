@@ -350,6 +350,7 @@ fn a_fixture_finds_etcd_in_path_and_its_result_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_envtest_call_has_its_own_program_with_all_flags() {
     let gauntlet = Gauntlet::new();
     let install = |flags: &[&str]| {

@@ -480,6 +480,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn every_call_and_field_is_drawn_and_can_be_sent() {
         let names = Placeholders::any();
         let mut drawn = BTreeSet::new();

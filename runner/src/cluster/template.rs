@@ -309,8 +309,8 @@ mod tests {
         let release = Version::new(3, 5, 16);
         let refusal = |command: &str| Template::parse(command, &release).unwrap_err().to_string();
         assert!(refusal("foo {data}").contains("{data}; allowed: {name}, {data_dir}"));
-        assert!(refusal("foo {client_url}").contains("no {data_dir}"));
-        assert!(refusal("foo {data_dir}").contains("no {client_url} or {client_port}"));
+        assert!(refusal("foo {client_url}").contains("must contain {data_dir}"));
+        assert!(refusal("foo {data_dir}").contains("must contain {client_url} or {client_port}"));
         assert!(refusal("foo {data_dir").contains("unmatched"));
         assert!(refusal("foo data_dir}").contains("unmatched"));
         assert!(refusal("foo 'x").contains("quote"));

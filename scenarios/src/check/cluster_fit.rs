@@ -102,7 +102,7 @@ fn check_fixed_values(plan: &Plan, index: usize) -> Result<(), String> {
         _ => return Ok(()),
     };
     if to.as_ref() == Some(target) && !target.is_several() {
-        return Err("the fault affects no link: \"to\" is the target itself".into());
+        return Err("there is no link to act on: \"to\" is the target itself".into());
     }
     Ok(())
 }

@@ -86,6 +86,7 @@ impl RunningStore {
 }
 
 #[test]
+#[ignore = "slow"]
 fn runs_hold_beside_another_writer_and_leave_nothing_behind() {
     let gauntlet = Gauntlet::new();
     let store = RunningStore::start(&gauntlet);

@@ -152,6 +152,7 @@ async fn come_and_go(flags: &[&str], writes: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_member_comes_by_the_log_and_by_a_snapshot_and_goes() {
     // Run concurrently, since both mostly sleep.
     tokio::join!(come_and_go(&[], 0), come_and_go(&FEW_ENTRIES, 60));

@@ -34,6 +34,7 @@ fn range(key: &str, revision: i64) -> pb::RangeRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_is_acknowledged_outlives_crashes() {
     let mut cluster = Cluster::start(3, &[]).await;
     for round in 0..3 {

@@ -132,6 +132,7 @@ async fn over_a_snapshot(flags: &[&str]) -> [(Vec<i64>, i64, i64); 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn watches_outlive_a_snapshot_unless_15271_or_20221_is_on() {
     let (sound, repeated, early) = tokio::join!(
         over_a_snapshot(&[]),

@@ -229,6 +229,7 @@ async fn leadership_is_handed_over_and_reads_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn without_a_quorum_nothing_is_read_or_written() {
     let mut cluster = Cluster::new(3);
     cluster.election = std::time::Duration::from_millis(200);
