@@ -113,7 +113,7 @@ impl<'a, 'b> Allowance<'a, 'b> {
         }
     }
 
-    /// Runs `f` with a limit on the number of configurations that it may create.
+    /// Runs `f`, which may create at most `limit` search states.
     pub(super) fn with_limit<T>(&mut self, limit: u64, f: impl FnOnce(&mut Self) -> T) -> T {
         self.limit = limit;
         let value = f(self);

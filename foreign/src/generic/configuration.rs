@@ -1,4 +1,4 @@
-//! Search configurations, and sets of them that drop dominated ones.
+//! Search states ("configurations"), and sets that keep only those that no other state makes redundant.
 
 use std::collections::HashMap;
 
@@ -54,7 +54,7 @@ pub(super) struct Configuration<const W: usize> {
     pub(super) state: u32,
     /// The unknown-result operations used so far, as an index into [`UsedCounts`].
     pub(super) used: u32,
-    /// The order that led here, as an index into [`Trace`](super::tables::Trace).
+    /// The order of operations that led to this state, as an index into [`Trace`](super::tables::Trace).
     pub(super) trace: u32,
     /// Pending operations that have taken effect.
     pub(super) done: Slots<W>,
@@ -66,14 +66,14 @@ pub(super) struct Configuration<const W: usize> {
 /// One then dominates if it has done all of the other's reads, using no more unknown-result operations.
 pub(super) struct Antichain<const W: usize> {
     all: Vec<Entry<W>>,
-    /// An index by state and writes done; only built for larger sets.
+    /// A hash index over the search states, by model state and applied writes. Built only for larger sets.
     heads: HashMap<(u32, Slots<W>), u32, BuildFastHasher>,
     writes: Slots<W>,
 }
 
 struct Entry<const W: usize> {
     configuration: Configuration<W>,
-    /// The next entry with the same key.
+    /// The next search state with the same key in the hash index.
     next: u32,
     dominated: bool,
 }
@@ -108,7 +108,7 @@ impl<const W: usize> Antichain<W> {
         (configuration.state, configuration.done.within(&self.writes))
     }
 
-    /// Adds a search state unless an existing one allows everything that it does. Returns whether it was added.
+    /// Adds a search state, unless one in the set makes it redundant. Returns whether it was added.
     pub(super) fn insert(&mut self, new: Configuration<W>, used: &UsedCounts) -> bool {
         let key = self.key(&new);
         let by_table = self.all.len() >= SCAN_MAX;

@@ -14,7 +14,7 @@ use super::plan::{Event, Kind};
 use super::replay::unfold;
 use super::tables::{BuildFastHasher, NONE};
 
-/// The number of furthest-reaching configurations kept for the witness.
+/// How many of the search states that got furthest into the history are kept to explain a violation.
 const FURTHEST_MAX: usize = 64;
 
 struct DepthSearch<'m, 'a, M: Model, const W: usize> {
@@ -26,7 +26,7 @@ struct DepthSearch<'m, 'a, M: Model, const W: usize> {
     at_furthest: Vec<Configuration<W>>,
 }
 
-/// Searches for a legal order, starting from a frontier.
+/// Searches depth-first for a legal order, starting from the states that the breadth-first search has reached.
 pub(super) fn descend<M: Model, const W: usize>(
     machine: &mut Machine<M, W>,
     frontier: Vec<Configuration<W>>,
@@ -101,7 +101,7 @@ impl<M: Model, const W: usize> DepthSearch<'_, '_, M, W> {
         Some(configuration)
     }
 
-    /// Records the furthest event reached, and the configurations there.
+    /// Records the furthest event of the history that the search has reached, and the search states at that event.
     fn record_progress(&mut self, configuration: Configuration<W>, number: u32) {
         let at = self.machine.at;
         if at > self.furthest || self.dead_end.is_none() {
@@ -167,7 +167,7 @@ impl<const W: usize> Default for VisitedSet<W> {
 }
 
 impl<const W: usize> VisitedSet<W> {
-    /// Records a search state unless a visited one allows everything that it does. Returns whether it was recorded.
+    /// Marks a search state as visited. Returns false if a state visited earlier makes it redundant.
     fn insert<M: Model>(
         &mut self,
         event: usize,

@@ -1,4 +1,4 @@
-//! Breadth-first search, which holds only the configurations after the current event.
+//! Breadth-first search: steps through the history's events, and keeps only the states possible at the current one.
 
 use super::Model;
 use super::budget::{Allowance, Exhausted};
@@ -84,7 +84,7 @@ impl<const W: usize> Walk<W> {
     }
 }
 
-/// The configurations at a return event, split by whether the returning operation has taken effect.
+/// The search states possible when an operation returns, split by whether that operation has taken effect in them.
 struct Expansion<const W: usize> {
     without: Antichain<W>,
     with: Antichain<W>,
@@ -98,8 +98,8 @@ impl<const W: usize> Expansion<W> {
         }
     }
 
-    /// Finds all configurations in which the returning operation has taken effect. Returns false if there
-    /// are more than `width`.
+    /// Finds all search states in which the returning operation has taken effect. Returns false if there are more than
+    /// `width`.
     fn expand<M: Model>(
         &mut self,
         machine: &mut Machine<M, W>,
@@ -151,7 +151,7 @@ impl<const W: usize> Expansion<W> {
     }
 }
 
-/// Garbage-collects the states and traces that no configuration refers to.
+/// Garbage-collects the model states and operation orders that no search state refers to any more.
 struct Sweeper {
     states: usize,
     trace: usize,

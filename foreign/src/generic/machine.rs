@@ -1,4 +1,4 @@
-//! State shared by both searches: the operations pending at an event, and a configuration's successors.
+//! What the breadth-first and depth-first searches share: the pending operations, and the successors of a search state.
 
 use super::Model;
 use super::budget::Exhausted;
@@ -12,7 +12,7 @@ pub(super) enum SearchResult<S> {
     Exhausted { reached: usize, why: Exhausted },
 }
 
-/// An operation that could not take effect in any configuration.
+/// An operation that could not take effect in any search state.
 pub(super) struct DeadEnd<S> {
     pub(super) number: Number,
     /// A sample of the states reachable just before the operation, each with its pending operations.
@@ -30,7 +30,7 @@ pub(super) struct Machine<'a, M: Model, const W: usize> {
     pub(super) pending: Vec<Number>,
     reads: Slots<W>,
     pub(super) writes: Slots<W>,
-    /// For each class of equal unknown-result operations, the number called so far.
+    /// Identical operations with unknown results form a class. For each class, how many have been invoked so far.
     called: Vec<u32>,
     /// The classes of equal unknown-result operations called so far, in the order of their first call.
     classes: Vec<u32>,
@@ -201,7 +201,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         Some(self.states.intern(next, |s| model.bytes(s)))
     }
 
-    /// Records in the trace that an operation took effect at the next event.
+    /// Appends an operation to the order being built, as taking effect at the next event of the history.
     pub(super) fn place(&mut self, before: u32, number: Number) -> u32 {
         self.trace.push(TraceNode {
             before,
@@ -229,7 +229,7 @@ impl<'a, M: Model, const W: usize> Machine<'a, M, W> {
         SearchResult::Exhausted { reached, why }
     }
 
-    /// Describes the configurations that remained when an operation could not take effect.
+    /// Describes the search states that remained when an operation could not take effect.
     pub(super) fn dead_end(
         &self,
         number: Number,

@@ -1,5 +1,5 @@
-//! Prepares a part of a history for the search: sorts its events, and assigns each operation a slot
-//! for as long as it is pending.
+//! Prepares a part of a history for the search: sorts its calls and returns, and gives each operation a slot (an index
+//! among the pending operations).
 
 use std::collections::HashMap;
 
@@ -32,7 +32,7 @@ pub(super) struct Plan<'a, M: Model> {
     pub(super) events: Vec<Event>,
     /// The maximum number of operations with known results that are pending at once.
     pub(super) slots: usize,
-    /// Classes of equal unknown-result operations, each in call order.
+    /// The operations with unknown results, grouped so that identical ones are together. Each group is in call order.
     pub(super) classes: Vec<Vec<Number>>,
     pub(super) bytes: usize,
 }

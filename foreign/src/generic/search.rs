@@ -11,8 +11,8 @@ use super::tables::Number;
 /// The maximum number of concurrently pending operations with known results.
 pub(super) const SLOTS_MAX: usize = 4096;
 
-/// Up to this many concurrently pending operations, their bit set is two words long. Each width instantiates the whole
-/// search again for every model, so there are only two widths.
+/// If at most this many operations are pending at once, the search uses a two-word bit set for them, and otherwise the
+/// largest one. There are only two sizes, because the whole search is compiled once for each.
 const NARROW: usize = 128;
 
 /// The number of simultaneously possible search states above which a bounded depth-first search is tried.
@@ -78,8 +78,8 @@ fn search_in<M: Model, const W: usize>(
 /// A state, and the pending operations that have taken effect in it.
 pub(super) type CutState<S> = (S, Vec<Number>);
 
-/// Returns the possible states just before each of the sorted `events`, as far as the search gets.
-/// An event's list is empty if it would have more than `few` entries.
+/// For each of the sorted `events` that the search reaches, returns the states that are possible just before it. The
+/// list for an event is empty if there are more than `few` states.
 pub(super) fn cut_states<M: Model>(
     plan: &Plan<M>,
     events: &[usize],

@@ -8,8 +8,8 @@ use super::plan::{Event, Plan};
 use super::search::{cut_states, search};
 use super::{Model, Operation, Options};
 
-/// A counterexample up to this size is not shrunk further by dropping the start of the history. With that start it is a
-/// self-contained proof; without it, the possible start states must be listed too.
+/// Up to this size, a counterexample is not shrunk further by cutting off the start of the history. Doing so makes it
+/// harder to read, because the possible start states must then be listed too.
 const UNCUT_CORE_MAX: usize = 12;
 
 /// Shrinking stops once a counterexample that starts mid-history has this few operations.
@@ -24,7 +24,7 @@ const STARTS_MAX: usize = 8;
 /// A history with more operations than this is shrunk only after its start has been dropped.
 const UNCUT_HISTORY_MAX: usize = 2_500;
 
-/// The search budget of one shrinking attempt, as (multiple of the first attempt's cost, constant).
+/// `(factor, base)`: a shrinking attempt may create `factor` times as many search states as the first, plus `base`.
 const ATTEMPT: (u64, u64) = (4, 4_096);
 
 pub(super) struct Core<S, Op> {
@@ -84,7 +84,7 @@ struct Shrinker<'a, M: Model> {
     model: &'a M,
     history: &'a [Operation<M::Op>],
     options: &'a Options<'a>,
-    /// The remaining configuration budget; `attempt` is the budget of a single attempt.
+    /// How many search states all remaining attempts may create together. `attempt` is the limit for one attempt.
     left: u64,
     attempt: u64,
     /// The return time of the failing operation, or `u64::MAX`.
@@ -92,7 +92,7 @@ struct Shrinker<'a, M: Model> {
     starts: Vec<Start<M::State>>,
     /// The operations called up to `end`, in call order.
     called: Vec<usize>,
-    /// Whether each operation in `called` keeps its result.
+    /// For each operation in `called`, whether the counterexample still includes its result. Shrinking erases results.
     kept: Vec<bool>,
 }
 
@@ -203,8 +203,8 @@ impl<M: Model> Shrinker<'_, M> {
         weakened
     }
 
-    /// Whether the history, without the results dropped so far, is violated from every start state; `None` if the
-    /// budget is exhausted.
+    /// Whether the history is still not linearizable, from any start state, if only the results in `kept` are checked.
+    /// `None` if the budget is exhausted.
     fn is_violated(&mut self, kept: &[bool]) -> Option<bool> {
         let stop = self.options.stop;
         if stop.is_some_and(|stop| stop.load(Ordering::Relaxed)) {
@@ -238,8 +238,9 @@ impl<M: Model> Shrinker<'_, M> {
         Some(true)
     }
 
-    /// Delta debugging (Zeller & Hildebrandt 2002) over results, which is sound because weakening is
-    /// monotone. Returns true if every remaining result is needed.
+    /// Erases as many operation results as possible while the violation remains (delta debugging, Zeller & Hildebrandt
+    /// 2002). This is sound, since erasing a result never creates a violation. Returns true if every remaining result
+    /// is needed.
     fn minimise(&mut self) -> bool {
         let mut size = self.kept.iter().filter(|kept| **kept).count().div_ceil(2);
         loop {
@@ -276,7 +277,8 @@ impl<M: Model> Shrinker<'_, M> {
         }
     }
 
-    /// Whether, from each start state, some remaining operation's result can never become possible.
+    /// Whether the violation is evident without a search: for each start state, the model rules out some result
+    /// forever.
     fn is_dead(&self, kept: &[bool]) -> bool {
         self.starts.iter().all(|start| {
             let mut all = self.called.iter().zip(kept);

@@ -1,4 +1,4 @@
-//! Interned states, sets of used unknown-result operations, and traces. Configurations refer to them by index.
+//! Tables that search states refer to by index: model states, counts of applied unknown-result operations, and orders.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -204,7 +204,7 @@ impl UsedCounts {
     }
 }
 
-/// A trace node: an operation that took effect, its predecessor, and the event at which it did.
+/// One step of an order: the operation that took effect, the history event at which it did, and the previous step.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TraceNode {
     pub(super) before: u32,
@@ -246,7 +246,7 @@ impl Trace {
         path
     }
 
-    /// Keeps only the paths to `ends`, and updates those indexes.
+    /// Frees every step that is not part of an order ending at one of `ends`, and updates those indexes.
     pub(super) fn retain<'n>(&mut self, ends: impl Iterator<Item = &'n mut u32>) {
         let mut renamed = vec![NONE; self.all.len()];
         let mut ends: Vec<_> = ends.collect();
@@ -279,5 +279,5 @@ impl Trace {
     }
 }
 
-/// An operation's number within the plan.
+/// An operation's index within the part of the history that is being searched.
 pub(super) type Number = u32;

@@ -25,7 +25,7 @@ pub struct Witness<State, Op> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor<State> {
     pub state: State,
-    /// The pending operations and the model's objection to each, starting with the failing operation.
+    /// The pending operations, each with the reason why it cannot come next. The failing operation is first.
     pub pending: Vec<Refused>,
 }
 

@@ -28,7 +28,7 @@ struct Pending<Request> {
 /// Pairs each completion with its process's invocation.
 pub(super) struct Builder<Op, Request> {
     operations: Vec<Option<Operation<Op>>>,
-    /// Additional operations, each with the position of the invocation that it belongs to.
+    /// Extra operations from completions that stand for several, each with the position of its invocation.
     more: Vec<(usize, Operation<Op>)>,
     repeated: Vec<(usize, Operation<Op>)>,
     origins: Vec<Origin>,

@@ -50,8 +50,8 @@ pub fn read_path(path: &Path, format: Option<Format>) -> Result<(Format, History
     Ok((format, history))
 }
 
-/// Where a compressed input is truncated, if it is. Its text may still end with a complete event, so the readers
-/// cannot tell.
+/// Returns the position at which a compressed input is truncated, if it is. The parsers cannot detect this themselves,
+/// because the decompressed text may happen to end with a complete event.
 pub fn compression_cut(input: impl BufRead) -> io::Result<Option<ImportError>> {
     let line = history::truncated_at(input)?;
     Ok(line.map(|line| Position { line, column: 1 }.cut("the compressed data is truncated")))

@@ -180,8 +180,8 @@ fn resembles_event(text: &str) -> bool {
         })
 }
 
-/// Whether three consecutive words of `text` look like an event: a process, a type and a function. The type and two of
-/// three further clues must match, so that prose is not mistaken for an event.
+/// Whether three consecutive words of `text` look like an event, such as `0 :invoke :read`. To rule out prose, two of
+/// these must also hold: the process is numbered, the other words are keywords, and the function is known.
 fn are_event_words(text: &str, process: &str, kind: &str, function: &str) -> bool {
     let is_among = |names: &[&str], word| names.iter().any(|name| name.eq_ignore_ascii_case(word));
     // `INFO` is the level of a log line, and `:type :ok` is part of a map.

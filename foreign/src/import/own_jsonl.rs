@@ -7,7 +7,7 @@ use super::etcd_report::{EtcdHistory, Lines};
 use super::{Format, ImportError, Position};
 use checker::history::{ReadError, Reader, Record};
 
-/// The `build` prefix with which `gauntlet history convert` marks a file that has every request.
+/// The prefix of the header's `build` field by which `gauntlet history convert` marks a history as complete.
 pub(crate) const WHOLE: &str = "converted from ";
 
 /// Reads a `history.jsonl` on its own, without the harness's observations.

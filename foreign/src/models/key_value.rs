@@ -94,8 +94,8 @@ impl Model for KeyValue {
         matches!(op, Get { .. })
     }
 
-    /// A written string stays part of the value until the next put. If no read contains it, there was no
-    /// read in that period.
+    /// Finds the writes with unknown results whose value no read contains. They can be left out of the search, since a
+    /// read between such a write and the next put would have returned the value.
     fn unobserved(&self, operations: &[&Operation<KeyValueOp>]) -> Vec<usize> {
         let mut seen: HashMap<&str, Vec<&str>> = HashMap::new();
         for operation in operations.iter().filter(|o| o.ret.is_some()) {
@@ -111,9 +111,9 @@ impl Model for KeyValue {
         })
     }
 
-    /// Only a put removes content, so a read that contains a value reveals what preceded it when it was
-    /// written. This applies if the store starts empty, the value was written once, and reads can be split
-    /// into values: all values begin with the same character, which occurs nowhere else in them.
+    /// Learns from reads which content preceded each appended value, so that the search can reject other orders early.
+    /// This requires that the store starts empty, the value was written once, and reads can be split into values: all
+    /// values begin with the same character, which occurs nowhere else in them.
     fn study(&self, start: &Self::State, operations: &[&Operation<KeyValueOp>]) -> Self {
         let mut appended = HashSet::new();
         for operation in operations {

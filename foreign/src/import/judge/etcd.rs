@@ -76,8 +76,8 @@ fn is_success(record: &Record) -> bool {
     matches!(record, Record::Return(end) if matches!(end.outcome, Outcome::Ok { .. }))
 }
 
-/// Checks the watches, if any delivered something, against the responses that are not left out. The file
-/// may lack the requests that compacted the store.
+/// Checks the watch events against the responses, except those in `left_out`. `None` if no watch delivered anything.
+/// Compactions that the file does not record are tolerated.
 fn watches(history: &EtcdHistory, left_out: LeftOut) -> Option<CheckReport> {
     let about = About {
         foreign_compactions: true,
@@ -90,7 +90,7 @@ fn watches(history: &EtcdHistory, left_out: LeftOut) -> Option<CheckReport> {
     (report.verdict != Verdict::NotRun).then_some(report)
 }
 
-/// Checks that every persisted request is in the order.
+/// Checks that the linearization includes every request that etcd's robustness test marked as `Persisted`.
 fn persisted(history: &EtcdHistory, bounds: &linearizable::Options<'_>, report: &mut CheckReport) {
     let observations = &history.recorded.observations.list;
     let outcome = linearizable::check(history.records(), observations, bounds);

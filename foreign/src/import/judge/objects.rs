@@ -118,7 +118,8 @@ pub(super) fn judge<M: Describe<Op: Observation>>(
     Judged::of(name, report)
 }
 
-/// The report on a history that fits an order. It holds only if some object's state was observed.
+/// Builds the report on a linearizable history. The verdict is "holds" only if some operation revealed an object's
+/// state.
 fn without_violation<Op: Observation>(all: &Objects<Op>, parts: &[Vec<usize>]) -> CheckReport {
     let is_observed = |part: &&Vec<usize>| {
         let operations = part.iter().map(|index| &all.operations[*index]);
@@ -273,8 +274,8 @@ fn violated<M: Describe>(
     report
 }
 
-/// Cross-checks by zones the registers that have only reads and writes of unique values. Both engines are
-/// exact for these, so a disagreement means that one of them is wrong.
+/// Checks registers again with a second algorithm (`zones`), if they have only reads and writes of unique values. Both
+/// algorithms are exact for these, so a disagreement is a bug in one of them.
 pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
     let mut written: HashSet<(u32, i64)> = HashSet::new();
     let mut ineligible: HashSet<u32> = HashSet::new();
@@ -350,7 +351,7 @@ pub(super) fn cross_check(all: &Objects<CasRegisterOp>, judged: &mut Judged) {
     judged.fault = Some(fault);
 }
 
-/// Reports a violation that only the zones check found.
+/// Reports a violation that only the second algorithm (`zones`) found.
 fn by_zones(all: &Objects<CasRegisterOp>, operations: Vec<usize>, judged: &mut Judged) {
     use crate::models::CasRegister;
     let describe = |index: &usize| {

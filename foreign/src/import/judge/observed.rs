@@ -3,9 +3,9 @@
 use crate::models::{Access, CasRegisterOp, KeyValueOp, MutexOp, QueueOp, SetOp, VersionedOp};
 
 pub(super) trait Observation {
-    /// Names, for messages, the kind of operation that an object's history needs in order to be checked.
+    /// The kind of operation without which a history proves nothing, as a phrase for messages.
     const REQUIRED: &'static str = "a successful read";
-    /// How many completed operations that reveal an object's state its history needs in order to be checked.
+    /// The minimum number of completed state-revealing operations, such as reads, for a check to be meaningful.
     const MINIMUM: usize = 1;
 
     /// Whether the result of this operation depends on the object's state.
