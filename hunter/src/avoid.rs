@@ -14,10 +14,10 @@ use serde_json::{Value, json};
 use crate::draw;
 use crate::sequence::{Line, LineAction, Placeholders, Sequence, Setup};
 
-/// A sequence of at most this many lines is assumed to have a single cause.
+/// A shrunk sequence of at most this many lines is assumed to trigger only one bug.
 pub(crate) const FEW: usize = 4;
 
-/// A kind of request is too common to avoid if at least this percentage of its method's generated requests match it.
+/// Requests of some shape are too common to avoid if they make up this percentage of their gRPC method's requests.
 const COMMON_PERCENT: usize = 35;
 
 /// A sample of generated requests, for estimating how common a shape is.
@@ -65,13 +65,13 @@ impl RequestShape {
         100 * same.filter(|other| self.is_in(other)).count() / all
     }
 
-    /// Whether such requests are too common for a hunt to do without.
+    /// Whether requests of this shape are generated so often that avoiding them would leave too much untested.
     pub(crate) fn is_common(&self) -> bool {
         self.share() >= COMMON_PERCENT
     }
 }
 
-/// Whether a request is in a class that a known bug makes hunts avoid.
+/// Whether a request is of the kind `avoided`, which hunts do not send because it triggers a known bug.
 pub(crate) fn is_among(line: &Line, avoided: AvoidedRequests) -> bool {
     match avoided {
         AvoidedRequests::RejectableRead => match recorded_txn(line) {
@@ -81,8 +81,8 @@ pub(crate) fn is_among(line: &Line, avoided: AvoidedRequests) -> bool {
     }
 }
 
-/// Whether a request may belong to a class that hunts avoid, and cannot be recorded. A finding that it caused would
-/// then match no known bug's signature.
+/// Whether a request may be of the kind `avoided`, but cannot be recorded in the history. If it triggered the known
+/// bug, the finding would be mistaken for a new one.
 pub(crate) fn is_unattributable(line: &Line, avoided: AvoidedRequests) -> bool {
     match avoided {
         AvoidedRequests::RejectableRead => {
@@ -111,7 +111,7 @@ pub(crate) fn ends_with_trigger(sequence: &Sequence) -> bool {
     trigger(sequence) == sequence.last_request()
 }
 
-/// Whether two shrunk sequences have the same uncommon trigger.
+/// Whether two shrunk sequences probably trigger the same bug: their rarest requests are alike, and uncommon.
 pub(crate) fn have_one_cause(one: &Sequence, other: &Sequence) -> bool {
     let shape =
         |of: &Sequence| (of.lines.len() <= FEW).then(|| trigger(of).map(RequestShape::of))?;

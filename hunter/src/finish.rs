@@ -103,7 +103,7 @@ pub(crate) fn finish(
     Ok(Some(run))
 }
 
-/// The smallest sequence that reproduces the symptom, or the original sequence if it does not reproduce.
+/// Shrinks a sequence as far as it still reproduces the symptom. Returns it unchanged if it does not reproduce at all.
 fn smallest(
     runner: &HuntRunner,
     sequence: &Sequence,

@@ -1,4 +1,4 @@
-//! Finds the etcd functions that traffic reaches, and generates scenarios that briefly hold (pause) a thread in each.
+//! Finds the etcd functions that traffic executes, and generates scenarios that briefly pause a thread in each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -24,7 +24,7 @@ use crate::session::HuntRunner;
 
 /// The number of function entries and returns at which one run pauses a thread.
 const AT_ONCE: usize = 4;
-/// The number of steps between the last pause under traffic and the first pause without traffic.
+/// In a generated scenario, the number of steps between the pauses under traffic and the pauses with clients stopped.
 const BETWEEN: usize = 5;
 /// The number of breakpoint addresses per request to the tracer.
 const ARMED_AT_ONCE: usize = 1_000;
@@ -159,9 +159,11 @@ async fn trace_reached(
     Ok(reached)
 }
 
-/// Generates a scenario that pauses a thread twice at each of these locations. Under full traffic, other requests
-/// overtake the paused thread. With clients stopped, maintenance overtakes it; a write would instead wait for that
-/// thread with the database locked. Finally the member is killed, to check what it had persisted.
+/// Generates a scenario that pauses a thread at each of these locations, in two phases, to provoke races.
+///
+/// In the first phase, client requests race with the paused thread. In the second, only defragmentation does: clients
+/// are stopped, because a write would wait for that thread while holding the database lock. Finally the member is
+/// killed and restarted, to check what it had persisted.
 fn hold_scenario(load: TrafficKind, name: &str, places: &[HoldSite]) -> String {
     let (members, traffic, own) = match load {
         TrafficKind::Keys => (
@@ -222,7 +224,7 @@ pub(crate) fn scenario(part: &[HoldSite], number: usize) -> String {
     hold_scenario(part[0].load, &format!("places-{number}"), part)
 }
 
-/// At how many of a batch's locations a thread was actually paused: traffic does not reach every function in every run.
+/// The number of locations in a batch at which a thread was actually paused. A run may not execute them all.
 pub(crate) fn held_in(run: &Path, part: &[HoldSite]) -> anyhow::Result<usize> {
     let faults = Recorded::read(run)?.faults.list;
     let hit = faults.iter().filter_map(|record| match record {

@@ -423,7 +423,7 @@ impl<'a> LiveSession<'a> {
         Ok(keys_are_stable())
     }
 
-    /// Adds differences to the evidence, once for each method: one cause makes several pairs of states differ.
+    /// Reports state differences as violations, at most one per gRPC method, since one bug causes many differences.
     fn report(
         &mut self,
         broken: Guarantee,

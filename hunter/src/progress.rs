@@ -35,7 +35,7 @@ pub struct Progress {
     pub(crate) seconds: BTreeMap<String, f64>,
     /// The indexes of the completed batches of functions to pause (`--by places`).
     pub(crate) swept: BTreeSet<usize>,
-    /// The numbers of function entries and returns that had a pause armed, that were actually paused, and that exist.
+    /// Counts of pause locations (function entries and returns): those armed, those at which a thread paused, and all.
     pub places: usize,
     pub(crate) places_held: usize,
     pub(crate) places_all: usize,

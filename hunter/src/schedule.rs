@@ -33,7 +33,7 @@ use crate::{places, worker};
 
 /// Extra time for shrinking new findings after the hunt's time is up.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
-/// How long the hunt searches before it shrinks a known bug that is neither a crash nor a hang.
+/// A finding of a known bug is not shrunk until the hunt has searched for this long, unless it is a crash or a hang.
 const OTHERS_FIRST: Duration = Duration::from_secs(90);
 const FINISHING_MAX: usize = 2;
 /// The number of initial plain sessions (one member, no flags, no faults). They are the fastest.
@@ -172,7 +172,8 @@ pub struct Hunt<'a> {
     finishing: BTreeSet<String>,
     given_up: BTreeSet<String>,
     sightings: BTreeMap<Symptom, u64>,
-    /// The number of consecutive sessions that tested nothing, and of plain sessions still to run.
+    /// `empty_sessions` counts consecutive sessions that tested nothing. `plain` counts the sessions that are still to
+    /// run on one member without flags or faults.
     empty_sessions: u64,
     plain: u64,
 }
@@ -387,8 +388,8 @@ impl<'a> Hunt<'a> {
         self.sweep = Sweep::Left(left);
     }
 
-    /// Makes later sessions avoid the requests that trigger findings: 99 % of sessions if the request itself causes a crash
-    /// or hang, otherwise 50 %, since the same request may have other bugs.
+    /// Makes later sessions omit the requests that trigger findings. A request that crashes or hangs a member is
+    /// omitted in 99 % of sessions. Others are omitted in only 50 %, since they may trigger other bugs too.
     fn avoid_finds(&mut self) {
         let avoided = self.own().filter(|entry| entry.is_shrunk()).filter_map(
             |StoredFinding { finding, repro }| {
@@ -503,8 +504,8 @@ impl<'a> Hunt<'a> {
         }
     }
 
-    /// Stores a session's findings. Counts those seen before, and stores only the first fresh one for each known bug,
-    /// or as new: one bug often violates several guarantees, and the stored run has them all.
+    /// Stores a session's findings. A repeat only increments its counter. Of the others, at most one is stored per
+    /// known bug, plus one that matches no known bug, since one bug often violates several guarantees.
     fn store(&mut self, by: Option<By>, at: usize, shown: &SessionResult) -> anyhow::Result<()> {
         let mut causes = BTreeSet::new();
         for seen in &shown.seen {

@@ -1,4 +1,4 @@
-//! Runs a sequence on a fresh cluster, and returns its findings.
+//! A session: runs one request sequence on a fresh cluster, and returns its findings.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -55,7 +55,8 @@ pub struct PlayResult {
     pub sent: Sequence,
     /// Whether a member crashed, and crashed again when restarted.
     pub(crate) ends_again: bool,
-    /// Whether the final states, or the responses and the twin's, could be compared completely.
+    /// Whether the comparison was completed: of the members' final states, or of the responses with those of a second
+    /// run.
     pub compared: bool,
     pub(crate) responses: Responses,
     evidence: Evidence,
@@ -70,7 +71,7 @@ impl PlayResult {
         Ok(std::fs::write(self.dir.join(REQUESTS), self.sent.text())?)
     }
 
-    /// Whether this run has a finding whose attribution the other run lacks.
+    /// Whether this run hit a known bug that `other` did not, or has a new finding while `other` has none.
     fn has_bug_absent_from(&self, other: &Self) -> bool {
         let is_own = |own: &Sighting| other.seen.iter().all(|seen| seen.known != own.known);
         self.seen.iter().any(is_own)
@@ -305,15 +306,15 @@ impl HuntRunner {
         Ok(plan)
     }
 
-    /// Whether no binary of etcd in the hunt rejects this flag.
+    /// Whether every etcd binary in the hunt accepts this flag.
     pub(crate) fn accepts(&self, flag: &str) -> bool {
         let mut subjects = std::iter::once(&self.subject).chain(self.others.values());
         subjects.all(|subject| subject.accepts(flag))
     }
 }
 
-/// Calls `play` until it gives a result. A sequence that fails twice while a plain cluster of its size works cannot be
-/// played, and so does not reproduce: etcd rejects some subsets of a valid set of flags.
+/// Calls `play` until it returns a result. If the sequence fails to run twice while a default cluster of the same size
+/// works, it counts as not reproducing: shrinking may have left a combination of flags that etcd rejects.
 fn reproduces(
     sequence: &Sequence,
     mut play: impl FnMut(&Sequence) -> anyhow::Result<bool>,

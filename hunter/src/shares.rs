@@ -26,7 +26,8 @@ impl By {
     }
 }
 
-/// The seconds that each strategy has used, divided by its share at the time, so a finding affects only future scheduling.
+/// The time charged to each search strategy: its seconds, divided by the share that it had when it used them. A new
+/// finding therefore affects only future scheduling.
 pub(crate) struct Shares(BTreeMap<By, f64>);
 
 impl Shares {

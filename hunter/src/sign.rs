@@ -28,8 +28,8 @@ impl Sighting {
         Ok(Self::all_in(judgement))
     }
 
-    /// The findings of a verdict, one for each symptom and attribution. Hangs and later findings in a run with a crash
-    /// are taken to be its consequences.
+    /// Extracts a verdict's findings, one per symptom and known bug. If a member crashed, hangs and later findings are
+    /// treated as consequences of the crash.
     fn all_in(judgement: &Judgement) -> Vec<Self> {
         let first_crash = Failure::each(judgement)
             .filter(|(failure, _)| failure.guarantee == Some(Guarantee::ProcessStaysUp))
@@ -66,8 +66,8 @@ impl Sighting {
         all
     }
 
-    /// Whether this finding repeats another. A known finding does not hide a new one with the same symptom, unless the
-    /// new one is a crash without a stack trace, which no signature with a `site` can match.
+    /// Whether this finding repeats another. A new finding is not a duplicate of a known bug with the same symptom,
+    /// unless it is a crash without a stack trace, which a signature's `site` could never match.
     fn is_duplicate_of(&self, other: &Self) -> bool {
         let lacks_trace = |seen: &Self| seen.sign.is_crash() && seen.sign.site.is_empty();
         self.sign.is_same(&other.sign)

@@ -43,7 +43,7 @@ const LISTS: [(Call, Call); 3] = [
     (Call::RoleList, Call::RoleGet),
 ];
 
-/// The detail queries for a list response: the keys of each lease, and the roles or permissions of each user or role.
+/// The follow-up queries for a list response: each lease's keys, each user's roles, or each role's permissions.
 pub(crate) fn further(call: Call, response: &Value) -> Vec<(Call, Value)> {
     let each = |list: &str| response[list].as_array().cloned().unwrap_or_default();
     let lease = |lease: Value| {
@@ -64,7 +64,7 @@ pub(crate) fn further(call: Call, response: &Value) -> Vec<(Call, Value)> {
     }
 }
 
-/// The queries of one call that read the state created by these lines.
+/// The requests to `call` that read back the state that these lines created.
 pub(crate) fn queries_of(call: Call, lines: &[Line]) -> Vec<Line> {
     let requests_to = |by: Call| {
         lines

@@ -18,7 +18,7 @@ use crate::worker::required_feature;
 use crate::{draw, state};
 
 const REQUESTS: usize = 300;
-/// The keys under which a transcript holds a rejection, and a missing response.
+/// The JSON keys that represent an error response, and a missing response, in a transcript.
 const ERROR: &str = "error";
 const NO_RESPONSE: &str = "no response";
 
@@ -116,7 +116,8 @@ impl Transcript {
         response.unwrap_or_else(|| json!({ ERROR: NO_RESPONSE }))
     }
 
-    /// The responses that differ from those of `base`, up to the first that may leave the builds in different states.
+    /// The responses that differ from those of `base`. Stops at the first difference after which the two stores' data
+    /// may differ.
     pub fn differences(&self, base: &Self, sequence: &Sequence) -> Vec<ResponseDifference> {
         let mut differences = Vec::new();
         for (index, line) in sequence.lines.iter().enumerate() {
@@ -177,8 +178,8 @@ fn describe(new: &Value, base: &Value) -> Option<(String, String, String)> {
     Some((field, show(new), show(base)))
 }
 
-/// The part of a response that two correct builds must agree on. If its values depend on time or on random IDs, that is
-/// which fields it has.
+/// The part of a response that two correct builds must agree on. If the values depend on time or on random IDs, only
+/// the presence of fields is compared.
 fn comparable(line: &Line, response: &TwinResponse) -> Option<Value> {
     let call = line.call()?;
     let response = match response {

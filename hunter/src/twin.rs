@@ -27,7 +27,7 @@ pub(crate) type Responses = BTreeMap<usize, TwinResponse>;
 /// The finding kind for two stores whose responses differ.
 pub(crate) const STORES_DIFFER: &str = FindingKind::OtherStore.name();
 
-/// The maximum number of restarts in a twin. Each takes as long as a hundred requests.
+/// The maximum number of restarts added to the second run of a sequence. Each takes as long as a hundred requests.
 const RESTARTS_MAX: usize = 6;
 
 /// Whether the responses to this and later requests depend only on earlier requests, and not on time or on random IDs.
@@ -90,7 +90,7 @@ impl Twin {
         }
     }
 
-    /// Describes how the twin differs, as a phrase that can follow a verb.
+    /// Describes how the second run of the sequence differs from the first, as a phrase that can follow a verb.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::InTxn => "when requests are sent in a transaction".into(),

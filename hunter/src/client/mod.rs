@@ -77,7 +77,8 @@ impl SessionState {
         *lock(&self.status)
     }
 
-    /// Records a fault in the same form as a plan's step, which known-bug signatures rely on. Returns its number.
+    /// Records a fault as if it were a scenario's step, so that known-bug signatures can match it. Returns the step
+    /// number.
     pub(crate) async fn step(&self, member: u32, action: &str) -> anyhow::Result<usize> {
         let step = self.steps.fetch_add(1, Ordering::Relaxed);
         let member = [format!("m{member}")];
@@ -337,7 +338,7 @@ impl Client {
         Ok(reply)
     }
 
-    /// Tells the cluster about a member that this request has removed or promoted.
+    /// Updates the harness's member list after a request has removed or promoted a member.
     async fn update_cluster(
         &self,
         call: Call,

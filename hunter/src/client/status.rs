@@ -46,7 +46,7 @@ impl SessionStatus {
         self.aborted = true;
     }
 
-    /// Continues the sequence after a joining member has exited, which is expected.
+    /// Clears the abort flag after a joining member has exited, since that exit is expected and the join is retried.
     pub(crate) fn retry_join(&mut self) {
         self.aborted = false;
     }

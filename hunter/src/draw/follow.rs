@@ -139,8 +139,8 @@ impl Generator {
         asked.into()
     }
 
-    /// Generates a request by a non-root user for the most frequently used key range, for which it may have only
-    /// partial permission.
+    /// Generates a non-root user's request on the most used key range, which the user's permissions may cover only in
+    /// part.
     fn of_user(&mut self) -> Line {
         let calls = [
             Call::Range,

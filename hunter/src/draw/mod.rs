@@ -112,7 +112,7 @@ const FOCUS: [GrpcService; 5] = {
     [KV, Watch, Lease, Auth, Maintenance]
 };
 
-/// The number of half-second waits in a session that tests lease expiry: slightly longer than a store may take.
+/// The number of half-second waits in a session that tests lease expiry. Together they outlast a short lease.
 const WAITS: usize = 16;
 
 /// The maximum number of candidates generated per request in the sequence.
@@ -136,8 +136,8 @@ struct Generator {
     values: u64,
     /// Whether the current request may have unusual values that no real client sends.
     unusual: bool,
-    /// The percentages of requests with unusual values, of keys that are the hot key, and of transactions that use only
-    /// the hot key.
+    /// Three percentages: requests that have unusual values, key choices that pick the hot key, and transactions that
+    /// use only the hot key.
     unusual_share: u64,
     first_share: u64,
     hot_txn_share: u64,
