@@ -231,8 +231,8 @@ fn as_recorded(row: &Row, runs: &[Outcome]) -> Option<bool> {
     is_decided.then_some(row.is_affected() == shown)
 }
 
-/// Whether a run reproduced its row's bug. Either the verdict names the bug or, on a release listed as fixed, the run has a
-/// new violation of a guarantee that this bug violates and that no other bug of the release explains.
+/// Whether a run reproduced the row's bug. A violation that matches no known bug also counts, if it is of a guarantee
+/// that this bug violates and no known bug of the release explains it. This catches incomplete fixes.
 fn shows(row: &Row, seen: &Outcome) -> bool {
     let broken = |bug: &Bug| bug.breaks.iter().any(|g| seen.broken.contains(g));
     let here = |bug: &Bug| bug.sometimes.iter().any(|name| name == row.scenario);

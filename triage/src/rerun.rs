@@ -83,7 +83,8 @@ impl Rerun<'_> {
         Ok(Some((ready, outcome)))
     }
 
-    /// Rejects a plan that uses anything but etcd releases, unless the user passed the same text: it may be untrusted.
+    /// Rejects a plan that executes anything but etcd releases, unless the user explicitly allowed it. Plans may be
+    /// untrusted.
     fn check_consent(&self, plan: &Plan) -> anyhow::Result<()> {
         let given = |text: &&str| {
             let mut given = self.allowed.iter().chain(self.store);
@@ -105,7 +106,8 @@ impl Rerun<'_> {
     }
 }
 
-/// The command that reruns a plan. It allows all of the plan's commands, so use it only if the user already has.
+/// The command line that reruns a plan. It consents to everything that the plan executes, so use it only for a plan
+/// that the user has already allowed.
 pub fn reproduce_command(dir: &Path, plan: &Plan) -> String {
     let dir = dir.display().to_string();
     format!(

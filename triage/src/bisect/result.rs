@@ -25,7 +25,8 @@ pub struct BisectResult {
 #[derive(Serialize)]
 pub(super) struct Boundary {
     change: Direction,
-    /// Candidates for the first release that behaves like the newer end. All but the last could not be tested.
+    /// The releases that may have changed the behaviour. The last has the new behaviour; any others could not be
+    /// tested.
     first: Vec<Version>,
     /// The last release that behaves like the older end.
     last_before: Version,
@@ -140,7 +141,7 @@ fn named(change: Direction, first: &[Version]) -> String {
     }
 }
 
-/// A release, whether it fixed (`true`) or introduced a known bug, and that bug.
+/// A release, `true` if it fixed a known bug or `false` if it introduced it, and that bug.
 type Change = (&'static Version, bool, &'static Bug);
 
 /// The releases that introduced or fixed the known bugs that a scenario reproduces.

@@ -49,7 +49,7 @@ impl FailureDiff {
         !are_among(&run.shown, &self.other)
     }
 
-    /// The guarantees that the distinguishing failures violated in a release's runs.
+    /// The guarantees that the failure being bisected violated in a release's runs.
     pub(super) fn broken(&self, tested: &ReleaseRuns) -> Vec<&'static str> {
         let shown = tested.all().into_iter();
         let own = shown.filter(|failure| !are_among(std::slice::from_ref(failure), &self.other));
@@ -121,8 +121,9 @@ pub(super) fn count(releases: &[ReleaseRuns], diff: &FailureDiff) -> HitCount {
     count
 }
 
-/// The index of the end to run next. The ends alternate until they differ; after that only the unaffected end runs. Returns
-/// `None` once the difference is certain, an end is skipped, or the end has had `most` runs.
+/// Chooses which end of the release range to run next. The two alternate until one shows a failure that the other
+/// lacks; then only the unaffected one runs. Returns `None` once the difference is certain, an end cannot be tested, or
+/// it has had `most` runs.
 pub(super) fn next_end(ends: &[ReleaseRuns; 2], most: u64) -> Option<usize> {
     let next = match FailureDiff::between(ends) {
         None => usize::from(ends[0].runs.len() > ends[1].runs.len()),
@@ -209,7 +210,8 @@ impl Search {
         &self.releases[self.last].0
     }
 
-    /// The first release known to behave like the newer end, preceded by the skipped releases just before it.
+    /// The releases that may have changed the behaviour, oldest first. The last is known to have the new behaviour; any
+    /// others could not be tested.
     pub(super) fn first(&self) -> Vec<&Version> {
         let between = &self.releases[self.last + 1..=self.first];
         between.iter().map(|(version, _)| version).collect()
