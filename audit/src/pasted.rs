@@ -19,12 +19,12 @@ const OTHER_LABELS: [&str; 7] = [
 ];
 const CLIENT_LABELS: [&str; 2] = ["etcdctlversion", "etcdutlversion"];
 
-/// What the text around a version says about it, most relevant first.
+/// How likely a version in the text is to be etcd's, most likely first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Relevance {
     /// It is labelled as etcd's, or is a version that etcd can have.
     Etcd,
-    /// It cannot be etcd's. The audit says what it may be instead.
+    /// The version cannot be etcd's. The audit suggests which product it may belong to.
     OtherProduct,
     Client,
     OtherImage,

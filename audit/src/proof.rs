@@ -146,7 +146,8 @@ pub fn prove(
 }
 
 impl Task {
-    /// The proof after `run`, or after all runs if `run` is `None`. Returns `None` if another run is needed.
+    /// Decides a bug's result after `run`, or after its last run if `run` is `None`. Returns `None` if another run is
+    /// needed.
     fn proof(&self, run: Option<&Outcome>, is_reproduced: bool) -> Option<Proof> {
         let (scenario, runs) = (self.scenario.name.clone(), self.runs);
         let seconds = LIMIT.as_secs();

@@ -127,7 +127,7 @@ pub fn all_bugs(audits: &[Audit], members: &[MemberVersion]) -> String {
     lines.0.join("\n")
 }
 
-/// The advice within the release's branch.
+/// Says whether to upgrade to a patch release of the same minor version, and how many known bugs that fixes.
 fn advice(audit: &Audit) -> String {
     let version = &audit.version;
     let bugs = count(audit.bugs.len(), "known bug");
@@ -158,7 +158,7 @@ fn introduces(upgrade: &Upgrade) -> String {
     }
 }
 
-/// What the best upgrade to another branch gains and costs.
+/// Describes the bugs that the best upgrade to a later minor version fixes and introduces.
 fn minor_upgrade(audit: &Audit) -> Vec<String> {
     let mut upgrades = audit.upgrades.iter();
     let Some(upgrade) = upgrades.find(|upgrade| !same_branch(&upgrade.to, &audit.version)) else {

@@ -76,7 +76,7 @@ impl Upgrade {
         }
     }
 
-    /// Compares with the patch release or, if there is none, with staying on the current release.
+    /// Whether this upgrade is clearly better than the `patch` upgrade or, if there is none, than not upgrading.
     fn is_clear_gain_over(&self, patch: Option<&Self>) -> bool {
         let (fixes, brings, data_loss_gain) = patch.map_or((0, 0, 0), |patch| {
             (patch.fixes, patch.brings.len(), patch.data_loss_gain)
