@@ -23,7 +23,7 @@ use crate::schedule::Progress;
 /// How long the command's processes may take to exit after SIGTERM.
 const TERMINATE_GRACE: Duration = Duration::from_secs(10);
 
-/// How long before the expected first request a fault starts that is aimed at it.
+/// A fault that should hit the command's first request starts this long before that request is expected.
 const FAULT_LEAD: Duration = Duration::from_millis(150);
 
 /// How long the command must keep running after a fault for its reaction to count as tested.
@@ -44,7 +44,7 @@ pub(crate) struct FinishedRun {
     pub(crate) usage: ClientUsage,
     pub(crate) has_requested_faults: bool,
     started: Instant,
-    /// The faults for clients that the command outlived by [`REACTION_TIME`], by step.
+    /// The step indexes of the client-facing faults after which the command kept running for [`REACTION_TIME`].
     tested_steps: Vec<usize>,
 }
 

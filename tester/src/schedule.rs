@@ -1,7 +1,7 @@
-//! Decides whether a command runs again, and with which faults.
+//! Decides whether the user's command runs again, and with which faults.
 //!
-//! A command that met no fault runs again with the first fault aimed at its first request. A command that exited before
-//! it had been through all faults for clients runs again with the remaining ones.
+//! If no fault hit the command, it runs again with the first fault timed to hit its first request. If it exited before
+//! all client-facing faults were injected, it runs again with the remaining ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use std::time::Duration;
 use runner::nemesis::ClientUsage;
 use scenarios::plan::{Plan, Step};
 
-/// How often the same fault is aimed at a command's first request.
+/// The maximum number of runs that try to make the same fault hit the command's first request.
 const AIMED_RUNS_MAX: u32 = 2;
 
-/// What one execution achieved.
+/// Which faults one execution of the command has tested.
 pub(crate) struct Progress {
     pub(crate) has_met_fault: bool,
     /// The faults for clients that were tested in full, by their index in [`Schedule::plan`].
@@ -26,14 +26,15 @@ pub(crate) struct Schedule {
     omitted: Vec<String>,
     /// The scenario's delay before its first step.
     first_delay_us: u64,
-    /// Set once the command has proved too short for that delay.
+    /// When the command sends its first request. Set once a run has ended without being hit by a fault.
     first_request_after: Option<Duration>,
-    /// The number of runs in which the next fault was aimed, and missed.
+    /// The number of runs in which the next fault was timed to hit the first request, but missed it.
     misses: u32,
 }
 
 impl Schedule {
-    /// `usage` is that of a run without faults.
+    /// Schedules the plan's faults, except those that cannot affect the API features that a fault-free run used
+    /// (`usage`).
     pub(crate) fn new(plan: &Plan, usage: &ClientUsage) -> Self {
         let mut omitted = Vec::new();
         let remaining = retain_steps(plan, |_, step| {
@@ -88,7 +89,7 @@ impl Schedule {
         plan
     }
 
-    /// Takes note of a run. Returns whether another is needed.
+    /// Updates the schedule with the faults that a run has tested. Returns whether another run is needed.
     pub(crate) fn advance(&mut self, progress: &Progress) -> bool {
         let untested = self.untested_steps();
         let is_aimed = self.first_request_after.is_some();
@@ -116,7 +117,7 @@ impl Schedule {
         tested.len() < untested.len()
     }
 
-    /// The faults for clients in the first round.
+    /// The step indexes of the client-facing faults that remain in the plan's first round.
     fn untested_steps(&self) -> Vec<usize> {
         let steps = &self.remaining.steps;
         let end = self

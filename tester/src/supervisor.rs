@@ -118,7 +118,8 @@ fn signal_descendants(signal: Signal) {
     }
 }
 
-/// The pid and name of each descendant of a process, parents first. `includes_children` prunes the tree.
+/// The pid and name of each descendant of `root`, parents first. Skips the children of a descendant for which
+/// `includes_children` returns false.
 pub(crate) fn descendants(
     root: i32,
     includes_children: impl Fn(i32) -> bool,

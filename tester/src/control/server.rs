@@ -48,7 +48,7 @@ struct ControlState {
     cluster: Cluster,
     nemesis: Nemesis,
     seed: u64,
-    /// The step under which the first request is recorded.
+    /// The step number under which the first requested fault is recorded.
     first_step: usize,
     requests: AtomicUsize,
     /// Whether requests are accepted. Each running action holds a read lock.
@@ -211,8 +211,8 @@ impl ControlState {
     }
 }
 
-/// Whether an action needs preparation before the run, must be in the plan to be judged, or acts on gauntlet's own
-/// clients.
+/// Whether an action is available only in a scenario file, and not on request: it needs preparation before the run, the
+/// checker must find it in the plan, or it acts on gauntlet's own clients.
 fn needs_scenario(action: &Action) -> bool {
     matches!(
         action,

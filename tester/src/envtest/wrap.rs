@@ -113,7 +113,8 @@ fn has_served(dir: &Path) -> bool {
     })
 }
 
-/// Judges each run with the command's result, and returns the most telling one.
+/// Checks the run of each cluster that the command started, and returns the one to report. It prefers runs with a store
+/// violation, then with findings about clients, then with faults.
 fn combine(
     dirs: &[PathBuf],
     command: &TestRecord,
