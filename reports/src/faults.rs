@@ -6,7 +6,7 @@ use checker::history::{FaultPhase, FaultRecord};
 use checker::run::Run;
 use scenarios::plan::{About, Act, Action, Plan, about};
 
-/// The action under which a fault for clients is recorded if the clients did nothing that it could act on.
+/// The action name that is recorded for a skipped fault, such as a fault on watches when clients have none open.
 pub const NO_EFFECT: &str = "no_effect";
 
 /// A nemesis step, from its start until its effect ends.
@@ -152,8 +152,8 @@ fn effect_end(spans: &[FaultSpan<'_>], index: usize, healed: u64) -> u64 {
     }
 }
 
-/// How long a fault still counts after its member has recovered. A client that could not connect during an outage
-/// has no request in it, and meets the fault when it reconnects.
+/// Requests this long after a member's recovery still count as affected by the fault. A client that could not connect
+/// during the outage sent nothing then, and notices it only when it reconnects.
 const AFTERMATH_NS: u64 = 1_000_000_000;
 
 /// The overlap of a run's faults and its clients' requests.

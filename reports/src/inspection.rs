@@ -45,7 +45,7 @@ pub struct Inspection {
     /// What to do, in order.
     pub advice: Vec<Advice>,
     pub coverage: Coverage,
-    /// What uses the space of the newest member.
+    /// A breakdown of the database space of the most up-to-date member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<Usage>,
     /// Files that were skipped because they are not etcd's or were passed twice, one sentence for each reason.
@@ -56,7 +56,7 @@ pub struct Inspection {
 /// How to recover a cluster that has lost its quorum.
 #[derive(Clone, Debug, Serialize)]
 pub struct Left {
-    /// Voters of the cluster.
+    /// The number of voting members in the cluster.
     pub of: usize,
     /// The member with the newest entries.
     pub newest: String,
@@ -134,7 +134,8 @@ pub enum Wrong {
         revision: i64,
         instead: i64,
     },
-    /// The member's revisions are too low, starting at or before a compaction.
+    /// The member's revision is too low by `by`. The cause is at or before revision `compacted`, so it cannot be
+    /// located.
     Behind {
         by: i64,
         compacted: i64,
@@ -186,7 +187,7 @@ pub struct Key {
     pub object: Option<String>,
     /// Up to 200 characters of the value. Secrets are redacted.
     pub values: Vec<Option<String>>,
-    /// The size, revision and version, with a letter that equal values share.
+    /// The key's size, revision and version on each member, with a letter that is the same for equal values.
     pub summaries: Vec<Option<String>>,
     /// One line of the value around the first difference. Secrets are redacted.
     #[serde(skip)]

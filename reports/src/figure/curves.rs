@@ -5,9 +5,9 @@ use serde::Serialize;
 use super::us;
 use crate::recorded::Recorded;
 
-/// The number of points kept per member, in addition to all points near a time of interest.
+/// The number of points kept per member, in addition to all points near a finding or fault.
 const POINTS_MAX: usize = 3_000;
-/// The distance from a time of interest within which all points are kept, in nanoseconds.
+/// All points within this many nanoseconds of a finding or fault are kept.
 const NEAR: u64 = 500_000_000;
 
 /// The revisions of one process, from its start to its exit.

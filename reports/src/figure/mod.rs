@@ -104,7 +104,7 @@ fn us(ns: u64) -> u64 {
     ns / 1_000
 }
 
-/// The times of interest: those that findings cite, or else those of the faults.
+/// The times around which the figure keeps full detail: those that findings cite or, if none, the starts of faults.
 fn interest(recorded: &Recorded<'_>, story: &Story, named: &[u64]) -> Vec<u64> {
     let ops = named
         .iter()

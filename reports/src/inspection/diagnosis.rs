@@ -61,7 +61,7 @@ pub enum FindingKind {
     WalDamaged,
     /// The WAL has lost entries at its end.
     WalTruncated,
-    /// No snapshot connects to the start of the WAL.
+    /// No Raft snapshot is recent enough for the WAL to continue from it.
     SnapshotMissing,
     Removed,
     OtherCluster,
@@ -103,7 +103,7 @@ pub enum AdviceKind {
     DisarmAlarm,
     ChangeRelease,
     StartMember,
-    /// The files do not show which member is right.
+    /// Keep every member's files, since they do not show which member has the right data.
     KeepAll,
     UseOtherBackup,
 }

@@ -202,7 +202,8 @@ impl Inspection {
             .collect()
     }
 
-    /// Advice, if there is any, already says how to recover.
+    /// Says how to recover from a lost quorum. `None` if there is a quorum, or if the report's advice already covers
+    /// it.
     fn describe_quorum(&self) -> Option<String> {
         let Left {
             of,

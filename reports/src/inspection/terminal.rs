@@ -108,7 +108,7 @@ impl Key {
         self.object.as_deref().unwrap_or(&self.key)
     }
 
-    /// What the member at this position has and, if values are shown, a part of its value.
+    /// Summarises this key's state on the member with index `number`, with an excerpt of the value if values are shown.
     pub(super) fn held_by(
         &self,
         number: usize,

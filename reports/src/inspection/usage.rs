@@ -17,7 +17,7 @@ pub struct Usage {
     pub freed_by_compaction: Option<u64>,
     /// The free pages, which a defragmentation returns to the file system.
     pub freed_by_defragmentation: u64,
-    /// Kubernetes resources and the first path segments of other keys, largest first.
+    /// Space used per Kubernetes resource or, for other keys, per first path segment. Largest first.
     pub kinds: Vec<UsageRow>,
     pub namespaces: Vec<UsageRow>,
 }

@@ -1,4 +1,4 @@
-//! The top of a test's report: how the user's command did, which faults it met, and how to run it again.
+//! The top of a test's report: the result of the user's command, the faults that hit it, and how to run it again.
 
 use checker::history::words::printable;
 use maud::{Markup, html};

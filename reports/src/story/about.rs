@@ -202,7 +202,7 @@ fn describe_lost_writes(recorded: &Recorded<'_>) -> Option<String> {
     })
 }
 
-/// Describes the known bug, its impact, and the signature that matched, unless only the scenario did.
+/// Describes the known bug, its impact, and the evidence that identifies it, if there is any.
 fn costs(recorded: &Recorded<'_>) -> Option<String> {
     let judgement = recorded.report.judgement;
     let ([known], 0) = (judgement.known.as_slice(), judgement.new) else {

@@ -124,7 +124,7 @@ fn reads<'a>(recorded: &Recorded<'a>) -> Vec<FinalContent<'a>> {
     reads.into_values().collect()
 }
 
-/// Proves divergence with one key's final value on each member, and the write of the diverged member's value.
+/// Builds a proof of divergence from one key: its final value on each member, and the put that wrote the wrong value.
 fn held(recorded: &Recorded<'_>, odd: &[String]) -> Option<Proof> {
     let reads = reads(recorded);
     let keys: BTreeSet<_> = reads

@@ -241,8 +241,8 @@ impl Cell {
         }
     }
 
-    /// The run to report for the cell: the first with the cell's outcome. There is none if the expected bugs reproduced
-    /// only in separate runs.
+    /// The run to report for this scenario and store: the first with their overall outcome. `None` if the expected bugs
+    /// reproduced only in separate runs.
     pub fn deciding(&self) -> Option<&Run> {
         let mut runs = self.runs.iter();
         runs.find(|run| run.outcome == self.outcome)
@@ -353,7 +353,7 @@ impl Suite {
             })
     }
 
-    /// Whether the control bug had all of its runs and was not detected.
+    /// Whether the bug planted as a positive control went undetected, although the suite ran to its end.
     fn missed_control(&self) -> bool {
         !self.control.caught && self.ended.is_none()
     }
@@ -364,7 +364,8 @@ impl Suite {
         cells.filter(|cell| cell.outcome != Outcome::NotRun).count()
     }
 
-    /// The plural noun for cells in a statement of coverage, with `(s)` in place of its `s`.
+    /// What the summary calls the suite's cells: `scenario(s)` or `scenario-store pair(s)`, followed by the shard, if
+    /// any.
     pub fn cell_noun(&self) -> String {
         let noun = match self.stores.len() {
             1 => "scenario(s)",

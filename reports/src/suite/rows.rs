@@ -74,7 +74,7 @@ pub(super) fn rows(suite: &Suite) -> Vec<Row<'_>> {
     rows
 }
 
-/// The mark and the two parts of the headline. All follow from the exit code.
+/// The headline's status symbol, its result (such as "No new violations"), and the rest of its sentence.
 pub(super) fn headline(suite: &Suite) -> (char, String, String) {
     let (all, _) = suite.runs();
     let exit = Exit::of(suite.exit);

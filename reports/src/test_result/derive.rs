@@ -118,7 +118,7 @@ fn summarize_run(
     }
 }
 
-/// The exit code of the store's verdict alone, also if the judgement has been [amended](TestResult::amend).
+/// The exit code that the checks of the store give, ignoring the command's result that [`TestResult::amend`] adds.
 fn store_exit(report: &Report<'_>) -> Exit {
     let judgement = report.judgement;
     let kept = judgement
@@ -199,7 +199,7 @@ fn describe_request(op: &Op<'_>) -> String {
     clip(&format!("{at}  {text} on {}", op.member))
 }
 
-/// The requests that were in flight when the command was told to stop, or else its last request, and its processes.
+/// Describes what a stopped command was waiting for: its requests in flight (or else its last one), and its processes.
 fn waiting_for(record: &TestRecord, report: &Report<'_>) -> Vec<String> {
     let stopped = record.ended_at;
     let ago = |at: u64| format!("{:.1} s", stopped.saturating_sub(at) as f64 / 1e9);

@@ -1,4 +1,4 @@
-//! The result of `gauntlet test`: how the user's command did, and only then whether the store kept its guarantees.
+//! The result of `gauntlet test`: whether the user's command passed, and whether the store kept its guarantees.
 //!
 //! A [`TestRecord`] in the run directory holds what the history cannot show. The [`TestResult`] is derived from both,
 //! so that `test`, `check` and `report` agree.
@@ -18,7 +18,7 @@ pub use self::junit::junit;
 pub use crate::suite::junit::FILE as JUNIT_FILE;
 use crate::{Story, clock};
 
-/// The option of an amended judgement that keeps the exit code of the store's verdict alone.
+/// The key in a judgement's `options` that preserves the store's own exit code after the test's has replaced it.
 const STORE_EXIT: &str = "store_exit";
 
 /// What `gauntlet test` knows about a run besides its history: `test.json`.
@@ -132,7 +132,7 @@ pub struct MetFault {
     pub members: Vec<String>,
     /// Its start, in nanoseconds since the start of the run.
     pub at: u64,
-    /// The number of requests that met it.
+    /// The number of client requests that were in flight during the fault.
     pub requests: u64,
     /// Whether the command requested it.
     pub requested: bool,
@@ -167,7 +167,7 @@ pub struct TestRun {
     pub end: CommandEnd,
     pub took_ms: u64,
     pub requests: u64,
-    /// The number of requests that met a fault.
+    /// The number of client requests that were in flight during a fault.
     pub requests_in_faults: u64,
     pub faults: Vec<MetFault>,
     pub findings: Vec<ClientFinding>,
@@ -227,7 +227,8 @@ impl TestResult {
         is_store_fault(self.run.store_exit)
     }
 
-    /// Makes the judgement carry the test's exit code. Guarantees that no fault has tested do not hold.
+    /// Replaces the judgement's exit code with the test's. If the test neither passed nor failed, for example because
+    /// no fault hit the command, a verdict of "holds" becomes inconclusive.
     pub fn amend(&self, judgement: &mut Judgement) {
         judgement.exit = self.exit;
         if judgement.options.iter().any(|(name, _)| name == STORE_EXIT) {
@@ -291,7 +292,7 @@ impl Story {
         self.test = Some(test);
     }
 
-    /// The story of a test's store alone.
+    /// A copy of this summary that has the store's headline, and omits the result of the user's command.
     pub(crate) fn of_store(&self, test: &TestResult) -> Self {
         Self {
             sentence: test.store.clone(),

@@ -18,7 +18,7 @@ pub use page::html;
 pub use pipelines::{github_annotations, github_summary, junit};
 pub use text::text;
 
-/// A suite without cells, whose stores are the new build and the base build, and their comparison.
+/// The content of a comparison's `results.json`: the comparison, and a suite header that names the two builds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Results {
     #[serde(flatten)]
@@ -52,7 +52,7 @@ pub struct Difference {
     pub base: String,
     pub scenario: String,
     pub seed: String,
-    /// The pairs of runs that looked for it, and those in which it appeared.
+    /// The number of run pairs (one run per build) that tested for this difference, and the number that showed it.
     pub pairs: u32,
     pub pairs_differing: u32,
     /// The command that compares the builds on this scenario and seed again.
@@ -105,7 +105,7 @@ pub enum Status {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChangedFunctions {
-    /// Why the comparison was not aimed at the changed functions.
+    /// Why the comparison could not focus on the changed functions, if it could not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unaimed: Option<String>,
     /// Modified or added functions that a member executed.
@@ -126,12 +126,12 @@ pub struct Coverage {
     pub probed: Vec<String>,
     /// Scenarios that could not be compared, each with the reason.
     pub skipped: Vec<(String, String)>,
-    /// The sequences of generated requests that were compared, and their responses.
+    /// The numbers of generated request sequences, and of responses, that were compared.
     pub sequences: u64,
     pub responses: u64,
-    /// Pairs of runs that held or killed a member in a changed function.
+    /// The number of run pairs in which a member was paused or killed inside a changed function.
     pub function_faults: u64,
-    /// Differences in one pair of runs that did not repeat, and those that there was no time to retest.
+    /// The numbers of differences seen once that did not repeat, and that were not retested for lack of time.
     pub dismissed: u64,
     pub not_retested: u64,
 }
