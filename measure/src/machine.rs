@@ -46,7 +46,7 @@ impl MachineDelays {
         later.take_while(move |sample| sample.since < interval.until)
     }
 
-    /// The part of an interval's length that the machine cannot have caused.
+    /// The interval's length, minus the delay that the test machine's load may have caused.
     pub(crate) fn undelayed(&self, interval: Interval) -> u64 {
         let delays = self.overlapping(interval).map(|sample| {
             let overlap = interval_of(sample).intersect(interval);

@@ -12,7 +12,7 @@ use crate::windows::{Interval, Window};
 #[derive(Clone, Debug)]
 pub(crate) struct Reading {
     pub(crate) measurement: Measurement,
-    /// The best value that an idle machine could have given.
+    /// The value after discounting all delays that the test machine's load may have caused.
     pub(crate) undelayed: f64,
     /// When it was observed.
     pub(crate) interval: Interval,

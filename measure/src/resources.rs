@@ -82,7 +82,7 @@ fn parse_sample(line: &str) -> Option<(&str, f64)> {
     Some((name, value))
 }
 
-/// Whether a member has noticed that all watch clients have left.
+/// Whether a member's metrics show that it has closed the watches of the clients that disconnected.
 pub fn is_settled(sample: &ResourceSample) -> bool {
     let is_zero = |family: &&str| {
         sample

@@ -205,8 +205,8 @@ struct MemberWaits {
     earliest: u64,
 }
 
-/// The part of a gap between successes in which clients of two members were waiting, or of the only member that had
-/// clients. One member that is down thus does not turn every gap into a pause of the cluster.
+/// Narrows a gap between successful requests to the time in which clients of at least two members were waiting, so that
+/// one member being down does not count as a pause of the cluster. If only one member had clients, one is enough.
 fn pause_within(gap: Interval, members: &BTreeMap<&str, MemberWaits>) -> Interval {
     let is_active =
         |member: &&MemberWaits| member.active.from <= gap.until && member.active.until >= gap.from;

@@ -19,7 +19,7 @@ pub struct Bound {
 #[derive(Clone, Copy, PartialEq)]
 enum Scale {
     Plain,
-    /// A fixed multiple of the unit.
+    /// The suffix stands for a fixed multiple of a unit, as `ms` does for 0.001 seconds.
     Of(Unit, f64),
     ElectionTimeouts,
 }

@@ -158,7 +158,7 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// Whose value a case is about.
+/// Whether a measured value belongs to the cluster or to one member.
 #[derive(Clone, Copy)]
 enum Selected<'a> {
     Cluster,

@@ -53,7 +53,8 @@ fn breach(limit: &Limit, value: f64, election_ms: u64) -> Option<Breach> {
     below.map(Breach::Below).or(above.map(Breach::Above))
 }
 
-/// Whether these samples break none of the limits on resources and logs that waiting could still satisfy.
+/// Whether the resource and log limits are met, so that there is no need to wait longer. Too many matching log lines
+/// are ignored here, since waiting cannot remove them.
 pub fn are_met_at_rest(
     settings: &Settings<'_>,
     samples: &[&ResourceSample],
@@ -204,7 +205,7 @@ impl LimitChecker<'_> {
         self.add_violation(kind, says, finding);
     }
 
-    /// A maximum proves nothing if the step's window was too short to exceed it.
+    /// Makes a limit inconclusive if the step's period was shorter than the maximum, which then could not be exceeded.
     fn check_window(&mut self, limit: &Limit, case: &Case<'_>) {
         if let (Some(name), Some(max), Some(window)) = (&limit.measure, limit.max, case.window)
             && CLIPPED.contains(&name.as_str())
@@ -290,7 +291,7 @@ impl LimitChecker<'_> {
         }
     }
 
-    /// `says` is the text by which known bugs and other runs are matched.
+    /// Adds a violated limit. `says` is the text used to match it with known bugs and with other runs' violations.
     fn add_violation(&mut self, kind: Kind, says: String, finding: Finding) {
         self.violations.push(Finding {
             kind: Some(kind),
