@@ -1,4 +1,4 @@
-//! A write had an unknown outcome, and sending it again did harm.
+//! Detects harm from retrying a write whose first attempt had an unknown outcome but took effect.
 
 use std::collections::BTreeMap;
 
@@ -186,7 +186,8 @@ fn released_twice<'a>(
     })
 }
 
-/// The client's next transaction on a leased key after deleting it, if that expects the key to exist still.
+/// Finds the client's next transaction on a leased key that it has deleted, if that transaction expects the key to
+/// exist.
 fn failed_ownership_test<'p, 'a>(
     process: &'p Process<'a>,
     key: &Bytes,

@@ -136,7 +136,8 @@ impl<'a> Revisions<'a> {
         }
     }
 
-    /// A revision without a response is certain if a client saw it, or if no other write can have created it.
+    /// Marks the revisions whose content is certain. A revision that no write response confirms is certain if a client
+    /// observed it, or if only one write can have created it.
     fn set_certainty(&mut self) {
         let is_seen = |revision: &Revision<'_>| {
             let mut keys = revision.changes.iter().map(|change| &change.kv.key);

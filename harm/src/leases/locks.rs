@@ -29,7 +29,8 @@ struct StaleWrites<'e, 'c, 'a> {
 #[derive(Default)]
 struct LockHistory<'a> {
     holders: HashMap<Bytes, Vec<(i64, Option<OwnerId>)>>,
-    /// For each lock and owner, whether an expiry has left the owner without a key.
+    /// For each lock and owner, a list by revision of whether the owner's lock key is missing because its lease
+    /// expired.
     lapses: HashMap<(Bytes, OwnerId), Vec<(i64, bool)>>,
     puts: HashMap<Bytes, Vec<(i64, &'a Op<'a>)>>,
 }
@@ -224,7 +225,8 @@ impl<'a> LockHistory<'a> {
         lapses.and_then(|lapses| value_at(lapses, revision)) == Some(true)
     }
 
-    /// Whether clients other than `suspect` write the key under the lock, and hardly anybody writes it without.
+    /// Whether the lock evidently guards the key: clients other than `suspect` write it while holding the lock, and
+    /// almost never otherwise.
     fn protects(
         &self,
         lock: &Bytes,

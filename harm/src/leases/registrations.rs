@@ -1,4 +1,4 @@
-//! A client was renewing a lease when a fault made it expire, and never put its keys again.
+//! Detects a client whose lease expired during a fault despite keep-alives, and that never recreated the lease's keys.
 
 use checker::history::Request;
 use checker::run::Class;

@@ -10,7 +10,7 @@ use crate::keys::{KeyRange, reads};
 use crate::revisions::Revisions;
 use crate::{CLOSE_SKEW, MS, REACTION_TIME};
 
-/// The reaction time of a process that has reopened this watch before, and so may only be waiting to retry.
+/// How long a process may take to reopen a watch if it has reopened it before, and so may be in a retry backoff.
 const RETRY_TIME: u64 = 10_000 * MS;
 
 pub(super) fn check<'a>(

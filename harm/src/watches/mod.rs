@@ -157,7 +157,7 @@ impl<'a> ClientWatch<'a> {
             && self.request.call.saturating_add(CLOSE_SKEW) >= earlier.ended_at
     }
 
-    /// The certain events of these revisions that match the watch's keys and filters.
+    /// The events that the watch should deliver for these revisions. Revisions whose content is uncertain are skipped.
     fn events<'r>(
         &self,
         revisions: &'r [Revision<'a>],
@@ -177,7 +177,7 @@ impl<'a> ClientWatch<'a> {
         })
     }
 
-    /// The request and the end of a watch that was interrupted.
+    /// Evidence for an interrupted watch: its create request, and when and why it ended.
     fn interruption(&self) -> [Evidence; 2] {
         let position = format!("complete up to revision {}", self.next_revision - 1);
         let end = format!("the watch ends: {}", self.end.describe());
