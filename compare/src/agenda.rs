@@ -15,7 +15,7 @@ use crate::trial::{FunctionFault, REQUESTS, Trial, Workload};
 const CYCLE: u64 = 6;
 /// The number of generated sequences that are required, for a patch and for different releases.
 const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
-/// A scenario is left out unless its traffic fits this many times into the comparison, since a suspect needs as many runs.
+/// A scenario is skipped unless the time limit allows this many runs of it, which confirming a difference takes.
 const RUNS_PER_SCENARIO: u32 = 10;
 /// For a patch, this many of the most relevant scenarios run before each required one.
 const RELEVANT_PER_REQUIRED: usize = 2;
@@ -175,7 +175,8 @@ impl<'a> Agenda<'a> {
         Trial::new(Workload::Requests(sequence), seed)
     }
 
-    /// Adds a fault in the changed function that has had the fewest, to one of the scenarios that reach it.
+    /// Builds a trial that injects a fault into the changed function tested least so far, in a scenario that executes
+    /// it.
     fn function_fault(&mut self, changes: &Changes) -> Option<Trial> {
         let count = |function: &String| self.function_faults.get(function).copied().unwrap_or(0);
         let sites = changes.fault_sites();

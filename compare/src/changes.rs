@@ -12,7 +12,7 @@ use crate::relevance::Vocabulary;
 
 /// Up to this many changed functions, the builds differ by a patch. With more, they are different releases.
 const PATCH_MAX: usize = 200;
-/// With more changed functions than this, only those of etcd's modules are watched.
+/// With more changed functions than this, only those in etcd's own modules get breakpoints.
 const WATCHED_MAX: usize = 2_000;
 const ETCD_MODULES: &str = "go.etcd.io/";
 
@@ -20,7 +20,7 @@ const ETCD_MODULES: &str = "go.etcd.io/";
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     symbols: Option<Arc<Symbols>>,
-    /// Why the comparison is not aimed at the changes.
+    /// Why the comparison cannot focus on the changed functions, if it cannot.
     unaimed: Option<String>,
     names: FunctionChanges,
     /// The functions that get breakpoints, by entry address.
@@ -82,12 +82,12 @@ impl Changes {
         changes
     }
 
-    /// Whether few enough functions changed to watch all of them in every run.
+    /// Whether few enough functions changed to set a breakpoint on each of them in every run.
     pub(crate) fn is_patch(&self) -> bool {
         self.unaimed.is_none() && self.names.modified.len() + self.names.added.len() <= PATCH_MAX
     }
 
-    /// Whether a run that reaches no watched function has executed no changed code.
+    /// Whether every changed function has a reliable breakpoint, so that a run without hits executed no changed code.
     pub(crate) fn is_fully_watched(&self) -> bool {
         let watched = BTreeSet::from_iter(self.watched.values());
         self.is_patch()
@@ -96,7 +96,7 @@ impl Changes {
             && !watched.iter().any(|name| is_initializer(name))
     }
 
-    /// The binary and the entry addresses to watch in the next run.
+    /// The symbol table, and the addresses of the changed functions that get a breakpoint in the next run.
     pub(crate) fn breakpoints(&self) -> Option<(Arc<Symbols>, Vec<u64>)> {
         let is_wanted = |name: &String| self.is_patch() || !self.reached_by.contains_key(name);
         let watched = self.watched.iter().filter(|(_, name)| is_wanted(name));
@@ -105,7 +105,7 @@ impl Changes {
         (self.unaimed.is_none() && !entries.is_empty()).then_some((symbols, entries))
     }
 
-    /// Records what a run reached. If tracing fails before it has ever worked, the comparison continues without it.
+    /// Records which changed functions a run executed. If tracing fails before any was hit, it is turned off.
     pub(crate) fn record(&mut self, scenario: &str, reached: &Result<BTreeSet<u64>, String>) {
         match reached {
             Ok(entries) => {
@@ -121,7 +121,8 @@ impl Changes {
         }
     }
 
-    /// A score for repeating a scenario: each function that it reached counts more, the fewer others reached it.
+    /// How valuable it is to repeat a scenario. Each changed function that it executes adds more if few other scenarios
+    /// do.
     pub(crate) fn reach_score(&self, scenario: &str) -> f64 {
         let reached = self.reached_by.values();
         let reached = reached.filter(|scenarios| scenarios.contains(scenario));

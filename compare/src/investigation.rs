@@ -1,4 +1,4 @@
-//! Retests the suspects of one trial on fresh pairs of runs, and reports them.
+//! Retests the differences that one trial showed (its suspects) on fresh pairs of runs, and reports them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::observation::Observation;
 use crate::suspect::{BASE, NEW, Suspect};
 use crate::trial::{Builds, Trial, Workload};
 
-/// The number of matches that usually confirm a difference. Pairs beyond that are started only two at a time.
+/// A difference is usually confirmed once it has repeated this often. After that, only two retests run at a time.
 const CONFIRMING_MATCHES: u32 = 6;
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";

@@ -28,7 +28,8 @@ pub(crate) struct Signal {
     /// What happened, or what was measured.
     pub(crate) text: String,
     pub(crate) measurement: Option<Measurement>,
-    /// For a violation: the ID that covers every violation of its guarantee, and the known bug that explains it.
+    /// For a violation: an ID shared by all violations of the same guarantee, and the known bug that explains it, if
+    /// any.
     pub(crate) guarantee: Option<String>,
     pub(crate) known_bug: Option<String>,
 }
@@ -61,13 +62,13 @@ pub(crate) enum RunStatus {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
     pub(crate) status: RunStatus,
-    /// By the ID of the difference that each would be.
+    /// The run's compared values, keyed by the ID under which a difference in them would be reported.
     pub(crate) signals: BTreeMap<String, Signal>,
     pub(crate) transcript: Option<Transcript>,
     /// Whether members had to wait for a processor.
     pub(crate) starved: bool,
     pub(crate) dir: Option<PathBuf>,
-    /// The entry addresses of the watched functions that ran, or why tracing failed. `None` if none were watched.
+    /// The addresses of the changed functions that ran, or why tracing failed. `None` if no breakpoints were set.
     pub(crate) reached: Option<Result<BTreeSet<u64>, String>>,
 }
 
@@ -162,7 +163,8 @@ impl Observation {
         });
     }
 
-    /// Adds the first failed step, whose consequences the later ones are, or else the inconclusive checks.
+    /// Records the first failed step or, if there is none, the inconclusive checks. Later failures are likely
+    /// consequences.
     fn add_failures(&mut self, dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
         let faults = Recorded::read(dir)?.faults.list;
         let failed_step = faults.iter().find_map(|record| match record {
@@ -252,7 +254,8 @@ impl Observation {
         self.signals.values().any(|signal| signal.kind == kind)
     }
 
-    /// The value of a signal, or of a guarantee's ID. `None` if the run cannot tell.
+    /// The run's value for a difference ID, such as 1 if it had that violation. `None` if the run does not show it
+    /// either way.
     pub(crate) fn value(&self, id: &str, kind: DifferenceKind) -> Option<f64> {
         if let Some(signal) = self.signals.get(id) {
             return Some(signal.value);

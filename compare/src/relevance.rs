@@ -18,7 +18,7 @@ const RECEIVER_WEIGHT: f64 = 0.6;
 const CALLEE_WEIGHT: f64 = 0.35;
 const STRING_WEIGHT: f64 = 0.2;
 const CALLER_WEIGHTS: [f64; 2] = [0.5, 0.25];
-/// Callees and callers with more than this many peers say little about a function, and get less weight.
+/// If a function has more callers or callees than this, each says less about it, and gets less weight.
 const NEIGHBOURS_MAX: f64 = 4.0;
 /// How many times a word in a scenario's name or title counts.
 const TITLE_WEIGHT: usize = 4;

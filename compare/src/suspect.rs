@@ -24,9 +24,10 @@ const COUNT_TOLERANCE: Tolerance = Tolerance {
 };
 /// The maximum number of pairs that retest a suspect.
 const PAIRS_MAX: u32 = 40;
-/// A violation is dismissed unless it repeats in one of this many pairs. Other differences must repeat in half.
+/// A violation is dismissed unless it repeats within this many retests. Other differences must repeat in half of
+/// theirs.
 const VIOLATION_PATIENCE: u32 = 4;
-/// Below this evidence, a test is abandoned.
+/// A suspected difference is dismissed once its e-value (the evidence for it) falls below this.
 const EVIDENCE_MIN: f64 = 0.1;
 
 /// A difference in one pair of runs.
@@ -36,8 +37,8 @@ pub(crate) struct Suspect {
     pub(crate) effect: Effect,
     /// The signal of the build that has it, or that has the higher value.
     pub(crate) signal: Signal,
-    /// The ID whose value is retested. A timing-dependent bug violates a guarantee in a different way in each run, so
-    /// this is the guarantee's ID if the other build did not violate it.
+    /// The ID of the difference to look for in retests. If the other build did not violate the guarantee at all, any
+    /// violation of it counts, since a timing-dependent bug looks different in each run.
     retested_id: String,
     /// The request that differs, and each build's first response.
     response: Option<Box<(ResponseDifference, [Value; 2])>>,
@@ -47,7 +48,8 @@ pub(crate) struct Suspect {
     /// The retests so far, and those that matched.
     pub(crate) retests: u32,
     pub(crate) matches: u32,
-    /// The test starts after the first match, so that noise does not use up the error budget.
+    /// The statistical test. It starts only once the difference has repeated, so noise does not use up the false-alarm
+    /// budget.
     test: Option<SequentialTest>,
 }
 

@@ -21,14 +21,14 @@ use crate::trial::{Builds, Trial, Workload};
 
 /// While there is time, one run in this many may retest a difference that is probably noise or an improvement.
 const BACKGROUND_SHARE: u64 = 4;
-/// Such retests take precedence over screening after this fraction of the time.
+/// After this fraction of the time limit, retests of low-priority differences run before searches for new ones.
 const RETESTS_FIRST_AFTER: f64 = 0.85;
 /// How long probable regressions are still retested after the time is up.
 const GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// The maximum numbers of suspects of one trial, and of trials that wait for retests. The weakest are dropped.
 const SUSPECTS_MAX: usize = 32;
 const INVESTIGATIONS_MAX: usize = 40;
-/// A regression with this much evidence when the comparison ends makes it inconclusive.
+/// The comparison is inconclusive if it ends while an unconfirmed regression has at least this e-value.
 const OPEN_EVIDENCE_MIN: f64 = 8.0;
 
 /// One run to execute.
@@ -44,7 +44,7 @@ struct PendingPair {
     runs: [Option<Observation>; 2],
     /// The investigation and the pair's number in it; `None` for a pair that screens for differences.
     retest: Option<(u64, u32)>,
-    /// Whether the base build's run waits for the result of the new build's.
+    /// Whether the base build runs only if the new build's run turns out to execute a changed function.
     is_probing: bool,
 }
 
