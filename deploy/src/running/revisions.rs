@@ -59,7 +59,8 @@ impl RevisionWatch {
         })
     }
 
-    /// Waits until the watch has delivered every change so far. If it does not, the record stays incomplete.
+    /// Waits until the watch has delivered every change so far. On failure, the recorded list of revisions stays
+    /// incomplete.
     pub(super) async fn finish(mut self, upstream: &Upstream) {
         if let Ok(last) = upstream.put_marker().await {
             self.last_revision.send_replace(Some(last));

@@ -21,7 +21,7 @@ pub(super) const EFFECT_LIMIT: Duration = Duration::from_secs(5);
 /// A member counts as paused if it does not respond for this long.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// How long to wait for a response if silence is as good as one.
+/// The probe timeout for checks of whether a member's port is open, which do not need a response.
 const BRIEF_WAIT: Duration = Duration::from_millis(100);
 
 /// What may have to be undone on a remote member. Each flag is set before the command runs.
@@ -196,7 +196,8 @@ impl Site {
         Ok(())
     }
 
-    /// Runs the `log` command. Returns its output, positioned after the previous output if it repeats that.
+    /// Runs the `log` command, and returns its output as a file that is positioned at the first line not fetched
+    /// before.
     async fn read_new_log(&self, name: &str) -> anyhow::Result<Option<File>> {
         let remote = self.remote()?;
         if remote.log.is_none() {
