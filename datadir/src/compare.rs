@@ -96,8 +96,8 @@ struct PairTracker {
     revisions: Vec<i64>,
     compacted: Vec<i64>,
     conflicts: BTreeMap<(usize, usize), i64>,
-    /// Revisions, by the hash of their key, that the first member has and the second may have compacted. A later
-    /// revision of the key shows that it did.
+    /// For each pair of members: revisions that only the first has, by key hash. The second may have compacted them,
+    /// which is confirmed once a later revision of the same key appears.
     unmatched: BTreeMap<(usize, usize), HashMap<u64, i64>>,
     hasher: RandomState,
 }

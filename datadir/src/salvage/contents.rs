@@ -183,7 +183,8 @@ impl<'d> Contents<'d> {
             .filter(|(_, state)| state.version > 0)
     }
 
-    /// False if `other` was filled in some other way, such as by copying a database into a new member.
+    /// Whether this store has about 90 % or more of `other`'s keys. If a WAL replay lacks them, the database got its
+    /// data from somewhere else, such as a copied file.
     pub(super) fn has_written_most_keys_of(&self, other: &Contents) -> bool {
         let unknown = other
             .keys

@@ -40,7 +40,7 @@ pub(super) fn has_consistent_count(page: &[u8]) -> bool {
     u32_at(page, HEADER + position) as usize == usize::from(u16_at(page, 10)) * ELEMENT
 }
 
-/// What a tree has at one position, in key order.
+/// An element of a B+tree walk, in key order.
 #[derive(Clone, Copy)]
 pub(super) enum TreePart {
     Leaf {

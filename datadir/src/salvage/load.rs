@@ -21,7 +21,8 @@ const RECREATED_LEASE_TTL: i64 = 3600;
 /// A bucket's value in the bucket list, and the position of that value in the file.
 type BucketHeader = (Vec<u8>, u64);
 
-/// With `has_wal`, the newest rows are left to the WAL if an older transaction has to be used.
+/// Reads the usable rows of a database. If it must fall back to an older bbolt transaction and `has_wal` is set, the
+/// newest rows are left for the WAL replay to restore.
 pub(super) fn load(database: &Database, has_wal: bool) -> io::Result<(Contents<'_>, Salvaged)> {
     let mut loader = Loader::new(database);
     for error in database.file_defects() {
@@ -373,7 +374,7 @@ impl<'d> Loader<'d> {
         }
     }
 
-    /// Without its lease, a key would never expire.
+    /// Recreates lost leases that keys still refer to, since those keys would otherwise never expire.
     fn recreate_leases(&mut self, contents: &mut Contents) {
         let mut ids = BTreeSet::from_iter(contents.live_keys().map(|(_, state)| state.lease));
         ids.retain(|id| *id != 0 && !contents.bucket("lease").contains_key(&id.to_be_bytes()[..]));

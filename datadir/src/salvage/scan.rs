@@ -21,7 +21,7 @@ use crate::bolt::{LEAF, u16_at, u32_at};
 /// A longer leaf is taken for garbage.
 const LEAF_BYTES_MAX: u64 = 256 << 20;
 
-/// A part of the bucket `key` that its tree no longer leads to.
+/// A range of revisions that is unreachable in the bucket `key`, because B+tree pages are damaged.
 pub(super) struct LostRange {
     /// From the last row before it to the first row after it.
     pub(super) revisions: Range<RevisionId>,

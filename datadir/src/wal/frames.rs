@@ -99,7 +99,8 @@ impl FrameReader {
         Ok(Some(record))
     }
 
-    /// Follows `isTornEntry` in etcd's `wal/decoder.go`.
+    /// Classifies an invalid record as a torn write if one of its sectors is all zeros, like etcd's `isTornEntry`.
+    /// Otherwise returns `error`.
     fn torn_or(&self, frame: &[u8], error: FrameError) -> FrameError {
         let in_first_sector = (SECTOR - (self.offset + 8) % SECTOR) as usize;
         let (first, rest) = frame.split_at(in_first_sector.min(frame.len()));

@@ -147,7 +147,8 @@ impl Applier<'_, '_> {
             })
     }
 
-    /// The checks that every member of every release makes.
+    /// Checks a transaction's permissions as old releases do when they apply it, ignoring ranges and nested
+    /// transactions.
     pub(super) fn may_run_on_old_releases(&self, sender: &RequestHeader, txn: &TxnRequest) -> bool {
         let may = |access, key: &[u8], end: &[u8]| self.may_access(sender, access, key, end);
         let mut compares = txn.compare.iter();
