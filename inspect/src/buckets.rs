@@ -57,7 +57,8 @@ const BUCKETS: [Bucket; 5] = [
 
 #[derive(Default)]
 pub(crate) struct BucketComparison {
-    /// The content of the first bucket that differs, and of those that may differ only because of lag.
+    /// What the first differing bucket holds, such as leases. `skipped` lists the buckets whose difference lag may
+    /// explain.
     pub(crate) differing: Option<&'static str>,
     pub(crate) skipped: Vec<&'static str>,
 }
@@ -157,13 +158,13 @@ fn changes_leases(request: &InternalRequest) -> bool {
     request.lease_grant.is_some() || request.lease_revoke.is_some()
 }
 
-/// Whether a member saves the remaining TTL depends on its flags.
+/// Compares two lease rows by granted TTL. The remaining TTL is ignored, since saving it depends on a member's flags.
 fn are_equal_leases(left: &[u8], right: &[u8]) -> bool {
     let ttl = |bytes| Lease::decode(bytes).ok().map(|lease| lease.ttl);
     ttl(left) == ttl(right)
 }
 
-/// Before 3.5, each member hashed passwords with its own salt.
+/// Compares two user rows. Password hashes with different salts are ignored: before 3.5, each member chose its own.
 fn are_equal_users(left: &[u8], right: &[u8]) -> bool {
     let [left, right] = [left, right].map(|bytes| User::decode(bytes).unwrap_or_default());
     let have_same_salt =

@@ -89,7 +89,7 @@ pub(crate) fn separate_clusters(members: &mut [InspectedMember]) -> Option<Strin
     separate_backups(members)
 }
 
-/// A database has no cluster ID, so it belongs to a cluster if they have a member ID in common.
+/// Excludes the backups of other clusters from the comparison. They have no cluster ID, so member IDs are matched.
 fn separate_backups(members: &mut [InspectedMember]) -> Option<String> {
     let ids_of = |member: &InspectedMember| -> BTreeSet<u64> {
         let Membership { peers, removed } = &member.membership;
@@ -391,7 +391,8 @@ fn report_alarms(member: &mut InspectedMember, alarms: &Alarms) {
     }
 }
 
-/// Lowers the answers that depend on a quorum, notes lag, and states which voters were read.
+/// Downgrades members' predictions if the cluster lacks a quorum, notes lagging members, and returns which voters were
+/// read.
 pub(crate) fn check_quorum(
     members: &mut [InspectedMember],
     cluster: &Cluster,

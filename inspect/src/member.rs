@@ -26,7 +26,7 @@ pub(crate) struct InspectedMember {
     pub(crate) id: Option<u64>,
     /// The member list after the last entry that is known to be committed.
     pub(crate) membership: Membership,
-    /// Its own last entry in a member list, even if it has been removed since.
+    /// The member's last known record in a member list, even if it has been removed since.
     pub(crate) former_peer: Option<Peer>,
     /// Whether it belongs to the cluster that is being compared.
     pub(crate) is_in_cluster: bool,
@@ -168,7 +168,7 @@ impl InspectedMember {
         self
     }
 
-    /// Lowers the answer: from yes to unknown, or from either to no. A member that does not start takes no writes.
+    /// Downgrades the prediction that the member starts, and with it that it accepts writes. Never upgrades either.
     pub(crate) fn starts(&mut self, answer: Answer) -> &mut Self {
         lower(&mut self.report.answers.starts, answer);
         self.takes_writes(answer)

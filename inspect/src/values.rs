@@ -91,8 +91,8 @@ pub(crate) fn describe_key(key: &Bytes, held: &[Option<KeyValue>]) -> Key {
     }
 }
 
-/// If the length of a row's key is damaged, the key extends into the value. A Kubernetes key has no control
-/// characters, and the fields that follow it start with one.
+/// Formats a key. A Secret's key is cut at its first control character, since a damaged key length can make the key
+/// include the value.
 fn shown_key(key: &[u8]) -> String {
     match key.iter().position(u8::is_ascii_control) {
         Some(end) if is_secret(key, &[]) => format!("{}…", String::from_utf8_lossy(&key[..end])),

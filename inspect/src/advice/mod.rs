@@ -31,7 +31,7 @@ const REPAIRABLE: [FindingKind; 6] = [
     FindingKind::CorruptAlarm,
 ];
 
-/// `is_undecided` means that members differ, and the files do not show which is right.
+/// Chooses the recovery procedures. `is_undecided` means that members differ, and the files do not show which is right.
 pub(crate) fn advise(
     members: &[InspectedMember],
     cluster: &Cluster,
@@ -79,13 +79,14 @@ fn needs_new_data(member: &InspectedMember) -> bool {
 
 struct Advisor<'m> {
     cluster: &'m Cluster,
-    /// The data directories that need new data, and the others; the most advanced first.
+    /// The members whose data must be replaced (`broken`) and the others (`sound`), each with the most up-to-date
+    /// first.
     broken: Vec<&'m InspectedMember>,
     sound: Vec<&'m InspectedMember>,
 }
 
 impl Advisor<'_> {
-    /// The member's entry in the cluster's member list, or in its own if it was removed.
+    /// The member's record in the cluster's member list or, if it was removed, in its own copy of the list.
     fn peer(&self, member: &InspectedMember) -> Peer {
         let lists = [&self.cluster.membership, &member.membership].into_iter();
         let mut lists = lists.chain(

@@ -238,7 +238,7 @@ impl Damage {
     }
 }
 
-/// A failing disk does not change a file's modification time.
+/// Changes a file but preserves its modification time, as a failing disk would.
 fn keeping_time(path: &Path, change: impl FnOnce(&File)) {
     let file = File::options().write(true).open(path).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();

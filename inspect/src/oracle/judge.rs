@@ -28,7 +28,8 @@ pub(super) enum Behaviour {
     Serves(Vec<KeyValue>),
 }
 
-/// Checks that no member is accused: together, in either order, and alone.
+/// Checks that `inspect` finds no fault in healthy members, whether they are passed together, in either order, or
+/// alone.
 pub(super) fn check_healthy(paths: &[PathBuf]) -> Result<(), String> {
     let reversed: Vec<_> = paths.iter().rev().cloned().collect();
     let alone = paths.chunks(1).filter(|_| paths.len() > 1);

@@ -117,7 +117,7 @@ impl State {
     }
 }
 
-/// The life of one cluster, as the state after each stage.
+/// Runs one cluster through several stages, and returns a copy of its files after each.
 pub(super) fn build(testbed: &Testbed, size: usize, rng: &mut ChaCha8Rng) -> Vec<State> {
     let mut young = State {
         dir: tempfile::tempdir().unwrap(),

@@ -52,7 +52,7 @@ impl TrackedAdmission {
 
 /// Infers permissions and alarms from a database, for the entries since they last changed.
 pub(super) struct StoredAdmission {
-    /// Nothing is known up to and including this index.
+    /// Permissions and alarms are known only for WAL entries after this index.
     known_after: u64,
     /// The entries after the last alarm and before auth was enabled, which were all admitted.
     before_auth: Range<u64>,

@@ -30,9 +30,9 @@ use crate::rights::Applied;
 
 /// Maximum number of entries before the consistent index that a replay from an anchor covers.
 const WINDOW_ENTRIES: u64 = 1_000_000;
-/// The number of anchors to try. A request that failed can look like an anchor.
+/// How many puts to try as the replay's starting point. A put that etcd rejected can match a database row by accident.
 const ANCHORS_MAX: usize = 3;
-/// The number of revisions that must match before an anchor is trusted.
+/// How many revisions of a replay must match the database before its starting point is trusted.
 const ANCHOR_MATCHES: usize = 3;
 
 /// A WAL with what is known of its cluster.
@@ -152,7 +152,7 @@ impl PutIndex {
         Ok(Self(puts))
     }
 
-    /// The indexes of the entries that have a put.
+    /// The indexes of the WAL entries that contain the put with this digest.
     fn entries_with(&self, put: u64) -> impl ExactSizeIterator<Item = u64> + '_ {
         let start = self.0.partition_point(|(digest, _)| *digest < put);
         let end = self.0.partition_point(|(digest, _)| *digest <= put);
@@ -165,7 +165,8 @@ impl PutIndex {
     }
 }
 
-/// The oldest anchors at or before index `last`, each as a revision and an index.
+/// Finds starting points for a replay, as (revision, index): the oldest puts up to index `last` that occur exactly once
+/// in both the WAL and the database.
 fn find_anchors(member: &Member, puts: &PutIndex, last: u64) -> Result<Vec<(i64, u64)>, Error> {
     // `None` marks a put that the database has more than once.
     let mut anchors: HashMap<u64, Option<(i64, u64)>> = HashMap::new();

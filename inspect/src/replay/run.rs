@@ -34,10 +34,11 @@ pub(crate) struct Replay {
     pub(super) revisions: Vec<i64>,
     /// The number of revisions that matched before the first mismatch.
     pub(super) matched: usize,
-    /// The first entry whose effect the database does not have, or the consistent index if only the totals differ.
+    /// The index of the first WAL entry whose effect the database lacks, or the consistent index if only the final
+    /// states differ.
     pub(crate) mismatch: Option<u64>,
     pub(super) rejected: BTreeSet<u64>,
-    /// The model after the last entry.
+    /// The model's revision and content digest after the last WAL entry.
     pub(super) final_revision: i64,
     pub(super) final_digest: u64,
     pub(crate) final_keys: usize,

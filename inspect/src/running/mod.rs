@@ -197,8 +197,8 @@ async fn add_member_list(found: &mut Inspection, members: &[RunningMember]) {
 
 /// Finds members that have applied as many entries as another member, but are at a lower revision.
 ///
-/// Status does not read its fields at one instant, so each is taken from its own round of requests. A member's revision
-/// is at most that of its later commit index, and at least that of its earlier applied index.
+/// Status does not read its fields atomically, so each field comes from its own round of requests, in an order that
+/// rules out false alarms: revision, commit index, applied index, and revision again.
 async fn compare_revisions(
     found: &mut Inspection,
     members: &mut [RunningMember],
@@ -240,7 +240,7 @@ async fn compare_revisions(
     is_found
 }
 
-/// The way out of an alarm. Members that differ need a diagnosis of their files first.
+/// Advises how to clear an alarm. Members whose data differs need a diagnosis of their files first.
 fn advise(found: &Inspection, members: &[RunningMember]) -> Vec<Advice> {
     let has_alarm = |alarm: &str| {
         found
