@@ -23,7 +23,7 @@ pub(crate) struct Capacity {
     idle: IdleCounters,
 }
 
-/// Counters that grow by the processor seconds that were left unused.
+/// Cumulative counters from which idle CPU time is computed.
 #[derive(Clone, Copy)]
 struct IdleCounters {
     /// Idle seconds of the processors that this process may run on.

@@ -73,7 +73,6 @@ impl Tally {
         }
     }
 
-    /// Adds the coverage of one run of the scenario with this index.
     pub fn add(&mut self, scenario: usize, blocks: &[Block]) {
         self.scenarios[scenario].runs += 1;
         self.scenarios[scenario].why = None;

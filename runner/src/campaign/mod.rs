@@ -174,7 +174,7 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// Finds or installs the release that an upgrade starts from. It is run without the features that `tested` lacks.
+/// Finds or installs the release that an upgrade starts from, and disables the features that `tested` lacks.
 fn resolve_release(spec: &str, tested: &Subject) -> anyhow::Result<Subject> {
     let found = subject::resolve(spec, &tested.pin.without, &mut |line| errln!("{line}"));
     found.with_context(|| format!("the upgrade to {} starts from {spec}", tested.pin.spec))
@@ -274,7 +274,6 @@ pub struct Outcome {
     pub seed: String,
     /// The run's verdict; `None` if the run was skipped or interrupted, or the harness failed.
     pub verdict: Option<Verdict>,
-    /// The first guarantee that was violated.
     pub guarantee: Option<Guarantee>,
     pub broken: Vec<Guarantee>,
     pub exit: u8,
@@ -310,8 +309,7 @@ pub struct Outcome {
     pub story: Option<Story>,
 }
 
-/// Whether known bugs explain all violations, and can also break each guarantee that stayed inconclusive. A verdict on
-/// such a guarantee would not have changed the result.
+/// Whether known bugs explain every violation, and could also explain a violation of each inconclusive guarantee.
 fn is_explained(judgement: &Judgement) -> bool {
     let reproduced = |bug: &&Bug| {
         judgement
@@ -571,7 +569,6 @@ pub fn random_seed() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 
-/// Finds, installs and pins the store that `--store` names.
 pub fn resolve(spec: &str, without: &[String]) -> anyhow::Result<Subject> {
     subject::resolve(spec, without, &mut |line| errln!("{line}")).map_err(|error| {
         if error.is_usage() {

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-/// The confidence level of each decision.
 pub const SURE: f64 = 0.95;
 
 /// The number of runs, and how many of them reproduced the failure.
@@ -52,8 +51,8 @@ impl Rate {
         Self((count.shown as f64 / count.runs.max(1) as f64).min(0.95))
     }
 
-    /// Wald's sequential test: whether the failure still reproduces at nearly this rate, or clearly less often. Returns
-    /// `None` if more runs are needed.
+    /// Whether the failure still reproduces at nearly this rate (Wald's sequential test). `None` if more runs are
+    /// needed.
     pub fn is_sustained(self, seen: HitCount) -> Option<bool> {
         let (sustained, lost) = (0.9 * self.0, 0.6 * self.0);
         let missed = (seen.runs - seen.shown) as f64;

@@ -28,7 +28,6 @@ pub struct Selection<'a> {
     pub bugs: &'a [Bug],
     pub scenarios: &'a [String],
     pub sound_only: bool,
-    /// Test each bug with only one scenario.
     pub quick: bool,
     pub without: Without,
 }
@@ -93,7 +92,7 @@ pub fn tests(selection: &Selection<'_>) -> Vec<Test> {
     tests
 }
 
-/// Pairs of a run count and the number of those runs that must end as expected. Meeting any one pair is enough.
+/// Pass criteria as (runs, runs that must end as expected), such as 19 of 20. Meeting any one is enough.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Thresholds(Vec<(u64, u64)>);
 
@@ -124,8 +123,7 @@ impl Thresholds {
         Self(vec![(runs, runs)])
     }
 
-    /// Whether the test has passed, failed or needs more runs. A threshold is met only once all of its runs have
-    /// finished.
+    /// Whether the test has passed, failed or needs more runs. It cannot pass before all required runs have finished.
     pub fn standing(&self, finished: u64, caught: u64) -> ThresholdStatus {
         let mut goal = self.0.iter();
         if goal.any(|&(runs, enough)| runs == finished && caught >= enough) {

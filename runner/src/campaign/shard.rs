@@ -49,7 +49,6 @@ const NUMBERINGS: [Numbering; 4] = [
 const EXPECTED: &str = "expected I/N, for example 2/4 for the second of four parts, or auto/N";
 
 impl Shard {
-    /// Whether the work item with this index belongs to the shard.
     pub fn has(self, index: usize) -> bool {
         index % self.parts == self.part - 1
     }

@@ -1,4 +1,4 @@
-//! Faults on the links between clients and members that heal when their guard is dropped.
+//! Faults on the links between clients and members. Each is healed when its guard is dropped.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +52,6 @@ impl Cluster {
         Ok(resets() - before)
     }
 
-    /// Adds up a counter of the selected links.
     fn sum_link_stats(
         &self,
         selects: impl Fn(&Link) -> bool,

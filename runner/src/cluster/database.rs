@@ -64,7 +64,6 @@ impl Cluster {
         tokio::task::spawn_blocking(move || set_corrupt_bit(&database, &key, corrupt)).await?
     }
 
-    /// Creates a temporary file beside a member's data directory.
     pub(crate) async fn new_snapshot_file(&self, name: &str) -> anyhow::Result<NamedTempFile> {
         let members = self.inner.members.lock().await;
         Ok(NamedTempFile::new_in(&find(&members, name)?.dir)?)
@@ -91,7 +90,6 @@ impl Cluster {
     }
 }
 
-/// Sets or clears [`CORRUPT_BIT`] in the last byte of each stored value of a key.
 fn set_corrupt_bit(path: &Path, key: &str, corrupt: bool) -> anyhow::Result<()> {
     let database = Database::open(path)?;
     ensure!(

@@ -25,7 +25,6 @@ const EXIT_LIMIT: Duration = Duration::from_secs(20);
 /// A store that writes fewer bytes than this and never syncs is not using its simulated disk for data.
 const USED_FROM_BYTES: u64 = 512;
 
-/// The disks of a cluster, and the process that serves them.
 pub(super) struct Disks {
     server: DiskServer,
     options: Options,
@@ -62,7 +61,6 @@ impl Disks {
         disk.ok_or_else(|| anyhow!("{member} has no disk"))
     }
 
-    /// Clears every fault and makes all writes durable.
     pub(super) async fn heal(&self) -> anyhow::Result<()> {
         let mounted: Vec<Disk> = self.mounted.lock().await.values().cloned().collect();
         for disk in mounted {
@@ -199,7 +197,7 @@ impl Cluster {
         Ok(self.disks()?.of(name).await?.clear(rule).await?)
     }
 
-    /// Saves when the matching faults were triggered, before they are cleared.
+    /// Remembers when the selected disk faults first and last affected I/O. Call this before clearing them.
     async fn save_disk_fault_hits(&self, which: impl Fn(&str, &InjectedDiskFault) -> bool) {
         for (name, member) in &*self.inner.members.lock().await {
             for failing in member.failing.iter().filter(|fault| which(name, fault)) {
@@ -208,13 +206,11 @@ impl Cluster {
         }
     }
 
-    /// The number of operations that a disk fault has affected so far.
     pub async fn disk_hits(&self, name: &str, rule: RuleId) -> anyhow::Result<u64> {
         let hits = self.disks()?.of(name).await?.hits(rule).await?;
         Ok(hits.unwrap_or(0))
     }
 
-    /// Clears all disk faults and makes all writes durable.
     pub async fn heal_disks(&self) -> anyhow::Result<()> {
         if let Some(disks) = &self.inner.disks {
             self.save_disk_fault_hits(|_, _| true).await;

@@ -19,7 +19,6 @@ use super::{exhaustion, logs};
 const KILL_EXIT_LIMIT: Duration = Duration::from_secs(5);
 const ERROR_EXIT_LIMIT: Duration = Duration::from_secs(3);
 
-/// Number of lines kept from the end of a process's log.
 const LAST_LINES: usize = 10;
 
 /// Describes how an armed fault can terminate a process. `None` if the fault is not fatal.
@@ -40,7 +39,6 @@ pub(super) struct InjectedFaults {
     list: Mutex<Vec<Injection>>,
     injecting: AsyncMutex<()>,
     has_armed_fault: AtomicBool,
-    /// The process's exit event, once it is recorded.
     end: watch::Sender<Option<ProcessEvent>>,
 }
 
@@ -79,8 +77,8 @@ impl InjectedFaults {
         self.list().push(Injection::Done(Cause { at, how, by }));
     }
 
-    /// Hold this guard from before a fault is armed until it is added to this list. The fault may terminate the
-    /// process before the arming helper responds, and that exit must not be mistaken for a crash.
+    /// Hold this guard from before arming a fault until it is registered. The fault may kill the process in between,
+    /// and that exit must not be mistaken for a crash.
     pub(super) async fn injecting(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.injecting.lock().await
     }
@@ -217,7 +215,6 @@ impl InjectedFaults {
         let _ = self.recorder.observe(ObservationRecord::Process(end)).await;
     }
 
-    /// The process's exit event, or `None` while it is running.
     pub(super) async fn end(&self, process: &Handle) -> Option<ProcessEvent> {
         process.exited()?;
         let mut events = self.end.subscribe();

@@ -103,7 +103,6 @@ impl Environment {
         }
     }
 
-    /// The site, if its members are remote.
     pub(super) fn remote_site(&self) -> Option<&Site> {
         let site = self.site.as_deref();
         site.filter(|site| site.deployment().remote.is_some())
@@ -113,7 +112,7 @@ impl Environment {
         self.remote_site().is_none() && self.gateway.is_none()
     }
 
-    /// Connects a new member to the process that it stands for, unless it is to be a child process.
+    /// Connects a new member to its remote or already running process. Does nothing for a local member.
     pub(super) async fn adopt(
         &self,
         name: &str,

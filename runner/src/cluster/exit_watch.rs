@@ -35,7 +35,6 @@ impl ExitWatch {
 }
 
 impl Cluster {
-    /// Watches a member's current process. `None` if the member is not running.
     pub(crate) async fn watch_exit(&self, name: &str) -> Option<ExitWatch> {
         let watch = |member: &Member| match &member.control {
             _ if !member.is_running() => None,

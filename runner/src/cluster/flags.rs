@@ -19,9 +19,7 @@ pub struct Flags<'a> {
     pub(super) advertised_client_port: u16,
     /// The address that peers dial: loopback, or the member's address in its namespace.
     pub(super) address: Ipv4Addr,
-    /// The port on which the member actually listens for peers.
     pub(super) peer_port: u16,
-    /// The value of `--initial-cluster`: `name=url` of every member, including this one.
     pub(super) initial_cluster: &'a str,
     /// The advertised peer port: the proxy's, if there is one.
     pub(super) advertised_peer_port: u16,

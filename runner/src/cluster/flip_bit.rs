@@ -43,7 +43,6 @@ impl Cluster {
     }
 }
 
-/// The smallest unit that a disk writes, in bytes.
 const SECTOR: usize = 512;
 
 /// The first bytes of a WAL's first record, which is a CRC record.

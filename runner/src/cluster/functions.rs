@@ -37,7 +37,6 @@ pub(super) fn of(binary: &Path) -> Result<Arc<Symbols>, SymbolError> {
     Ok(symbols)
 }
 
-/// Finds the first of the candidate function names that the binary contains.
 pub(super) fn first<'s>(
     symbols: &'s Symbols,
     patterns: &[String],

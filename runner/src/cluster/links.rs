@@ -22,7 +22,6 @@ pub(super) struct LinkFault {
 }
 
 impl Cluster {
-    /// Cuts every peer connection from and to a member.
     pub async fn cut(&self, name: &str) -> anyhow::Result<()> {
         if self.is_remote() {
             let subjects = [name.to_owned()];
@@ -36,7 +35,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Resets the current connections on these links.
     pub async fn drop_connections(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
         let (direct, proxied): (BTreeSet<_>, BTreeSet<_>) = links
             .iter()
@@ -123,8 +121,8 @@ impl Cluster {
         Ok(details.join("; "))
     }
 
-    /// Fails if the members at both ends of one of these links have served requests without using their peer proxies.
-    /// With `needs_dialler`, connections count only if the proxy knows which member dialled them.
+    /// Fails if two members have served requests while bypassing the proxy on the link between them. With
+    /// `needs_dialler`, a connection counts only if the proxy knows which member opened it.
     pub(crate) async fn check_links_are_used(
         &self,
         links: &BTreeSet<Link>,
@@ -221,7 +219,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Heals all link faults.
     pub async fn heal_all_links(&self) -> anyhow::Result<()> {
         if let Some(proxies) = &self.inner.proxies {
             proxies.heal_all();
@@ -239,7 +236,6 @@ impl Cluster {
     }
 }
 
-/// Whether the link is between two members.
 fn is_peer_link(link: &Link) -> bool {
     [&link.from, &link.to]
         .iter()

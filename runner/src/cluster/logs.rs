@@ -10,7 +10,6 @@ use install::failure_cause::{UsageText, failure_cause};
 
 use crate::cluster::log_time;
 
-/// Longer lines are truncated to this many bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A process reports a rejected flag within this many lines of its log.
@@ -23,7 +22,6 @@ const ALL_FATAL_LINES_MAX: usize = 200;
 /// The first line of a report by Go's race detector.
 const RACE: &str = "WARNING: DATA RACE";
 
-/// Follows a growing log file from a given offset.
 pub struct LogTail {
     file: File,
     partial: Vec<u8>,

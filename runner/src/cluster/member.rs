@@ -28,7 +28,6 @@ pub enum Life {
 
 /// How a member's process is controlled.
 pub(super) enum Control {
-    /// It is a child process.
     Local,
     /// It is a child process, and a service of the store file rather than a member of the cluster.
     Service(ServiceState),
@@ -49,7 +48,6 @@ pub(super) struct Member {
     /// The member's network namespace. `None` if it shares the harness's namespace.
     pub(super) namespace: Option<PathBuf>,
     pub(super) dir: PathBuf,
-    /// The port of the member's gofail HTTP endpoint.
     pub(super) gofail: Option<PortLease>,
     /// The program that the member runs from its next start.
     pub(super) program: Program,
@@ -68,7 +66,6 @@ pub(super) struct Member {
     pub(super) damaged: bool,
     /// Whether an injected fault may have torn one of the member's disk writes.
     pub(super) cut_short: bool,
-    /// Whether the member has been ready to serve at least once.
     pub(super) has_served: bool,
     /// The `slow_fsync` faults injected into the member's disk, with their delays.
     pub(super) slow_fsyncs: Vec<(RuleId, Duration)>,
@@ -137,7 +134,7 @@ impl Member {
         self.cut || self.severed
     }
 
-    /// Registers the faults that already affect the member when a new process starts.
+    /// Tells a new process's fault list about faults that outlast a restart, such as disk faults and flipped bits.
     pub(super) fn begin(&mut self, injected: &InjectedFaults) {
         self.failing.retain(|failing| failing.lasts());
         for failing in &self.failing {

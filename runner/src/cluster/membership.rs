@@ -118,7 +118,7 @@ impl Cluster {
         self.record_membership().await
     }
 
-    /// Notes that a new member has joined, so that a failure to join no longer explains its exit.
+    /// Notes that a new member has joined, so that a later exit is no longer excused as a failed join.
     pub async fn wait_until_known(&self, name: &str) -> anyhow::Result<()> {
         find_mut(&mut *self.inner.members.lock().await, name)?.unknown_to_some = false;
         Ok(())

@@ -76,17 +76,14 @@ pub(crate) const SERVICES_DIR: &str = "services";
 #[derive(Clone, Debug)]
 pub struct Options {
     pub program: Program,
-    /// The store's identity, as recorded in the plan.
     pub store: StorePin,
     /// Other stores that members may be swapped to, by their names in the plan.
     pub swaps: BTreeMap<String, Program>,
-    /// The executable through which members are started: gauntlet itself.
     pub launcher: PathBuf,
     pub plan: ClusterPlan,
     pub planted: Option<Planted>,
     /// Whether members serve failpoints, either the embedded store's or gofail's.
     pub failpoints: bool,
-    /// Whether the plan enables auth.
     pub auth: bool,
     /// The users that get client certificates. Empty if members do not require them.
     pub users: Vec<String>,
@@ -118,7 +115,6 @@ struct Inner {
     /// The simulated disks. Declared after `members`, so that members are dropped before their disks.
     disks: Option<disks::Disks>,
     ports: std::sync::Mutex<Ports>,
-    /// Tasks that wait for removed members to exit.
     removals: std::sync::Mutex<tokio::task::JoinSet<anyhow::Result<()>>>,
     /// Names of the members that have been started, and not removed.
     present: watch::Sender<Vec<String>>,
@@ -299,7 +295,6 @@ impl Cluster {
         found.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Applies a function to the member with this name, if it exists.
     async fn of<T>(&self, name: &str, what: impl Fn(&Member) -> T) -> Option<T> {
         self.inner.members.lock().await.get(name).map(what)
     }
@@ -313,7 +308,6 @@ impl Cluster {
         self.names_where(Member::is_voter).await
     }
 
-    /// Whether a majority of the voters is running.
     pub async fn has_quorum(&self) -> bool {
         let running = self.names_where(|m| m.is_voter() && m.is_running()).await;
         2 * running.len() > self.voters().await.len()
@@ -525,6 +519,5 @@ pub enum Happening {
         advanced: bool,
         why: ReleasedBy,
     },
-    /// The tracer process was killed.
     TracerKilled,
 }

@@ -31,10 +31,8 @@ const UNTIL_KILLED: Duration = Duration::from_secs(60);
 /// How long a process may take to exit after its connections have closed.
 const EXIT_LIMIT: Duration = Duration::from_millis(500);
 
-/// Maximum number of hits waiting to be recorded.
 const QUEUE: usize = 64;
 
-/// A failpoint that is set in one process.
 pub(super) struct Point {
     stop: Mutex<Option<PollerHandle>>,
 }

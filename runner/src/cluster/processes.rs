@@ -21,7 +21,6 @@ const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 /// The shutdown time limit is extended to this multiple while the member is starved of CPU time.
 const STARVED_LIMITS_MAX: u32 = 4;
 
-/// An unexpected exit of a member.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberEnded {
     /// The member rejected a flag from the scenario or the user.
@@ -46,7 +45,6 @@ pub enum MemberEnded {
 #[error("{0}")]
 pub(crate) struct ShutdownHang(String);
 
-/// The flag that enables a planted bug, if it uses one.
 fn flag_of(planted: &Planted) -> Option<&str> {
     match &planted.by {
         PlantedBy::Flag { flag } => Some(flag),
@@ -54,7 +52,6 @@ fn flag_of(planted: &Planted) -> Option<&str> {
     }
 }
 
-/// Creates a data directory with mode 0700, unless it exists.
 pub(super) fn make_private(data: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     let made = std::fs::DirBuilder::new().mode(0o700).create(data);
@@ -163,7 +160,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets the clients of a member start, if they have not yet.
+    /// Adds a member to the list of started members, which lets its clients start.
     pub(super) fn announce(&self, name: &str) {
         self.inner.present.send_if_modified(|present| {
             let is_new = !present.iter().any(|known| known == name);
@@ -365,7 +362,6 @@ impl Cluster {
         (paused.map(|(name, _)| name.clone()).collect(), down)
     }
 
-    /// Records the fatal lines of every member's log.
     pub async fn record_fatal_lines(&self) -> anyhow::Result<()> {
         let logs: Vec<_> = {
             let members = self.inner.members.lock().await;

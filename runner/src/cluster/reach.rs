@@ -16,7 +16,7 @@ tokio::task_local! {
     static CURRENT: Arc<ReachProbe>;
 }
 
-/// The functions to watch in one run, and those that were reached.
+/// The functions that get breakpoints in one run, and those that were executed.
 #[derive(Debug)]
 pub struct ReachProbe {
     symbols: Arc<Symbols>,
@@ -27,8 +27,8 @@ pub struct ReachProbe {
 }
 
 impl ReachProbe {
-    /// Calls `run`, and watches these function entries in every member that it starts from the binary of `symbols`.
-    /// Returns the entries that were reached, or why tracing failed.
+    /// Calls `run`, with breakpoints at these addresses in every member that it starts from the binary of `symbols`.
+    /// Returns the addresses that were hit, or why tracing failed.
     pub fn observe<T>(
         symbols: Arc<Symbols>,
         entries: Vec<u64>,
@@ -102,8 +102,8 @@ impl ReachProbe {
         Ok(())
     }
 
-    /// Records hits until the process exits. `arms` has the number of breakpoints that remain of each arm. An arm without
-    /// any is removed, so that the tracer can detach.
+    /// Records breakpoint hits until the process exits. `arms` counts the remaining breakpoints of each batch. An empty
+    /// batch is removed, so that the tracer can detach.
     async fn collect(
         &self,
         mut events: Receiver<Event>,

@@ -29,7 +29,6 @@ const SIGTERM: i32 = 15;
 /// The exit status that is recorded if a member exits by itself. Its real status is unknown.
 const UNKNOWN_STATUS: i32 = -1;
 
-/// The number of log lines that are recorded with an exit.
 const LAST_LINES: usize = 10;
 
 /// An isolated member must stop serving reads within this time. Each read waits for [`READ_LIMIT`].
@@ -40,7 +39,6 @@ pub(super) struct RemoteState {
     pub(super) client_address: String,
     pub(super) peer_url: String,
     pub(super) is_running: bool,
-    /// Notified at each exit.
     pub(super) exits: watch::Sender<()>,
     /// Aborts the forwarding of connections when dropped.
     forwarder: JoinSet<()>,

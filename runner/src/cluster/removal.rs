@@ -26,7 +26,6 @@ const EXIT_LIMIT: Duration = Duration::from_secs(10);
 
 const POLL: Duration = Duration::from_millis(250);
 
-/// The process of a removed member.
 struct Removal {
     /// Weak, so that dropping the cluster still kills every member at once.
     cluster: Weak<Inner>,

@@ -65,7 +65,6 @@ pub(super) async fn prepare(
 }
 
 impl Member {
-    /// Pauses or resumes the processes that a service has started.
     pub(super) fn set_descendants_paused(&mut self, pid: i32, paused: bool) {
         if let Control::Service(service) = &mut self.control {
             if paused {

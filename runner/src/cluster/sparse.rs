@@ -13,7 +13,6 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::unistd::{Whence, lseek};
 
-/// The block size for detecting zeros, in bytes.
 const BLOCK: usize = 64 << 10;
 
 /// Makes every file below `dir` sparse. Does nothing on a file system without holes. Fails if a file cannot be read.

@@ -60,7 +60,6 @@ impl Cluster {
 }
 
 impl Waits {
-    /// The members that have been starved since this snapshot.
     pub fn starved(&self) -> Vec<String> {
         let elapsed = self.at.elapsed();
         let starved = self.members.iter().filter(|(_, process, before)| {
@@ -77,8 +76,8 @@ impl Waits {
     }
 }
 
-/// Whether a process is repeatedly seen with nothing to do within a second. It then waits for something other than the
-/// machine, although on a busy machine even its timers make it look starved.
+/// Whether a process is seen fully asleep several times within a second. If so, it is not waiting for the machine, even
+/// though a busy machine can make it look starved.
 pub(super) async fn is_idle(process: &Handle) -> bool {
     const LOOKS: u32 = 50;
     const ASLEEP_MIN: u32 = 3;

@@ -17,7 +17,6 @@ const ETCD_FLAGS: &str = "{etcd_flags}";
 pub struct Program {
     /// The absolute path of the executable.
     pub binary: PathBuf,
-    /// The template of the store's command-line arguments.
     pub arguments: Template,
     /// The etcd version that the store reports or imitates. Empty if unknown.
     pub version: String,
@@ -28,13 +27,12 @@ pub struct Program {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     words: Vec<Word>,
-    /// What the command needs around it, if the store is more than one local process per member.
+    /// The deployment or running cluster, if the store is more than one local process per member.
     topology: Option<Arc<Topology>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Word {
-    /// An argument that the user wrote.
     Own(Text),
     /// An etcd flag, omitted if its value is empty.
     Flag(Text),

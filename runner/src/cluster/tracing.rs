@@ -59,7 +59,6 @@ impl Skip {
     }
 }
 
-/// A fault armed in one process.
 pub struct Armed {
     pub member: String,
     pub process: Handle,
@@ -135,7 +134,6 @@ impl Armed {
         }
     }
 
-    /// Releases the threads that the fault holds.
     pub async fn release(&self) -> anyhow::Result<()> {
         match &self.by {
             ArmedBy::Tracer { id, tracer } => self.ended_or(tracer.release(*id).await),
@@ -187,7 +185,6 @@ impl Tracing {
         Ok(())
     }
 
-    /// Plants the bug in a member's process.
     pub(super) async fn plant(
         &self,
         skip: &Skip,

@@ -19,7 +19,6 @@ pub(crate) struct ThreadTimes {
 }
 
 impl Cluster {
-    /// The pid of a running member.
     pub(crate) async fn pid(&self, name: &str) -> Option<i32> {
         let process = self.process(name).await?;
         process.is_running().then(|| process.pid())

@@ -103,7 +103,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Gets a token from each member, which the password change will invalidate.
+    /// Gets a token from each member before a password change, which must invalidate them.
     async fn log_in_before_the_change(&self) -> anyhow::Result<()> {
         let (user, later) = account(0);
         for member in self.admin.cluster().serving().await {

@@ -20,7 +20,6 @@ use crate::cluster::{Armed, Happening, Happenings, tracer_killed};
 /// Maximum number of hits recorded per armed fault. Further hits are only counted.
 const HITS_RECORDED_MAX: u64 = 20;
 
-/// How long a killed member may take to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -49,7 +48,7 @@ struct Fault {
     acted: u64,
     /// Hits that triggered the fault since it was last armed.
     acted_since: u64,
-    /// The number of times that the fault blocked a thread, and in how many of them other threads kept running.
+    /// How often the fault paused a thread, and how often other threads kept running meanwhile.
     holds: u64,
     advanced: u64,
     /// The processes that this fault has killed.
@@ -204,7 +203,6 @@ impl Nemesis {
     }
 }
 
-/// Records the events of one armed fault in one process.
 struct FaultWatcher {
     step: usize,
     fault: String,

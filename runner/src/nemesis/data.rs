@@ -15,7 +15,6 @@ use super::expectations::Claim;
 use super::{Nemesis, RESTART_LIMIT, STEP_LIMIT};
 use crate::cluster::has_valid_checksum;
 
-/// How long the download of a snapshot may take.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
 /// How many snapshots are taken at most, if the revision changes meanwhile.

@@ -14,13 +14,11 @@ use tokio::sync::Mutex;
 use super::Nemesis;
 use super::verify::Route;
 
-/// Interval for polling whether a disk fault has been triggered.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Maximum number of files, and of directory changes, listed for a power loss. The rest are only counted.
 const LISTED_MAX: usize = 12;
 
-/// Maximum number of byte ranges listed per file.
 const RANGES_MAX: usize = 4;
 
 #[derive(Clone, Default)]

@@ -11,7 +11,6 @@ use scenarios::plan::{Event, Target, When};
 use super::Nemesis;
 use crate::cluster::LogTail;
 
-/// Polling interval for local conditions, which are cheap to check.
 const LOCAL_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Polling interval for conditions that need a request to a member.
@@ -21,7 +20,6 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Default)]
 pub(super) struct InFlight(Arc<Mutex<BTreeSet<(&'static str, String)>>>);
 
-/// Marks an action as in progress until dropped.
 pub(super) struct InFlightGuard {
     set: InFlight,
     what: (&'static str, String),

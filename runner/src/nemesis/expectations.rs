@@ -50,7 +50,6 @@ impl Reading {
 }
 
 impl Nemesis {
-    /// The reason not to judge a step's expectation, if there is one.
     pub(super) async fn reason_to_skip(&self, since: &FirstReleases) -> Option<String> {
         // An expectation relies on the state that the earlier steps were meant to create.
         if self.off_course.load(Ordering::Relaxed) {
@@ -61,10 +60,9 @@ impl Nemesis {
         (!applies).then(|| format!("not judged, since it applies only from etcd {since}"))
     }
 
-    /// Repeats `read` until the claim is met or `within` has passed, and records the result.
+    /// Repeats `read` until the expectation is met or `within` has passed, and records the result.
     ///
-    /// A stalled disk or a paused machine can use up the time. So before a missed deadline counts, the cluster must
-    /// commit an entry, and then gets another quarter of the time.
+    /// To rule out a stalled machine, a timeout first waits for a Raft commit, and then allows another `within / 4`.
     pub(super) async fn verify_claim<F>(
         &self,
         claim: Claim<'_>,
@@ -140,7 +138,6 @@ impl Nemesis {
         Ok(detail)
     }
 
-    /// Runs an `expect` step on one member.
     pub(super) async fn expect(
         &self,
         step: usize,

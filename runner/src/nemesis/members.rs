@@ -267,7 +267,6 @@ impl Nemesis {
         Ok(String::new())
     }
 
-    /// Kills all members at the same time, and returns those that were running.
     pub(super) async fn kill_all(&self) -> anyhow::Result<Vec<String>> {
         let cluster = self.admin.cluster();
         let mut running = Vec::new();
@@ -281,7 +280,6 @@ impl Nemesis {
         Ok(running)
     }
 
-    /// Kills all members at once with SIGKILL, and restarts them.
     pub(super) async fn power_cycle(&self, down: Duration) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         self.kill_all().await?;

@@ -40,11 +40,9 @@ use crate::workload::traffic::Gate;
 /// How long a step may retry an administrative request.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
 
-/// How long a restarted member may take to serve.
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
 
-/// The rest of a round is skipped once its failed steps have taken this long. On a store that hangs, each of them
-/// would wait for its own limit.
+/// The rest of a round is skipped once its failed steps have taken this long in total, as they do if the store hangs.
 const FAILED_STEPS_LIMIT: Duration = Duration::from_secs(19);
 
 #[derive(Clone)]
@@ -61,7 +59,6 @@ pub struct Nemesis {
     /// Whether the plan has a single round. With many rounds, a failure to arm a fault is tolerated.
     one_round: bool,
     given_up: Arc<AtomicBool>,
-    /// Set to prevent further steps from starting.
     stopped: watch::Sender<bool>,
     client_faults: clients::ClientFaults,
     /// Set once a step has failed or an expectation was not met. Later expectations are not judged.
@@ -73,7 +70,6 @@ pub struct Nemesis {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// The number of steps that took effect.
     pub done: u64,
     pub failed: u64,
     pub rounds: u64,
@@ -125,8 +121,8 @@ impl Nemesis {
         self.client_faults.interrupt().await;
     }
 
-    /// Runs the steps of a phase. A failed step is recorded, and the run is still checked. Steps that fail slowly end
-    /// their round, and all rounds if the next cannot heal the cluster. No new round starts after `end`.
+    /// Runs a phase's steps in rounds, until `end`. A failed step is recorded, and the run is still checked. Slow
+    /// failures abort the round, and all later ones if the cluster cannot be healed.
     pub async fn walk(
         &self,
         plan: &Plan,

@@ -116,7 +116,6 @@ impl Nemesis {
     }
 }
 
-/// The links that a partition shape selects.
 fn links(
     names: &[String],
     subjects: &[String],

@@ -30,7 +30,6 @@ const ACCOUNT: &str = "gauntlet-request";
 
 const UNKNOWN_MEMBER: u64 = 0x6761_756e_746c_6574;
 
-/// The size of the value of `put_large`.
 const LARGE_BYTES: usize = 64 << 10;
 
 /// The number of operations of `txn_large`: one more than etcd's default limit.
@@ -42,7 +41,6 @@ const LEASE_TTL_S: i64 = 86_400;
 /// Raft drops a membership change that follows another too closely.
 const MEMBERSHIP_PAUSE: Duration = Duration::from_millis(30);
 
-/// How many spare ports stay reserved.
 const SPARE_PORTS_MAX: usize = 64;
 
 /// Reserved loopback ports on which nothing listens, for the peer URLs of members that never start.
@@ -63,7 +61,6 @@ impl SparePorts {
 }
 
 impl Nemesis {
-    /// Runs a `request` step on one member.
     pub(super) async fn request(
         &self,
         index: usize,
@@ -245,7 +242,7 @@ impl Nemesis {
         })
     }
 
-    /// The ID and peer URLs of the member that a request refers to: the step's `of`, a learner, or an unknown member.
+    /// The member ID and peer URLs to put in a request: those of the step's `of`, else a learner's, else made-up ones.
     async fn member_argument(&self, step: &RequestStep) -> anyhow::Result<(u64, Vec<String>)> {
         let member = if let Some(target) = &step.of {
             let name = self.resolve_one(target).await?;
@@ -267,7 +264,6 @@ impl Nemesis {
         member.with_context(|| format!("{name} is not in the member list"))
     }
 
-    /// The current member list.
     async fn member_list(&self) -> anyhow::Result<Vec<Member>> {
         // etcd 3.4 lists members from local state, which is current only after a commit through the same member.
         self.wait_for_commit().await?;

@@ -30,8 +30,7 @@ const CLUSTER_VERSION_MESSAGES: [&str; 3] = [
 ];
 
 impl Nemesis {
-    /// Enables the downgrade that members need before they run `store`, and waits until each has migrated its
-    /// storage.
+    /// Enables a downgrade to the version of `store`, and waits until each member has migrated its storage.
     pub(super) async fn downgrade(&self, store: &str) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let to = minor(&cluster.release_of(store)?);

@@ -11,7 +11,6 @@ use super::Nemesis;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultReceipt {
     pub action: String,
-    /// The members that it acted on.
     pub members: Vec<String>,
     pub detail: String,
 }

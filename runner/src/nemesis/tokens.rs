@@ -19,7 +19,6 @@ use crate::workload::admin::Admin;
 /// How long after its TTL each idle token is tested, in milliseconds. etcd deletes expired tokens once a second.
 const IDLE_DELAYS_MS: [u64; 6] = [300, 700, 1_200, 2_500, 5_000, 10_000];
 
-/// The interval between uses of the active token.
 const USE_INTERVAL: Duration = Duration::from_millis(100);
 
 const USER: &str = "root";
@@ -83,7 +82,6 @@ impl Nemesis {
         Ok(format!("{active}; {}", idle.await?))
     }
 
-    /// Logs in on a connection of its own.
     async fn new_login(&self, member: &str) -> anyhow::Result<Admin> {
         let admin = self.admin.apart();
         let login = admin.log_in(Purpose::Watchdog, 0, member, (USER, USER));

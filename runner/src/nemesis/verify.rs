@@ -21,7 +21,6 @@ use super::Nemesis;
 /// How long a store may keep responding after a fault: a wrapper may pass the signal on.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// How long a probe waits for a response.
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
 
 const POLL: Duration = Duration::from_millis(50);
@@ -37,7 +36,6 @@ pub(super) enum Route {
         links: BTreeSet<Link>,
         needs_dialler: bool,
     },
-    /// The simulated disk of this member.
     Disk(String),
 }
 
@@ -47,8 +45,7 @@ pub(super) struct Deferred(Arc<Mutex<DeferredChecks>>);
 
 #[derive(Default)]
 struct DeferredChecks {
-    /// The proxies and disks that faults relied on, by step and action. A member uses them only once it serves
-    /// requests.
+    /// The proxies and simulated disks that faults relied on, with each fault's step and action.
     routes: Vec<(usize, &'static str, Route)>,
     failpoints: Vec<FailpointWatch>,
 }
@@ -78,7 +75,6 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Fails if a paused member responds.
     pub(super) async fn verify_paused(&self, member: &str) -> anyhow::Result<()> {
         let cluster = self.admin.cluster();
         // Nothing can ignore SIGSTOP, and a probe would have to wait for its timeout.

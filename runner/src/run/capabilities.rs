@@ -24,7 +24,6 @@ impl Capability {
     /// All capabilities, in the order in which `gauntlet doctor` lists them.
     pub const ALL: [Self; 4] = [Self::Symbols, Self::Syscalls, Self::Disk, Self::Namespaces];
 
-    /// The name used in messages and by `gauntlet doctor`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Symbols => "faults at functions",
@@ -34,7 +33,6 @@ impl Capability {
         }
     }
 
-    /// Advice on how to enable this capability on the machine.
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Symbols | Self::Syscalls => {

@@ -30,7 +30,6 @@ pub fn read(dir: &Path) -> anyhow::Result<Measurements> {
     }
 }
 
-/// The value of the field `measurements` in `--json` output.
 pub fn to_json(measurements: &Measurements) -> serde_json::Value {
     serde_json::json!(Vec::from_iter(measurements.without_metrics()))
 }

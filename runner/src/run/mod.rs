@@ -47,10 +47,8 @@ pub struct RunOptions {
     pub program: Program,
     /// Other stores that steps swap members to, by their names in the plan.
     pub swaps: BTreeMap<String, Program>,
-    /// The executable through which members are started: gauntlet itself.
     pub launcher: PathBuf,
     pub out: PathBuf,
-    /// Keep members' data whatever the verdict.
     pub keep_data: bool,
     /// Whether the plan came from this user's own input, so that it is safe to print as a command to rerun it. A plan
     /// file may be untrusted.
@@ -68,7 +66,6 @@ pub struct RunSummary {
     pub story: Story,
     pub operations: u64,
     pub faults: Tally,
-    /// The time from the run's start to its verdict.
     pub time_to_verdict: Duration,
 }
 
@@ -116,8 +113,7 @@ pub async fn run(
     })
 }
 
-/// After a violation, keeps members' data and updates `latest-violated`. Otherwise deletes the data unless
-/// `keep_data` is set.
+/// Deletes members' data, unless there is a violation or `keep_data` is set. A violation updates `latest-violated`.
 pub fn put_away(dir: &Path, options: &RunOptions, verdict: Verdict) -> anyhow::Result<()> {
     let violated = verdict == Verdict::Violated;
     if violated {
@@ -233,8 +229,7 @@ async fn drive<T>(
     Ok(result)
 }
 
-/// The users that need client certificates, with `""` for anonymous clients. Empty if members do not require
-/// certificates.
+/// The users that need client certificates, if members require them. `""` stands for anonymous clients.
 fn certificate_users(plan: &Plan) -> Vec<String> {
     let mut flags = plan.cluster.flags.iter();
     if !flags.any(|flag| flag.starts_with("--client-cert-auth")) {
@@ -455,7 +450,6 @@ fn remove_data(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds the Tokio runtime for runs, with `workers` threads.
 pub fn runtime(workers: usize) -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)

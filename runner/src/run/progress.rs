@@ -87,7 +87,6 @@ impl Progress {
     }
 }
 
-/// Prints a line periodically until the run ends.
 fn lines(live: &ProgressStatus, ended: &Receiver<()>) {
     loop {
         let every = LINE_INTERVALS[usize::from(live.start.elapsed() >= LONG)];

@@ -50,7 +50,6 @@ const CONTENTS: [&str; 19] = [
 /// store.
 const MEMBER_CONTENTS: [&str; 4] = ["coverage", "data", "data.unsynced", "log"];
 
-/// Creates a new run directory. If `private`, only its owner can read it.
 pub fn create(out: &Path, scenario: &str, seed: u64, private: bool) -> anyhow::Result<PathBuf> {
     let parent = out.join(scenario);
     std::fs::create_dir_all(&parent)

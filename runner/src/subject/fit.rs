@@ -27,14 +27,12 @@ const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingFlag {
     pub(crate) flag: String,
-    /// An error message that names the binary and the flag.
     pub message: String,
 }
 
-/// Records the flags that members run without, and returns those that the plan cannot do without.
+/// Records the flags that a binary lacks and that can be omitted, and returns those that the plan needs.
 ///
-/// `is_stated` tells whether the user chose a field of `[cluster]`. If gauntlet chose it and a binary lacks its flag,
-/// the plan gets etcd's default.
+/// `is_stated` tells whether the user set a `[cluster]` field. If not, a missing flag falls back to etcd's default.
 pub fn fit_flags<'a>(
     plan: &mut Plan,
     programs: impl IntoIterator<Item = &'a Program>,

@@ -21,10 +21,8 @@ use crate::cluster::{Program, Template, TemplateError};
 
 pub const EMBEDDED: &str = "embedded";
 
-/// A store that is ready to be started.
 #[derive(Clone, Debug)]
 pub struct Subject {
-    /// The store's identity, as recorded in plans.
     pub pin: StorePin,
     pub program: Program,
     pub without: Without,

@@ -20,7 +20,6 @@ macro_rules! outln {
     ($($text:tt)*) => { $crate::system::console::out(format_args!("{}\n", format_args!($($text)*))) };
 }
 
-/// Like `eprintln!`, but does not panic on a closed pipe.
 #[macro_export]
 macro_rules! errln {
     ($($text:tt)*) => { $crate::system::console::err(format_args!("{}\n", format_args!($($text)*))) };

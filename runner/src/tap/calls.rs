@@ -26,7 +26,6 @@ pub(super) struct CallMetadata<'a> {
     pub has_leader: Option<&'a str>,
 }
 
-/// A call in flight.
 pub(super) struct CallStream {
     call: Call,
     user: Option<String>,
@@ -38,7 +37,7 @@ pub(super) struct CallStream {
     /// The user who authenticates with this call.
     login_user: Option<String>,
     change: Option<ClusterChange>,
-    /// The time and possible effect of a request that is not in the history. It matters unless etcd rejects it.
+    /// For a request that the history cannot represent: its time, and what it may change unless etcd rejects it.
     unrecorded: Option<(u64, UnmodelledEffect)>,
 }
 
@@ -49,7 +48,6 @@ struct PendingRequest {
     original: Option<Request>,
 }
 
-/// How a call ended.
 pub(super) enum CallEnd {
     Status {
         code: i32,

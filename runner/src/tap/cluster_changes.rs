@@ -12,10 +12,9 @@ use super::Tap;
 use super::calls::CallEnd;
 use crate::workload::admin::Admin;
 
-/// How long to wait for the member list.
 const LIST_LIMIT: Duration = Duration::from_secs(3);
 
-/// A client's request that concerns the harness.
+/// A client's request that changes auth, membership or alarms, which the harness must track.
 pub(super) enum ClusterChange {
     /// A login or a new password.
     Password {
@@ -31,7 +30,7 @@ pub(super) enum ClusterChange {
     MemberAdd,
     /// A request that can stop the cluster from serving, described as a noun phrase.
     Disruptive(&'static str),
-    /// A request of a call that can be disruptive, but only reads or repairs.
+    /// A request that only reads or repairs, although other requests of its gRPC method can be disruptive.
     Harmless,
 }
 

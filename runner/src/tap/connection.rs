@@ -50,20 +50,18 @@ enum Protocol {
 /// Why the rest of a connection is not parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unparsed {
-    /// It cannot carry requests that are still unaccounted for.
+    /// No request can go unrecorded as a result.
     Harmless,
     /// It is malformed, but the member may be more lenient than this parser.
     Malformed,
 }
 
-/// A request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Operation {
     pub id: u64,
     pub client: u32,
 }
 
-/// Records the operations of one connection.
 pub(super) struct ConnectionRecorder {
     pub tap: Arc<Tap>,
     id: u32,

@@ -29,7 +29,6 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// The client URL of each member.
     pub async fn endpoints(&self) -> anyhow::Result<Vec<String>> {
         let cluster = self.admin.cluster();
         let mut urls = Vec::new();
@@ -50,7 +49,6 @@ impl TestCluster {
         self.tap.command_exited().await;
     }
 
-    /// The passwords that clients have sent.
     pub fn passwords(&self) -> Vec<String> {
         self.tap.passwords()
     }

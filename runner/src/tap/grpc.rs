@@ -49,7 +49,6 @@ impl Grpc {
         Ok(())
     }
 
-    /// The calls that are still in flight.
     pub(super) fn into_calls(self) -> impl Iterator<Item = CallStream> {
         self.streams.into_values().map(|stream| stream.call)
     }

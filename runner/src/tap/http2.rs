@@ -13,7 +13,6 @@ use super::calls::Payload;
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
 const MESSAGE_HEADER: usize = 5;
-/// The maximum size of a header block, in bytes.
 const HEADER_BLOCK_MAX: usize = 16 << 20;
 
 const DATA: u8 = 0;
@@ -41,7 +40,6 @@ const TRACKED_HEADERS: [&[u8]; 7] = [
 /// The names and values of the headers in [`TRACKED_HEADERS`].
 pub(super) type Fields = Vec<(String, String)>;
 
-/// An event sent by one side on a stream.
 #[derive(Debug, PartialEq)]
 pub(super) enum StreamEvent {
     Headers { fields: Fields, ends: bool },
@@ -49,7 +47,6 @@ pub(super) enum StreamEvent {
     Reset,
 }
 
-/// Why the connection cannot be parsed further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ParseError {
     /// The protocol is not HTTP/2, but HTTP/1.1 or TLS.

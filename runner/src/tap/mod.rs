@@ -44,10 +44,8 @@ const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// The same limit if values are recorded, since the message must then fit into one line of the history.
 const RECORDED_BYTES_MAX: usize = 8 << 20;
 
-/// The maximum number of passwords to remember.
 const PASSWORDS_MAX: usize = 1_000;
 
-/// Records the clients of one run.
 pub struct Tap {
     recorder: Recorder,
     secrets: Arc<Secrets>,
@@ -69,7 +67,7 @@ struct TapState {
     passwords: BTreeSet<String>,
     /// Granted leases, which are revoked at the end of the run.
     leases: Vec<i64>,
-    /// The events that are recorded only once, and have been.
+    /// The kinds of event that are recorded only once per run, and already have been.
     recorded_once: Vec<ClientEventKind>,
     /// When a client first made a membership change whose result the harness must look up.
     members_changed_at: Option<u64>,
@@ -88,7 +86,6 @@ impl Drop for Attachment {
     }
 }
 
-/// The observer that the client proxies call.
 struct TapObserver(Arc<Tap>);
 
 impl Observer for TapObserver {
@@ -144,7 +141,6 @@ impl Tap {
         }
     }
 
-    /// The leases that clients have been granted.
     pub fn leases(&self) -> Vec<i64> {
         self.state().leases.clone()
     }

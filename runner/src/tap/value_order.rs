@@ -57,7 +57,7 @@ pub(super) fn affects(request: &Request) -> bool {
     has_range(request, sorts_by_value) || !branchings(request).is_empty()
 }
 
-/// Whether the rewritten request lets the checker verify less.
+/// Whether rewriting the request loses information that the checker could have verified.
 pub(super) fn weakens(request: &Request) -> bool {
     has_range(request, |range| sorts_by_value(range) && range.limit > 0)
         || !branchings(request).is_empty()

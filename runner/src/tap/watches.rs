@@ -12,13 +12,11 @@ use prost::Message as _;
 use super::calls::{CallEnd, Payload};
 use super::connection::{ConnectionRecorder, Operation};
 
-/// The maximum number of canceled watches that a stream remembers.
 const CANCELED_MAX: usize = 65_536;
 
 /// The watch ID of a message for all watches of a stream.
 const BROADCAST: i64 = -1;
 
-/// The watches on a stream.
 #[derive(Default)]
 pub(super) struct Watches {
     requires_leader: bool,
@@ -119,8 +117,7 @@ impl Watches {
         self.is_lost = true;
     }
 
-    /// Records a message for the watches that it is addressed to. A message for an unknown ID is recorded for the
-    /// stream's first watch.
+    /// Records a message for the watches that it addresses or, if its ID is unknown, for the stream's first watch.
     async fn deliver(&mut self, recorder: &mut ConnectionRecorder, message: WatchResponse) {
         let (watch_id, canceled) = (message.watch_id, message.canceled);
         if message.created

@@ -44,8 +44,7 @@ pub(crate) async fn is_over_quota(
     Ok(status.zip(quota(plan)).is_some_and(over))
 }
 
-/// The backend quota that the plan's flags set. `None` for 0 (the store's default) and for negative values (no
-/// quota).
+/// The backend quota that the plan's flags set. `None` if it is 0 (the default) or negative (no quota).
 pub(crate) fn quota(plan: &Plan) -> Option<i64> {
     let flags = plan.cluster.flags.iter().rev();
     let mut given = flags.filter_map(|flag| flag.strip_prefix("--quota-backend-bytes="));

@@ -31,8 +31,8 @@ pub(crate) fn has_timed_out(sent: Instant) -> bool {
     sent.elapsed() > Duration::from_secs(2)
 }
 
-/// Returns if a member stops serving although no fault is active, and records that traffic ends early. The liveness
-/// check then decides whether it recovers.
+/// Waits until a member stops serving while no fault is active, and records that traffic ends early. The liveness check
+/// then decides whether it recovers.
 pub(crate) async fn wait_for_hang(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     if may_block_members(plan) {
         return std::future::pending().await;

@@ -17,7 +17,7 @@ const PRELOADED_AT_ONCE: usize = 64;
 /// How long the setup may go without progress, for example until all members serve for the first time.
 const START_LIMIT: Duration = Duration::from_secs(50);
 
-/// The limit of retries, which never applies because [`START_LIMIT`] is shorter.
+/// The time limit passed to retrying requests. It is longer than [`START_LIMIT`], so that one always expires first.
 const RETRY_LIMIT: Duration = START_LIMIT.saturating_mul(2);
 
 /// The member that is asked first for a request that any voter can serve.

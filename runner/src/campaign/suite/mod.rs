@@ -38,9 +38,7 @@ pub struct SuiteOptions<'a> {
     pub runs: u64,
     pub jobs: Jobs,
     pub shard: Option<Shard>,
-    /// The ID of a known bug to plant in the stores.
     pub bug: Option<&'a str>,
-    /// The traffic duration of long runs, if the suite has them.
     pub long_ms: Option<u64>,
 }
 
@@ -243,7 +241,7 @@ fn is_skipped(run: &Run) -> bool {
     run.outcome == Rating::NotRun
 }
 
-/// Whether an outcome fails the suite whatever follows. An expected bug may still reproduce in a later run.
+/// Whether a run fails the suite regardless of later runs. A missing expected bug does not: it may still reproduce.
 fn is_final_surprise(outcome: Rating) -> bool {
     matches!(outcome, Rating::New | Rating::Failed)
 }
@@ -359,7 +357,6 @@ fn to_result(outcome: &Outcome, cell: &Cell<'_>) -> Run {
 /// Live output: a progress line, and each unexpected result as soon as it occurs.
 pub struct ProgressDisplay {
     bar: ProgressBar,
-    /// The expected total number of runs.
     all: u64,
     finished: u64,
     last: Instant,

@@ -16,7 +16,6 @@ pub(super) struct Url {
     scheme: String,
     authority: String,
     path: String,
-    /// The query string including its `?`, or empty.
     query: String,
 }
 

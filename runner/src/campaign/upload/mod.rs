@@ -55,7 +55,6 @@ pub struct Uploader {
     destination: Option<Destination>,
     timeout: Duration,
     first_pause: Duration,
-    /// Every directory that was passed to [`Self::send`].
     dirs: BTreeSet<PathBuf>,
     pending: VecDeque<Pending>,
     /// The current backoff and its end, if the last attempt failed.

@@ -1,4 +1,4 @@
-//! Follows what clients are doing, so that faults can be aimed and timed.
+//! Tracks the clients' requests and watches, so that faults can pick the right member and moment.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -90,12 +90,10 @@ impl ClientActivity {
         self.state().open_watches(member)
     }
 
-    /// The number of watches that etcd has created so far.
     pub(super) fn watches_created(&self) -> u64 {
         self.state().watches_created
     }
 
-    /// The number of successful responses so far.
     pub(super) fn responses(&self) -> u64 {
         self.state().responses
     }

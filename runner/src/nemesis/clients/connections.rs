@@ -23,16 +23,16 @@ const FLAP_RECOVERY_LIMIT: Duration = Duration::from_millis(2_500);
 /// How long a recorded response may take to be forwarded. etcd sends a new watch its old events up to 100 ms later.
 const FORWARDING_TIME: Duration = Duration::from_millis(3);
 
-/// How long after a lost response no other is lost, so that the client's reaction to it is undisturbed.
+/// The minimum time between two dropped responses, so that the client can react to the first undisturbed.
 const REACTION_TIME: Duration = Duration::from_millis(500);
 
-/// How long after a lost response another kind of write is waited for.
+/// After dropping a write's response, how long to wait for a write of another kind to drop the response to.
 const NEXT_WRITE_LIMIT: Duration = Duration::from_millis(1_500);
 
 /// How long events are withheld from watches before the compaction.
 const WATCH_ABSENCE: Duration = Duration::from_millis(700);
 
-/// The key that is written and deleted if clients write too little for a compaction to pass their watches.
+/// A key that is written and deleted to advance the revision, so that a compaction can overtake the clients' watches.
 const FILLER_KEY: &str = "gauntlet/compaction";
 
 impl Nemesis {

@@ -15,7 +15,7 @@ const LEASES_MAX: usize = 256;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long requests that were already forwarded may take, once clients are held.
+/// After clients are blocked, how long to wait for the requests that were already forwarded.
 const DRAIN_TIME: Duration = Duration::from_millis(100);
 
 impl Nemesis {
@@ -98,7 +98,7 @@ impl Nemesis {
         }
     }
 
-    /// Disabling auth invalidates all tokens. Clients are held until it is enabled again, so they see only that.
+    /// Invalidates all tokens by disabling and re-enabling auth. Clients are blocked meanwhile.
     pub(in crate::nemesis) async fn expire_tokens(&self, step: usize) -> anyhow::Result<String> {
         let cluster = self.admin.cluster();
         let is_on = || self.admin.auth_is_on();

@@ -1,4 +1,4 @@
-//! Faults for clients. Each selects its members from the clients' traffic, verifies its effect and heals itself.
+//! Client-facing faults. Each picks its members from the clients' traffic, verifies its effect and heals itself.
 
 mod activity;
 mod connections;
@@ -21,7 +21,6 @@ use super::Nemesis;
 /// How long a fault waits for something to act on, such as an open watch.
 const PRECONDITION_LIMIT: Duration = Duration::from_secs(3);
 
-/// Polling interval for the clients' activity, which is cheap to check.
 const ACTIVITY_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The clients did nothing that a fault could act on.
@@ -33,7 +32,6 @@ fn nothing_to_act_on(why: impl Into<String>) -> anyhow::Error {
     NothingToActOn(why.into()).into()
 }
 
-/// The state that the faults for clients share.
 #[derive(Clone, Default)]
 pub(super) struct ClientFaults {
     activity: Arc<ClientActivity>,
@@ -43,7 +41,7 @@ pub(super) struct ClientFaults {
     running: Arc<RwLock<()>>,
     /// Set while running faults are asked to end.
     interrupted: watch::Sender<bool>,
-    /// The members of each running fault that has taken effect and now waits, by step.
+    /// The target members of each fault that is currently in effect, by step index.
     pub(super) in_effect: watch::Sender<BTreeMap<usize, Vec<String>>>,
     /// When each step ran to its end.
     completed: Arc<Mutex<BTreeMap<usize, Instant>>>,
@@ -107,7 +105,7 @@ impl Nemesis {
         &self.client_faults.activity
     }
 
-    /// The faults for clients that were not ended early, by step, with the time at which they ended.
+    /// The end time of each client-facing fault that ran to completion, by step index.
     pub fn completed_client_faults(&self) -> BTreeMap<usize, Instant> {
         self.client_faults.completed().clone()
     }
@@ -164,7 +162,6 @@ impl Nemesis {
             .await?)
     }
 
-    /// The serving member that clients use most.
     async fn busiest_member(&self) -> anyhow::Result<String> {
         let serving = self.admin.cluster().serving().await;
         let busiest = self.client_activity().busiest(&serving);

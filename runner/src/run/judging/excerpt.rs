@@ -10,7 +10,6 @@ use checker::history::LogLine;
 
 use crate::cluster::log_time;
 
-/// The number of log lines to keep before and after the time of interest.
 const BEFORE: usize = 24;
 const AFTER: usize = 8;
 /// Log lines that are further than this from the time of interest are omitted.

@@ -191,7 +191,7 @@ fn compacts_by_itself(plan: &Plan) -> bool {
     flags.iter().any(|flag| flag.contains("auto-compaction"))
 }
 
-/// The steps whose armed faults only skip or count calls.
+/// The indexes of the steps whose breakpoints only skip or count calls, and so cannot delay a member.
 fn undelaying(plan: &Plan) -> Vec<usize> {
     let is_undelaying = |action: &Action| matches!(action, Action::Arm(arm) if matches!(arm.act, Act::Skip { .. } | Act::Report));
     let steps = plan.steps.iter().enumerate();
@@ -199,7 +199,6 @@ fn undelaying(plan: &Plan) -> Vec<usize> {
     undelaying.map(|(index, _)| index).collect()
 }
 
-/// The indexes of the steps that inject bit flips.
 fn flips(plan: &Plan) -> Vec<usize> {
     let flips = |action: &Action| match action {
         Action::FlipBit { .. } | Action::CorruptValue { .. } => true,
@@ -237,7 +236,6 @@ fn write_verdict(dir: &Path, judgement: &Judgement) -> anyhow::Result<()> {
     )
 }
 
-/// Reads `verdict.json`. Fails if it is missing or malformed.
 pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
     let path = dir.join("verdict.json");
     let text = read_text(&path).with_context(|| {
@@ -249,7 +247,6 @@ pub fn read_verdict(dir: &Path) -> anyhow::Result<Judgement> {
     Judgement::read(text.as_bytes()).with_context(|| format!("{} is malformed", path.display()))
 }
 
-/// Writes `story.json`, `witness.txt` and `report.html`. Fails if the directory cannot be read or written.
 pub fn write_report(dir: &Path, judgement: &Judgement) -> anyhow::Result<Story> {
     let (plan, recorded) = read(dir, Folder::Dir(dir))?;
     output::check_in(dir, &PAGES)?;
@@ -328,7 +325,6 @@ fn is_broken(judgement: &Judgement, guarantee: Guarantee) -> bool {
     checks.any(|check| check.guarantee == guarantee && check.verdict == Verdict::Violated)
 }
 
-/// The files that [`write_pages`] writes.
 const PAGES: [(&str, OutputKind); 3] = [
     ("story.json", OutputKind::RunStory),
     ("witness.txt", OutputKind::RunWitness),

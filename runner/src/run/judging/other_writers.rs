@@ -43,7 +43,7 @@ pub(super) fn hide(recorded: &mut Recorded) {
     renumber(recorded, own);
 }
 
-/// Renumbers all revisions as if only `own`, and the changes that responses show, had happened.
+/// Renumbers revisions consecutively, counting only those in `own` and those that the run's own writes returned.
 fn renumber(recorded: &mut Recorded, mut own: Vec<i64>) {
     visit(recorded, &mut |revision, role| {
         own.extend((role == Role::Change && *revision > 0).then_some(*revision));
@@ -130,7 +130,6 @@ fn for_each_outcome(recorded: &mut Recorded, change: &mut dyn FnMut(&mut Outcome
     }
 }
 
-/// Calls `visitor` for every revision in the records.
 fn visit(recorded: &mut Recorded, visitor: Visitor<'_>) {
     for_each_outcome(recorded, &mut |outcome| {
         if let Outcome::Ok { response } = outcome {

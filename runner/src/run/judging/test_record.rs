@@ -13,20 +13,18 @@ use scenarios::plan::{Plan, about};
 
 use crate::run::run_dir;
 
-/// The file that stores the [`TestRecord`].
 pub const TEST_RECORD: &str = "test.json";
 
 /// The scenario name in the plans of `gauntlet test`.
 pub const TEST_SCENARIO: &str = "test";
 
-/// How the note starts that every run of `gauntlet test` records first.
+/// The prefix of the first note that every `gauntlet test` run records.
 pub(crate) const VALUES_NOTE: &str = "Values are recorded as";
 
 pub fn write_test_record(dir: &Path, record: &TestRecord) -> anyhow::Result<()> {
     run_dir::write_whole(&dir.join(TEST_RECORD), &serde_json::to_vec_pretty(record)?)
 }
 
-/// Returns `None` if the run has no such file.
 pub fn read_test_record(folder: Folder<'_>) -> anyhow::Result<Option<TestRecord>> {
     match folder.open(TEST_RECORD) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -42,7 +40,8 @@ fn is_test(plan: &Plan, recorded: &Recorded) -> bool {
     plan.scenario == TEST_SCENARIO && recorded.observations.list.iter().any(is_values_note)
 }
 
-/// In a test, the steps stop when the command exits, and the command may request others.
+/// Adjusts the plan's summary to the faults that a test really ran: steps stop when the command exits, and it may
+/// request others.
 pub(super) fn fit_to_command(mut planned: About, plan: &Plan, recorded: &Recorded) -> About {
     if !is_test(plan, recorded) {
         return planned;

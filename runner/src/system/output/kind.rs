@@ -20,15 +20,10 @@ pub enum OutputKind {
     /// `places.json`.
     HuntPlaces,
     ManPage,
-    /// `verdict.json` in a run directory.
     RunVerdict,
-    /// `story.json` in a run directory.
     RunStory,
-    /// `measurements.json` in a run directory.
     RunMeasurements,
-    /// `witness.txt` in a run directory.
     RunWitness,
-    /// `report.html` in a run directory.
     RunReport,
     /// A salvaged snapshot. It may be the only copy of its data, so it is never replaced.
     Snapshot,

@@ -9,7 +9,6 @@ use std::path::Path;
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use tempfile::{Builder, NamedTempFile, TempPath};
 
-/// The start of the names of incomplete files.
 pub const PREFIX: &str = ".part-";
 const DESCRIPTORS: &str = "/proc/self/fd";
 

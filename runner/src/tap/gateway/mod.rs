@@ -32,7 +32,6 @@ pub(super) struct Gateway {
     has_seen_request: bool,
 }
 
-/// One HTTP request and its response.
 struct Exchange {
     /// `None` if the request is not a call of the gateway, or if the call has ended.
     call: Option<CallStream>,
@@ -65,7 +64,6 @@ impl Gateway {
         })
     }
 
-    /// The calls that are still in flight.
     pub(super) fn into_calls(self) -> impl Iterator<Item = CallStream> {
         self.exchanges
             .into_iter()
@@ -181,7 +179,7 @@ impl Exchange {
         }
     }
 
-    /// An empty body is an empty message.
+    /// Handles the end of a request's body. An empty body counts as an empty protobuf message.
     async fn on_request_end(&mut self, recorder: &mut ConnectionRecorder) {
         if let Some(stream) = &mut self.call
             && !self.has_request_message

@@ -13,7 +13,6 @@ use checker::run::{Class, class_of};
 
 use super::Admin;
 
-/// Time limit for undoing one change.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -24,8 +23,7 @@ pub struct Leftovers(Arc<Mutex<LeftoverState>>);
 
 #[derive(Default)]
 struct LeftoverState {
-    /// Alarms by member ID and kind. The value is true if a request with an unknown outcome may still raise the
-    /// alarm.
+    /// Alarms by member ID and kind, each with whether a request with an unknown outcome may still raise it.
     alarms: BTreeMap<(u64, bool), bool>,
     /// The target version of an enabled downgrade.
     downgrade: Option<String>,

@@ -28,8 +28,7 @@ use crate::cluster::Cluster;
 
 pub const ASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// Time limit of requests that process a member's whole database: defragmentation, which blocks the member, and
-/// snapshots.
+/// The timeout of requests that process a member's whole database: defragmentation and snapshots.
 const FULL_SCAN_LIMIT: Duration = Duration::from_secs(30);
 
 const POLL: Duration = Duration::from_millis(50);
@@ -45,7 +44,6 @@ pub struct Admin {
     client_auth: Arc<ClientAuth>,
     sessions: Sessions,
     left: Leftovers,
-    /// The ID of the leader that a member last reported.
     last_leader: Arc<AtomicU64>,
     /// The running voters that failed the liveness probes, if any did.
     failed_liveness: Arc<OnceLock<BTreeMap<String, Responsiveness>>>,
@@ -181,8 +179,7 @@ impl Admin {
         unreachable!("the second attempt returns")
     }
 
-    /// Authenticates as `user` with the password that the harness assigns to `owner`, and caches the token for later
-    /// requests.
+    /// Authenticates as `user` with the password that the harness assigns to `owner`, and caches the token.
     pub async fn log_in(
         &self,
         purpose: Purpose,
@@ -482,7 +479,6 @@ impl Admin {
         }
     }
 
-    /// Applies an auth change through any voter.
     pub async fn change_auth(
         &self,
         purpose: Purpose,

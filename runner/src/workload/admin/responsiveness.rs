@@ -13,7 +13,7 @@ const HOPELESS_LIMIT: Duration = Duration::from_millis(200);
 /// The timeout of a request that a member can respond to without a quorum, unless it is deadlocked.
 const LOCAL_LIMIT: Duration = Duration::from_secs(2);
 
-/// How a voter behaves that failed the liveness probes.
+/// How a voting member that failed the liveness probes responds to requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Responsiveness {
     /// It rejects requests promptly.

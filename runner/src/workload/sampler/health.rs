@@ -14,7 +14,7 @@ use crate::workload::traffic::Gate;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval for an endpoint that a limit names.
+/// The polling interval for an endpoint that one of the scenario's `[[limit]]`s refers to.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of probes per member and path. Longer runs probe less often.

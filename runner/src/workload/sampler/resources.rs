@@ -18,10 +18,8 @@ const DB_SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
 /// How often a request is sent to etcd before it counts as unanswered. On a busy machine, one may time out.
 const ATTEMPTS: u32 = 3;
 
-/// The length to which a matching log line is cut.
 const LINE_CHARS_MAX: usize = 1_000;
 
-/// Samples the members that are running.
 pub(super) async fn sample_members(
     admin: &Admin,
     plan: &Plan,
@@ -120,7 +118,7 @@ async fn get(http: &HttpClient, path: &str, attempts: u32) -> Option<HttpRespons
     None
 }
 
-/// What follows `prefix` in the names of the measurements that have a limit.
+/// The names of the measurements that have a limit and start with `prefix`, with the prefix removed.
 fn limited_names<'a>(plan: &'a Plan, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     let limits = plan.limits.iter();
     limits.filter_map(move |limit| limit.measure.as_deref()?.strip_prefix(prefix))

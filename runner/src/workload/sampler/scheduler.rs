@@ -12,7 +12,7 @@ use crate::workload::admin::Admin;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval in plans with limits, which need to know when the machine was busy.
+/// The sampling interval if the scenario has `[[limit]]`s, whose check must know when the machine was busy.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
 
 const SAMPLES_MAX: u32 = 10_000;
@@ -48,7 +48,6 @@ impl<'a> SchedulerSampler<'a> {
         Ok(sampler)
     }
 
-    /// Samples until the future is dropped or the recorder stops.
     pub(super) async fn poll(&mut self) -> anyhow::Result<()> {
         loop {
             tokio::time::sleep(self.interval).await;

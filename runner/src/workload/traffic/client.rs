@@ -31,7 +31,6 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates the planned client, pinned to `endpoint`. Fails if the endpoint or the client's seed is invalid.
     pub fn new(
         plan: &ClientPlan,
         traffic: &TrafficPlan,

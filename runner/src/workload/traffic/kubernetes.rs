@@ -23,14 +23,12 @@ pub(super) const TURNS: &str = "compact_rev_key";
 /// The state that an API server keeps between requests.
 #[derive(Default)]
 pub(super) struct ApiServer {
-    /// The purpose of the request in flight.
     pending: Option<PendingRequest>,
     next: Option<Request>,
     /// The version of `compact_rev_key` at this API server's last attempt to compact.
     turns: i64,
     /// The store's revision at this API server's last attempt to compact, or 0 before the first.
     turn_at: i64,
-    /// The lease to reuse for further keys.
     lease: Option<Lease>,
 }
 

@@ -14,12 +14,10 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha20Rng;
 use scenarios::stream::Stream;
 
-/// Length at which a list is replaced by a new one.
 const LENGTH_MAX: usize = 64;
 /// Maximum number of appends per client, which keeps different clients' elements distinct.
 const APPENDS_MAX: u64 = 1_000_000_000;
 
-/// A client's list-append state, with its own random number generator.
 pub(super) struct Lists {
     rng: ChaCha20Rng,
     client: u32,
@@ -47,7 +45,6 @@ impl Lists {
         self.next.take()
     }
 
-    /// A read of one to three lists.
     pub(super) fn read(&mut self) -> TxnRequest {
         let first = self.rng.random_range(0..self.generations.len());
         let count = self.rng.random_range(1..=3.min(self.generations.len()));

@@ -73,7 +73,6 @@ pub struct Shared {
     pub counters: Arc<Counters>,
     /// Every requested lease, whether or not the grant was acknowledged. They are revoked at the end of the run.
     pub leases: Arc<Mutex<Vec<i64>>>,
-    /// The most recently revoked lease.
     pub revoked: watch::Sender<i64>,
     /// The revisions that clients have seen, from which watchers choose their start revisions.
     pub seen: Arc<Seen>,

@@ -28,7 +28,6 @@ const BROADCAST_WATCH_ID: i64 = -1;
 /// How long a stream is read after its last watch was canceled, so that messages after the cancellation are recorded.
 const LINGER: Duration = Duration::from_millis(50);
 
-/// The client that opens a watch, and its session.
 pub(super) struct WatchClient<'a> {
     pub(super) client: u32,
     pub(super) member: &'a str,
@@ -95,8 +94,7 @@ impl StreamWatch {
         Outcome::Ok { response }
     }
 
-    /// Records a watch message. A message after the watch's end, or for an unknown ID, does not update the watch's
-    /// state.
+    /// Records a watch message. It updates the watch's state only if the watch is open and the ID matches.
     async fn record(
         &mut self,
         recorder: &Recorder,
@@ -142,8 +140,7 @@ impl Watches {
         self.all.iter_mut().filter(|watch| watch.is_open())
     }
 
-    /// Records a message for the watches that it is addressed to. A message for an unknown ID is recorded for the
-    /// first watch.
+    /// Records a message for the watches that it addresses or, if its ID is unknown, for the first watch.
     async fn take(&mut self, message: pb::WatchResponse) -> Result<(), RecorderGone> {
         let response = watch_response(message);
         self.shared.seen.saw(response.header.revision);
@@ -373,7 +370,6 @@ fn wrap_request(request: RequestUnion) -> pb::WatchRequest {
     }
 }
 
-/// Sleeps until `at`, or forever if it is `None`.
 async fn sleep_until_some(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at).await,

@@ -18,7 +18,6 @@ use super::{ClientEnd, Shared};
 /// Delay after a watch that failed or that the store closed.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Maximum number of keys in a watch cache's list request.
 const LIST_MAX: i64 = 10_000;
 
 pub struct Watcher {
@@ -42,7 +41,6 @@ struct UnaryClient {
 }
 
 impl UnaryClient {
-    /// Sends a request, and returns the response if it succeeded.
     async fn ask(&mut self, request: Request) -> Result<Option<Response>, RecorderGone> {
         let sending = tokio::select! {
             sending = self.shared.gate.pass() => sending,
@@ -72,7 +70,6 @@ impl UnaryClient {
 }
 
 impl Watcher {
-    /// Creates the planned watcher, pinned to `endpoint`. Fails if the endpoint or the watcher's seed is invalid.
     pub fn new(
         plan: &WatcherPlan,
         traffic: &TrafficPlan,

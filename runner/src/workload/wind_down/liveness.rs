@@ -133,7 +133,7 @@ async fn probe(admin: &Admin, voter: String, round: u32, start: Instant) -> anyh
     })
 }
 
-/// Finds out which requests a voter that failed still responds to.
+/// Determines which requests a voter still responds to after it has failed the liveness probes.
 async fn classify(admin: &Admin, probe: &Probe) -> anyhow::Result<(String, Responsiveness)> {
     let status = admin.status(Purpose::Watchdog, 0, &probe.voter);
     let responsiveness = if !probe.has_timed_out {

@@ -23,20 +23,18 @@ use crate::workload::setup::{account, content};
 /// Time after healing within which every voter must serve and every member must catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
 
-/// Time limit of the final administrative changes.
 const CHANGE_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long to poll Status until two consecutive rounds are equal.
 const REST_LIMIT: Duration = Duration::from_secs(20);
 
-/// Replaces both of these limits if a voter has failed the liveness probes.
+/// The shorter time limit for final changes and for settling, if a voter has failed the liveness probes.
 const FAILED_LIMIT: Duration = Duration::from_millis(500);
 
 const LOCK_LEASE: i64 = 0x6761_756e_746c_6574;
 
 const ROUND: Duration = Duration::from_millis(100);
 
-/// Maximum rounds of HashKV while the hashes differ.
 const HASH_ROUNDS: u32 = 2;
 
 /// Delay between HashKV rounds: long enough to compact a run's few thousand revisions.

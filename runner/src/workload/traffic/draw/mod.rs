@@ -540,7 +540,6 @@ impl Draw {
         }
     }
 
-    /// Updates the client's knowledge from the outcome of a request.
     pub(super) fn learn(&mut self, request: &Request, outcome: &Outcome) {
         self.lists.learn(outcome);
         self.tombstone.learn(request, outcome);

@@ -13,15 +13,13 @@ use tokio::time::{Instant, sleep};
 use super::{StreamWatch, WatchClient, Watches};
 use crate::workload::traffic::Seen;
 
-/// How long to wait on a silent watch stream: the checker's limit of 5 whole seconds, plus a partial second at each
-/// end.
+/// How long to wait on a silent watch stream: the checker's limit of 5 s, plus a partial second at each end.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// The longest wait for a watch stream that keeps delivering a backlog.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// The delay before each read that shows the member to be serving. A correct watch has normally caught up before the
-/// first.
+/// The delay before each read that proves that the member is serving. A correct watch usually catches up sooner.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
