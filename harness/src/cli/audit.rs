@@ -123,7 +123,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(conclusion.and(listed).json(args.json))
 }
 
-/// Fails unless at least one member reports its version.
+/// Asks running members for their versions. Fails unless at least one reports it.
 fn running_members(connection: &ConnectionArgs) -> anyhow::Result<Vec<MemberVersion>> {
     let options = connection.options()?.ok_or_else(|| {
         usage("pass an etcd version such as 3.5.12, an image, a binary, or --endpoints")
@@ -149,7 +149,8 @@ fn official_release(version: Version) -> Release {
     (version, spec)
 }
 
-/// Arguments that are not files or `--store` values are read as one text, so that pasted output needs no quotes.
+/// Finds the releases that the arguments name. Those that are not files or `--store` values are joined into one text,
+/// so that pasted output needs no quotes.
 fn releases_in(arguments: &[String]) -> anyhow::Result<Vec<Release>> {
     let (mut releases, mut texts, mut words) = (Vec::new(), Vec::new(), Vec::new());
     for argument in arguments {

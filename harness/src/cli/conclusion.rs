@@ -1,4 +1,4 @@
-//! The rule behind every exit code: a pass states what it covered, and needs coverage.
+//! Derives every exit code. A command passes only if it has checked something, and it states how much.
 //!
 //! Every command returns a [`Conclusion`]. A command that checks something can only build one together with its
 //! [`Coverage`], so it cannot pass without having checked anything.
@@ -101,7 +101,8 @@ impl Conclusion {
         json: false,
     };
 
-    /// The result of a check. `work` is its unit of work: if that is zero, nothing ran.
+    /// The result of a command that checks something. `work` counts its runs or the like: if zero, the result is
+    /// "nothing ran".
     pub(crate) fn new(exit: Exit, work: Coverage) -> Self {
         Self {
             claimed: exit,
@@ -141,7 +142,7 @@ impl Conclusion {
         }
     }
 
-    /// The sentence that states the coverage of a pass, or the coverage that prevented one.
+    /// A sentence that says how much was checked, or what was checked too little for a pass.
     fn statement(&self) -> Option<String> {
         if !is_pass(self.claimed) || self.coverage.is_empty() {
             return None;

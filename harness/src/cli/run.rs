@@ -180,8 +180,8 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 struct Next {
     scenario: usize,
     number: u64,
-    /// Set from the scenario's first run on, so that a signal stops it gracefully. Before that, a release may be
-    /// installing, and a signal exits immediately.
+    /// Defers signals from the scenario's first run on, so that it stops gracefully. Before that, for example while a
+    /// release is being installed, a signal exits immediately.
     held: Option<watch::Receiver<&'static str>>,
 }
 
@@ -278,7 +278,8 @@ fn conclude(outcomes: &[Outcome], requested_runs: u64) -> Conclusion {
 }
 
 impl Args {
-    /// The store to test. `ETCDCTL_ENDPOINTS` alone selects no cluster, since a run writes to it.
+    /// Resolves the store to test. `ETCDCTL_ENDPOINTS` alone does not select a cluster, because a run would write to
+    /// it.
     fn subject(&self) -> anyhow::Result<Subject> {
         let Some(options) = self.connection.options_if_named()? else {
             return resolve(&self.store, &self.without);

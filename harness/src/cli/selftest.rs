@@ -190,7 +190,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     Ok(conclusion)
 }
 
-/// Fails if a bug or scenario that the user named would not be tested, because the two lists do not match.
+/// Fails if a bug or scenario that the user named would not be tested with any of the named scenarios or bugs.
 fn reject_untested(selection: &Selection<'_>) -> anyhow::Result<()> {
     if selection.bugs.is_empty() || selection.scenarios.is_empty() {
         return Ok(());

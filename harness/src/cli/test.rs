@@ -193,7 +193,7 @@ impl Args {
     }
 }
 
-/// Logs to standard error, as etcd does.
+/// Stands in for the `etcd` binary that a test fixture starts. Logs to standard error, as etcd does.
 fn act_as_etcd(options: &TestOptions, flags: &[String]) -> anyhow::Result<Conclusion> {
     let judged = envtest::serve(options, flags, |addresses| {
         // Fixtures wait for these lines of etcd's log.

@@ -32,7 +32,7 @@ const DEPTH_MAX: usize = 32;
 const RUN_FILES: [&str; 3] = ["faults.jsonl", "verdict.json", "story.json"];
 /// Maximum size of a file that is read into memory, in bytes.
 const FILE_MAX: u64 = 16 << 20;
-/// Bytes read from the end of a stream that is still being written.
+/// How many bytes are read from the end of a `.jsonl` file that a run is still writing.
 const TAIL: u64 = 1 << 19;
 const TEXT_MAX: usize = 300;
 
@@ -196,7 +196,7 @@ impl RunIndex {
         Judgement::read(&self.read(&join_path(dir, "verdict.json"))?).ok()
     }
 
-    /// The last records of a stream.
+    /// The last records of one of a run's `.jsonl` files.
     fn tail<T: StreamRecord>(&self, path: &str) -> Vec<T> {
         let read = || {
             let mut file = self.open(path)?;

@@ -156,7 +156,7 @@ pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
     publish::publish(&mut suite, args)
 }
 
-/// The results before any store is known.
+/// A suite result without stores or runs, to be filled in later.
 fn empty_suite(args: &Args, began: SystemTime) -> Suite {
     let name = if args.scenarios.is_empty() {
         format!("{:?}", args.suite).to_lowercase()
@@ -238,7 +238,7 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
     suite.hunt = Some(summary.covered);
 }
 
-/// The scenarios of `smoke`, chosen by how many disabled etcd functions they detect per second. None needs root or ptrace.
+/// The scenarios of the `smoke` suite: those that catch the most planted defects per second. None needs root or ptrace.
 const SMOKE: [&str; 13] = [
     "steady",
     "random-kills",
@@ -255,8 +255,7 @@ const SMOKE: [&str; 13] = [
     "corrupt-periodic",
 ];
 
-/// Scenarios that only the nightly suite runs. They wait minutes for etcd's timers, or wait out a stall that no release
-/// tolerates.
+/// Scenarios that only the nightly suite runs, because they wait a long time for etcd's timers or for a stall to end.
 const SLOW: [&str; 6] = [
     "lease-checkpoints",
     "compact-revision",

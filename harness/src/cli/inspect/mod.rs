@@ -72,7 +72,7 @@ pub(super) struct Args {
     connection: ConnectionArgs,
 }
 
-/// Accepts the same forms of a version as `audit`.
+/// Parses an etcd version, in any form that `audit` accepts.
 fn release(text: &str) -> Result<Version, String> {
     match audit::versions_in(text)?.as_slice() {
         [version] if version.major == 3 => Ok(version.clone()),
@@ -156,7 +156,7 @@ impl Args {
         Files::find_within(&self.files, self.unpack_limit).map_err(|error| usage(error.to_string()))
     }
 
-    /// Unpacked files are removed before this returns.
+    /// Finds the files to inspect and processes them. Unpacked files are removed before this returns.
     fn read_files<T>(
         &self,
         read: impl FnOnce(&Files) -> Result<T, datadir::Error>,
