@@ -13,7 +13,8 @@ use scenarios::Scenario;
 
 use crate::changes::is_standard;
 
-/// The weights of words by their origin. A function's own name has weight 1.
+// A changed function is matched with scenarios by words. A word in the function's own name has weight 1. These are the
+// weights of words in the names of its receiver type, callees and callers, and in its string constants.
 const RECEIVER_WEIGHT: f64 = 0.6;
 const CALLEE_WEIGHT: f64 = 0.35;
 const STRING_WEIGHT: f64 = 0.2;

@@ -105,7 +105,7 @@ fn releases(field: &Field<'_>) -> Option<semver::VersionReq> {
     parsed.map_err(report).ok()
 }
 
-/// The problems of a stored or edited plan's limits.
+/// Validates a plan's `[[limit]]` entries, and returns one message for each error.
 pub(crate) fn flaws(plan: &Plan) -> Vec<String> {
     let limits = plan.limits.iter().zip(1..);
     let flaws = limits.flat_map(|(limit, number): (_, usize)| {

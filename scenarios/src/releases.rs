@@ -70,7 +70,7 @@ impl Plan {
         Ok(older)
     }
 
-    /// The store under test: the one that members start on, unless they are upgraded to it.
+    /// The store under test: the target of the upgrade in an upgrade scenario, and otherwise the initial store.
     pub fn tested_store(&self) -> &StorePin {
         let swapped = self.steps.iter().find_map(|step| match &step.action {
             Action::Swap { store, .. } if self.under_test.as_ref() == Some(store) => {

@@ -65,7 +65,8 @@ pub struct RunningMember {
 }
 
 impl RunningCluster {
-    /// Reads the Status of each endpoint, and writes nothing. `allowed` are features of [`CLUSTER_WIDE`].
+    /// Reads the Status of each endpoint, and writes nothing. `allowed` lists the [`CLUSTER_WIDE`]
+    /// operations that the user permits.
     pub async fn connect(
         options: ConnectOptions,
         key_prefix: String,

@@ -198,7 +198,7 @@ impl KnownBugs {
 fn scenario(name: &str) -> anyhow::Result<Scenario> {
     if triage::replay::is_sequence(name) {
         return Err(usage(format!(
-            "{name} is not a scenario file: pass the requests of a finding to gauntlet hunt --replay"
+            "{name} is not a scenario file: if it holds the requests of a hunt's finding, pass it to gauntlet hunt --replay"
         )));
     }
     let found = scenarios::find(name)?;

@@ -146,7 +146,7 @@ pub(crate) fn has_valid_checksum(snapshot: &Path) -> Result<(), String> {
 fn restore(snapshot: &Path, data_dir: &Path) -> anyhow::Result<()> {
     let (snapshot, path) = (Database::open(snapshot)?, database_in(data_dir));
     fs::remove_dir_all(data_dir.join("member"))?;
-    fs::create_dir_all(path.parent().context("the database has no directory")?)?;
+    fs::create_dir_all(path.parent().context("the database path has no parent")?)?;
     let mut writer = Writer::create(&path)?;
     for bucket in RESTORED_BUCKETS {
         writer.bucket(bucket)?;

@@ -97,7 +97,7 @@ fn terms(arm: &Arm) -> anyhow::Result<Terms> {
         Act::Report => "off".into(),
         Act::Skip { .. } | Act::Fail { .. } | Act::Short { .. } => {
             bail!(
-                "{:?}: a failpoint can only kill, hold and report",
+                "{:?}: a failpoint supports only the acts kill, hold and report",
                 arm.fault
             )
         }

@@ -174,9 +174,9 @@ pub enum Clients {
     /// Only links between members.
     #[default]
     Spared,
-    /// Links between members, and the targets' client links.
+    /// The fault affects the targets' client links as well as the links between members.
     Also,
-    /// Only the targets' client links.
+    /// The fault affects only the targets' client links.
     Only,
 }
 
