@@ -172,6 +172,9 @@ impl Cluster {
     }
 
     /// Sends SIGKILL, waits for the exit, and returns the former pid. That of a remote member is 0.
+    ///
+    /// Fails if the member has already exited, unless an injected error or corruption made it exit. A plan cannot know
+    /// whether a member survives such a fault.
     pub async fn kill(&self, name: &str) -> anyhow::Result<i32> {
         if self.is_remote() {
             return self
@@ -180,9 +183,23 @@ impl Cluster {
                 .map(|()| 0);
         }
         let handle = self.plan_end(name, How::Killed, "kill").await?;
-        handle.kill()?;
+        let signalled = handle.kill();
+        if signalled.is_err() && !self.exited_after_disk_error(name).await? {
+            signalled?;
+        }
         handle.exit().await;
         Ok(handle.pid())
+    }
+
+    /// Whether the member's process has exited because of an injected error or corruption.
+    async fn exited_after_disk_error(&self, name: &str) -> anyhow::Result<bool> {
+        let members = self.inner.members.lock().await;
+        let Some(running) = &find(&members, name)?.running else {
+            return Ok(false);
+        };
+        let end = running.end().await;
+        let cause = end.as_ref().and_then(|end| end.excuse());
+        Ok(cause.is_some_and(|cause| matches!(cause.how, How::Failed | How::Damaged)))
     }
 
     /// Sends SIGTERM, waits for the exit, and returns the former pid. A paused member is resumed to handle the signal.
