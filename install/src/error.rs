@@ -40,7 +40,8 @@ pub enum InstallError {
     /// The file cannot be run, or its `--version` output is not etcd's.
     #[error(
         "{path} is not an etcd this machine can run: {detail}. Check that `{path} --version` \
-         prints `etcd Version: …`, or write `etcd@<version>` to have one installed"
+         prints `etcd Version: …`, or write `etcd@<version>` to have one installed. For another store, \
+         create a store file with `gauntlet doctor --store {path} --write FILE`"
     )]
     NotEtcd { path: PathBuf, detail: String },
     /// An archive does not match its published checksum. No other source is tried after this.

@@ -49,6 +49,18 @@ pub(crate) fn version_of(binary: &Path) -> Result<Version, InstallError> {
     )))
 }
 
+/// The release of the first of these files that is named `etcd` and is a binary of etcd. No other file is executed.
+pub fn release_among(files: impl IntoIterator<Item = PathBuf>) -> Option<Version> {
+    let mut named = files.into_iter().filter(|file| file.ends_with("etcd"));
+    named.find_map(|file| version_of(&file).ok())
+}
+
+/// What a binary prints when it is run in an empty directory, such as its help. `binary` is an absolute path.
+pub fn output_of(binary: &Path, arguments: &[&str]) -> Result<String, String> {
+    let finished = run_isolated(binary, arguments.iter().copied())?;
+    Ok(format!("{}\n{}", finished.stdout, finished.stderr))
+}
+
 /// Runs a binary, named by its absolute path, in an empty directory and with a minimal environment.
 pub(crate) fn run_isolated<'a>(
     binary: &Path,

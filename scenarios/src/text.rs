@@ -89,6 +89,7 @@ impl Plan {
             points,
             without,
             name,
+            wrapped_etcd,
         } = store;
         text.push_str("\n[store]\n");
         for (key, value) in [("spec", spec), ("version", version), ("sha256", sha256)] {
@@ -99,6 +100,9 @@ impl Plan {
         }
         if *points {
             line(&mut text, "points", points);
+        }
+        if !wrapped_etcd.is_empty() {
+            line(&mut text, "wrapped_etcd", wrapped_etcd);
         }
         if !without.is_empty() {
             line(&mut text, "without", without);

@@ -91,7 +91,16 @@ impl Cluster {
         spec.envs = self.env(&flags);
         spec.envs.extend(points::environment(member));
         let log_from = std::fs::metadata(member.log()).map_or(0, |log| log.len());
-        spec.cwd = Some(member.dir.clone());
+        // A command without `{data_dir}` keeps its data in its working directory, where disk faults must reach it.
+        let has_data_flag = member.program.arguments.uses("data_dir");
+        spec.cwd = Some(
+            if has_data_flag {
+                &member.dir
+            } else {
+                &data_dir
+            }
+            .clone(),
+        );
         spec.namespaces.extend(member.namespace.clone());
         let disks = inner.disks.iter().map(|disks| disks.namespace());
         spec.namespaces.extend(disks);

@@ -23,6 +23,7 @@ pub(super) fn resolve(
         version: String::new(),
         sha256: install::sha256_of(&binary)?,
         kind: StoreKind::Command,
+        wrapped_etcd: wrapped_etcd([command], Path::new("")),
         ..StorePin::default()
     };
     let program = Program {
@@ -31,6 +32,15 @@ pub(super) fn resolve(
         version: String::new(),
     };
     Ok((pin, program))
+}
+
+/// The release of the etcd binary that one of these commands runs, or names by its path. Empty if there is none.
+pub(super) fn wrapped_etcd<'a>(commands: impl IntoIterator<Item = &'a str>, dir: &Path) -> String {
+    let commands = commands.into_iter().filter_map(shlex::split);
+    let words = commands.flat_map(|words| words.into_iter().enumerate());
+    let names = words.filter(|(index, word)| *index == 0 || word.contains('/'));
+    let files = names.filter_map(|(_, name)| deploy::find_program(&name, dir).ok());
+    install::release_among(files).map_or_else(String::new, |release| release.to_string())
 }
 
 pub(super) fn resolve_file(

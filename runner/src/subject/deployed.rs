@@ -13,7 +13,7 @@ use scenarios::stores::file::StoreFile;
 use scenarios::stores::{Feature, Without};
 use semver::Version;
 
-use super::commands::lacks_by_command;
+use super::commands::{lacks_by_command, wrapped_etcd};
 use super::{Subject, embedded_release};
 use crate::cluster::environment::Topology;
 use crate::cluster::{Program, Template, member_placeholders};
@@ -73,8 +73,11 @@ pub(super) fn resolve(
         .file_name()
         .unwrap_or_default()
         .to_string_lossy();
+    let of_services = file.services.iter().map(|service| &service.command);
+    let local_commands = file.command.iter().chain(of_services).map(String::as_str);
     let pin = StorePin {
         spec: format!("cmd-file:{path}"),
+        wrapped_etcd: wrapped_etcd(local_commands, &deployment.dir),
         version: file.version.clone(),
         sha256: combined_hash(Path::new(path), &program.binary)?,
         kind: release.map_or(StoreKind::Command, |_| StoreKind::Etcd),

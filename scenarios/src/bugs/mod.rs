@@ -164,6 +164,9 @@ impl Bug {
         let release = match store.kind {
             StoreKind::Etcd if self.store == ETCD => store.release()?,
             StoreKind::Embedded if self.embedded => EMBEDDED.clone(),
+            StoreKind::Command if self.store == ETCD && !store.wrapped_etcd.is_empty() => {
+                store.wrapped_etcd.parse().ok()?
+            }
             StoreKind::Command if store.program().as_ref() == Some(&self.store) => {
                 store.version.parse().ok()?
             }
@@ -395,6 +398,22 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn a_command_has_the_bugs_of_the_etcd_that_it_wraps() {
+        let count = |wrapped_etcd: &str| {
+            let pin = StorePin {
+                spec: "cmd:./gateway.sh".into(),
+                kind: StoreKind::Command,
+                wrapped_etcd: wrapped_etcd.into(),
+                ..StorePin::default()
+            };
+            of_store(&pin).len()
+        };
+        let of_release = of_release(&Version::new(3, 5, 9)).len();
+        assert!(of_release > 0);
+        assert_eq!((count(""), count("3.5.9")), (0, of_release));
+    }
 
     #[test]
     fn every_row_names_what_there_is_and_no_bug_is_there_twice() {

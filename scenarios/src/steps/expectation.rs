@@ -38,10 +38,10 @@ rpcs! {
     GetFirstRevision "get_first_revision" Compact;
     Put "put";
     PutLarge "put_large";
-    Delete "delete";
+    Delete "delete" DeleteRange;
     TxnPut "txn_put" Txn;
     TxnLarge "txn_large" Txn;
-    TxnDuplicate "txn_duplicate" Txn;
+    TxnDuplicate "txn_duplicate" Txn | Validation;
     Compact "compact" Compact;
     LeaseGrant "lease_grant" Lease;
     MemberList "member_list" Membership;

@@ -76,7 +76,7 @@ actions! { f;
         clients: bool = f.boolean("clients", true)
     }
     /// Cut all clients off until their leases have expired. Leases with a TTL above `max_ttl` are not waited for.
-    ExpireLeases "expire_leases" [needs = &[Feature::Lease], effect = "was unreachable until leases expired"] {
+    ExpireLeases "expire_leases" [needs = &[Feature::Lease, Feature::LeaseList], effect = "was unreachable until leases expired"] {
         how: How = f.pick("how", "way to cut", &[("blackhole", How::Blackhole), ("reset", How::Reset)]),
         max_ttl_ms: u64 = f.millis("max_ttl", SECOND..=HOUR, 60 * SECOND)
     }
@@ -160,7 +160,7 @@ actions! { f;
     }
     /// Send sequential transactions of one put and a hundred sorted reads of all keys. They are slow only on the
     /// target, since etcd's other members skip the reads.
-    SortedReads "sorted_reads" [one = true, needs = &[Feature::Txn, Feature::AllKeys]] {
+    SortedReads "sorted_reads" [one = true, needs = &[Feature::Txn, Feature::AllKeys, Feature::RangeOptions]] {
         target: Target = f.target(),
         count: u32 = f.count("count", 1..=10_000, 1) as u32
     }

@@ -88,6 +88,22 @@ features! {
     AtomicExpiry "atomic-expiry"
     /// Puts and deletes in a transaction return the previous key-values if `prev_kv` is set.
     TxnPrevKv "txn-prev-kv"
+    /// `DeleteRange` outside a transaction.
+    DeleteRange "delete-range"
+    /// Sorted ranges, revision filters, and `limit` or `count_only` on a single key.
+    RangeOptions "range-options"
+    /// `ignore_value` and `ignore_lease`.
+    PutOptions "put-options"
+    /// Nested transactions, and comparisons of a key range.
+    TxnOptions "txn-options"
+    /// Watch filters, and watch IDs that the client chooses.
+    WatchOptions "watch-options"
+    /// `LeaseLeases`.
+    LeaseList "lease-list"
+    /// The Lock and Election services.
+    Locks "locks"
+    /// Invalid requests are rejected, such as a put of an empty key or a compaction at a future revision.
+    Validation "validation"
 }
 
 impl fmt::Display for Feature {

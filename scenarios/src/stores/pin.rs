@@ -22,6 +22,9 @@ pub struct StorePin {
     /// The store's name, if `spec` is a store file.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
+    /// The release of the etcd binary that the store's command runs or wraps, if any. Its known bugs apply too.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub wrapped_etcd: String,
 }
 
 impl StorePin {

@@ -68,35 +68,35 @@ weights! {
     /// Linearizable range of a prefix with a limit.
     ListLimit list_limit = 3
     /// Count or keys only of a prefix.
-    Count count = 2
+    Count count = 2 [RangeOptions]
     /// Serializable range of a prefix.
     ListSerializable list_serializable = 2 [Serializable]
     /// Linearizable range of a prefix, streamed with KV.RangeStream; some have a limit.
     ListStream list_stream = 2 [RangeStream]
     /// Range of a prefix in some order, by key, version, revision or value; some have a limit, bounds by
     /// revision, or a past revision.
-    ListOrdered list_ordered = 3
+    ListOrdered list_ordered = 3 [RangeOptions]
     /// Put of a unique value; half of them ask for the previous key-value.
     Put put = 30
     /// Put with a lease that this client holds.
     PutLease put_lease = 3 [Lease]
     /// Put with `ignore_value` or `ignore_lease`, which is rejected if the key does not exist.
-    PutHalf put_half = 1
+    PutHalf put_half = 1 [PutOptions]
     /// Delete of one key; half of them ask for the previous key-value.
-    Delete delete = 5
-    DeletePrefix delete_prefix = 1
+    Delete delete = 5 [DeleteRange]
+    DeletePrefix delete_prefix = 1 [DeleteRange]
     /// Compare-and-set of one key on its mod revision, value or version, with a read otherwise.
     TxnCas txn_cas = 10 [Txn]
     /// Transaction of several operations on distinct keys of one prefix.
     TxnMulti txn_multi = 5 [Txn]
     /// Transaction of a hundred reads of all keys, sorted by value; slow if there are many keys.
-    TxnSortedReads txn_sorted_reads = 0 [Txn, AllKeys]
+    TxnSortedReads txn_sorted_reads = 0 [Txn, AllKeys, RangeOptions]
     /// Like `txn_multi`, across prefixes. Off by default: if a user may access only some of them, etcd before 3.7
     /// checks different permissions on the proposing member than on the rest, and members diverge (related to
     /// <https://github.com/etcd-io/etcd/issues/18667>).
     TxnAcrossPrefixes txn_across_prefixes = 0 [Txn]
     /// A put or read of one key by a transaction within a transaction.
-    TxnNested txn_nested = 0 [Txn]
+    TxnNested txn_nested = 0 [Txn, TxnOptions]
     /// A put that asks for the previous key-value, in a transaction of its own.
     TxnPrevKv txn_prev_kv = 0 [Txn]
     /// A transaction that reads one to three lists and, if it succeeds, one that appends to one or two of them, guarded
@@ -115,7 +115,7 @@ weights! {
     LeaseKeepAliveAny lease_keep_alive_any = 0 [Lease]
     /// Lease time to live, with keys, of a lease that any client asked for.
     LeaseTimeToLiveAny lease_time_to_live_any = 0 [Lease]
-    LeaseList lease_list = 1 [Lease]
+    LeaseList lease_list = 1 [Lease, LeaseList]
     /// Compaction at the revision of this client's own put (sent first if there was none since its last compaction),
     /// so never at a delete: see `compact_delete`.
     Compact compact = 1 [Compact]
@@ -126,10 +126,10 @@ weights! {
     MemberList member_list = 0 [Membership]
     AlarmList alarm_list = 0 [Alarm]
     /// A request that must be rejected: an empty key, a duplicate key, a future revision, or a nonexistent lease.
-    Wrong wrong = 1 [Txn, Lease, Compact]
+    Wrong wrong = 1 [Txn, Lease, Compact, Validation, PutOptions, DeleteRange, AtomicExpiry]
     /// A delete of one key and, if it deleted it, a compaction at exactly its revision and a watch of
     /// the key from that revision on.
-    CompactDelete compact_delete = 0 [Compact, Watch]
+    CompactDelete compact_delete = 0 [Compact, Watch, DeleteRange]
     /// A transaction that deletes a key and all after it and puts the key again, and a compaction at exactly its
     /// revision.
     CompactRewrite compact_rewrite = 0 [Compact, Txn]

@@ -20,6 +20,8 @@ pub enum OutputKind {
     /// `places.json`.
     HuntPlaces,
     ManPage,
+    /// A store file written by `doctor`.
+    StoreFile,
     RunVerdict,
     RunStory,
     RunMeasurements,
@@ -65,6 +67,7 @@ impl OutputKind {
             Self::HuntProgress => json_with("{", &["stores", "first_seed", "spent_s"]),
             Self::HuntPlaces => start == "[]" || json_with("[{", &["function", "edge", "load"]),
             Self::ManPage => start.starts_with(".ie ") && start.contains("\n.TH gauntlet"),
+            Self::StoreFile => start.starts_with("# Written by `gauntlet doctor`"),
             Self::RunVerdict => json_with("{", &["major", "minor", "build"]),
             Self::RunStory => json_with("{", &["verdict", "scenario", "sentence"]),
             Self::RunMeasurements => json_with(r#"{"starved":"#, &["measurements"]),
