@@ -34,7 +34,9 @@ pub use layout::{Layout, is_member};
 pub use log::{Entry, Log};
 pub use member::{Member, Meta, Revision};
 pub use membership::{Membership, Peer};
-pub use salvage::{SalvageReport, Salvaged, Verification, salvage, salvage_files};
+pub use salvage::{
+    Evidence, Reference, SalvageReport, Salvaged, Verification, salvage, salvage_files,
+};
 pub use snap::{SnapFile, snap_files};
 pub use tree::{Defect, DefectKind};
 pub use wal::{SnapshotRecord, WAL_FILE_BYTES, Wal, WalEnd, WalFile, WalWriter, wal_files};

@@ -98,11 +98,11 @@ fn measure(history: History, count: u64, has_wal: bool) -> io::Result<f64> {
     let time = after.user_time() + after.system_time() - before.user_time() - before.system_time();
     let seconds = time.num_milliseconds() as f64 / 1000.0;
     println!(
-        "{count} × {} revisions, {} MB: {:.1} s, {seconds:.1} s of processor time, at most {} MB of memory so far",
+        "{count} × {} revisions, {} MiB: {:.1} s, {seconds:.1} s of processor time, at most {} MiB of memory so far",
         history.entries,
-        database.metadata()?.len() / 1_000_000,
+        database.metadata()?.len() >> 20,
         began.elapsed().as_secs_f64(),
-        after.max_rss() / 1000,
+        after.max_rss() >> 10,
     );
     Ok(seconds)
 }

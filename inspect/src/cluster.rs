@@ -8,7 +8,7 @@ use api::pb::etcdserverpb::{AlarmMember, AlarmType};
 use checker::history::words::and;
 use datadir::{Error, Membership, Peer};
 use prost::Message as _;
-use reports::inspection::{Answer, Coverage, FindingKind, Left};
+use reports::inspection::{Answer, Coverage, FindingKind, Left, bytes};
 
 use crate::member::InspectedMember;
 
@@ -361,11 +361,10 @@ fn report_alarms(member: &mut InspectedMember, alarms: &Alarms) {
         (!ids.is_empty()).then(|| and(ids))
     };
     if let Some(ids) = raised_for(AlarmType::Nospace) {
-        let megabytes = |bytes: u64| bytes as f64 / 1e6;
         let text = format!(
-            "a NOSPACE alarm (member {ids}) makes the cluster reject writes; the database has {:.1} MB, of which {:.1} MB is in use",
-            megabytes(member.report.size),
-            megabytes(member.report.size_in_use)
+            "a NOSPACE alarm (member {ids}) makes the cluster reject writes; the database has {}, of which {} is in use",
+            bytes(member.report.size),
+            bytes(member.report.size_in_use)
         );
         member.report.alarms.push("NOSPACE".into());
         member

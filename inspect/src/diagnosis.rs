@@ -23,6 +23,14 @@ pub struct Options {
 /// Diagnoses the members at `paths`, in this order. A path of a WAL directory is treated like one in
 /// [`Options::wal_dirs`]. Fails if a path does not exist, or if none has etcd's files.
 pub(crate) fn diagnose(paths: &[MemberPath], options: &Options) -> Result<Inspection, Error> {
+    Ok(diagnose_members(paths, options)?.0)
+}
+
+/// Like [`diagnose`], and also returns the members with their open files.
+pub(crate) fn diagnose_members(
+    paths: &[MemberPath],
+    options: &Options,
+) -> Result<(Inspection, Vec<InspectedMember>), Error> {
     let release = options.release.as_ref();
     let mut members = open_members(paths, options)?;
     let branch = members.iter().filter_map(|member| member.branch).max();
@@ -61,12 +69,12 @@ pub(crate) fn diagnose(paths: &[MemberPath], options: &Options) -> Result<Inspec
     };
     found.missing.extend(mixed);
     known::name(&mut found, &members, release);
-    for member in members {
-        found.missing.extend(member.doubts);
-        found.coverage.unchecked.extend(member.unchecked);
-        found.members.push(member.report);
+    for member in &members {
+        found.missing.extend_from_slice(&member.doubts);
+        found.coverage.unchecked.extend(member.unchecked.clone());
+        found.members.push(member.report.clone());
     }
-    Ok(found)
+    Ok((found, members))
 }
 
 pub(crate) fn open_members(

@@ -41,7 +41,7 @@ use self::diagnosis::diagnose;
 pub use self::files::{Files, MemberPath, remove_unpacked_files};
 pub use self::overview::{describe_wal_entry, inspect_files};
 pub use self::running::inspect as inspect_running;
-pub use self::salvage::salvage_member;
+pub use self::salvage::{salvage_member, salvage_source};
 
 /// [`inspect_with`] for members that have no separate WAL directories.
 pub fn inspect(

@@ -2,7 +2,7 @@
 
 use checker::known::DiskSymptom;
 use datadir::{Error, Membership, SnapFile};
-use reports::inspection::{Answer, FindingKind};
+use reports::inspection::{Answer, FindingKind, bytes};
 use scenarios::bugs;
 use semver::Version;
 
@@ -53,8 +53,8 @@ fn check_record_size(member: &mut InspectedMember, release: Option<&Version>) {
         return;
     }
     let text = format!(
-        "its WAL has an entry of {} MB, which etcd 3.4.10 to 3.5.4 cannot read ({})",
-        largest / 1_000_000,
+        "its WAL has an entry of {}, which etcd 3.4.10 to 3.5.4 cannot read ({})",
+        bytes(largest),
         bug_names(DiskSymptom::LargeRecord)
     );
     let is_affected = release.map(|release| {

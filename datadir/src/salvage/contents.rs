@@ -8,11 +8,15 @@ use std::os::unix::fs::FileExt as _;
 
 use api::pb::authpb::User;
 use api::pb::mvccpb::KeyValue;
+use api::pb::storagepb::Lease;
 use prost::Message as _;
 
 use super::rows::{RevisionId, revision_key};
 use crate::schema::BUCKETS;
 use crate::{Database, Writer};
+
+/// etcd raises a lease's TTL to 1.5 election timeouts. This is that minimum, in seconds, for the longest timeout.
+const RAISED_TTL_MAX: i64 = 75;
 
 pub(super) type Bucket = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -193,8 +197,8 @@ impl<'d> Contents<'d> {
         unknown.count() <= other.keys.len() / 10 + 1
     }
 
-    /// Names the first part of the data that differs. Compacted revisions, lease TTLs and password hashes are ignored,
-    /// since members can differ in them.
+    /// Names the first part of the data that differs. Compacted revisions, short or remaining TTLs and password hashes
+    /// are ignored, since members can differ in them.
     pub(super) fn first_difference(&self, other: &Contents) -> io::Result<Option<String>> {
         let compacted = self.compacted.max(other.compacted);
         let (mut ours, mut theirs) = (
@@ -218,17 +222,26 @@ impl<'d> Contents<'d> {
             return Ok(Some(format!("revision {}", first.main)));
         }
         let users = |contents: &Contents| -> Vec<_> {
-            let rows = contents.bucket("authUsers").values();
-            let users = rows.flat_map(|row| User::decode(row.as_slice()));
-            users.map(|user| (user.name, user.roles)).collect()
+            let settings = |user: User| (user.name, user.roles, user.options.unwrap_or_default());
+            let names = contents.bucket("authUsers").keys().cloned();
+            names.zip(contents.users().map(settings)).collect()
+        };
+        let leases = |contents: &Contents| -> Vec<_> {
+            let rows = contents.bucket("lease").iter();
+            rows.map(|(key, row)| {
+                let lease = Lease::decode(row.as_slice()).unwrap_or_default();
+                (key.clone(), lease.id, lease.ttl.max(RAISED_TTL_MAX))
+            })
+            .collect()
         };
         let auth_enabled = |contents: &Contents| {
             let flag = contents.bucket("auth").get(&b"authEnabled"[..]);
             flag.is_some_and(|flag| flag == &[1])
         };
-        let leases = self.bucket("lease").keys();
         let parts = [
-            ("its leases", leases.eq(other.bucket("lease").keys())),
+            ("its revision", self.revision == other.revision),
+            ("its leases", leases(self) == leases(other)),
+            ("its alarms", self.bucket("alarm") == other.bucket("alarm")),
             ("its users", users(self) == users(other)),
             (
                 "its roles",
@@ -241,6 +254,18 @@ impl<'d> Contents<'d> {
         ];
         let differing = parts.into_iter().find(|(_, is_same)| !is_same);
         Ok(differing.map(|(part, _)| part.to_owned()))
+    }
+
+    fn users(&self) -> impl Iterator<Item = User> {
+        let rows = self.bucket("authUsers").values();
+        rows.map(|row| User::decode(row.as_slice()).unwrap_or_default())
+    }
+
+    /// The users whose password hashes differ in `other`, which must have the same users.
+    pub(super) fn users_with_other_hashes(&self, other: &Contents) -> Vec<String> {
+        let pairs = self.users().zip(other.users());
+        let differing = pairs.filter(|(ours, theirs)| ours.password != theirs.password);
+        Vec::from_iter(differing.map(|(user, _)| String::from_utf8_lossy(&user.name).into_owned()))
     }
 
     fn rows_to_compare(&self, compacted: i64) -> impl Iterator<Item = &StoredRow> {

@@ -4,8 +4,9 @@
 //! 2. [`apply`] applies the WAL entries after the consistent index, as etcd would at its next start.
 //! 3. A WAL that starts at the first entry is also applied to an empty store. It has checksums and the database has
 //!    none, so the result verifies the database, or replaces it.
+//! 4. Otherwise [`verify`] compares the result with other members' databases and with backups.
 //!
-//! The new file gets a valid checksum whatever it holds, so everything that is lost or doubtful must be reported.
+//! The new file gets a valid checksum whatever it holds, so all that is lost, doubtful or unverified must be reported.
 
 mod apply;
 mod contents;
@@ -15,6 +16,7 @@ mod rows;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod wal;
 
 use std::fs::File;
@@ -23,11 +25,14 @@ use std::path::{Path, PathBuf};
 
 use self::contents::Contents;
 use self::load::load;
+use self::verify::compare_with_references;
+pub use self::verify::{Evidence, Reference};
 use self::wal::{AppliedEntries, apply_tail, is_whole, replay};
 use crate::writer::Writer;
 use crate::{Database, Error, Wal};
 
 const LISTED_MAX: usize = 10;
+const UNVERIFIED_DATA: &str = "Keys, values, leases, users and roles may have changed on disk: bbolt has no checksums for them, and no second source confirms them. Also pass another member's data directory, or a backup that is newer than the start of the WAL.";
 
 /// The result of salvaging a database.
 #[derive(Debug, Default)]
@@ -57,14 +62,16 @@ impl Salvaged {
 }
 
 /// The evidence, besides the structure of the files, that the salvaged values are the ones that were written.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Verification {
     /// bbolt has no checksums for data, and the WAL does not reach back to the first entry.
     #[default]
     None,
     SnapshotChecksum,
-    /// Applying the whole WAL gives the same keys, leases, users and roles.
+    /// Applying the whole WAL gives the same data.
     WalReplay,
+    /// The member or backup with this name has the same data, once it has applied the same entries.
+    Reference(String),
 }
 
 /// The result of salvaging a member's database and WAL.
@@ -78,17 +85,30 @@ pub struct SalvageReport {
     /// The number of writes that were taken from the WAL.
     pub wal_writes: u64,
     pub verification: Verification,
-    /// Whether the cluster has other members, which may have later writes.
-    pub has_peers: bool,
     /// Whether an alarm is active. A restored cluster inherits it.
     pub has_alarm: bool,
     /// What is lost or doubtful, one sentence each.
     pub problems: Vec<String>,
+    /// What the files neither prove nor disprove, and how to verify it.
+    pub unverified: Vec<String>,
 }
 
 impl SalvageReport {
+    /// Whether the files prove that nothing is lost or changed.
     pub fn is_complete(&self) -> bool {
-        self.problems.is_empty()
+        self.problems.is_empty() && self.unverified.is_empty()
+    }
+
+    /// Records that `contents` matches `expected`, which comes from an independent source.
+    fn confirm(&mut self, verification: Verification, contents: &Contents, expected: &Contents) {
+        self.verification = verification;
+        let users = contents.users_with_other_hashes(expected);
+        if let Some(first) = users.first() {
+            self.unverified.push(format!(
+                "The password hashes of {} of its users, such as {first}, differ from their second source. That is normal for passwords that were set on etcd 3.4, where each member computes its own hash. Check that these users can log in after the restore.",
+                users.len()
+            ));
+        }
     }
 }
 
@@ -112,6 +132,7 @@ pub fn salvage(database: &Database, to: &Path) -> Result<Salvaged, Error> {
 pub fn salvage_files(
     database: &Path,
     wal_dir: Option<&Path>,
+    evidence: &Evidence<'_>,
     out: File,
 ) -> Result<SalvageReport, Error> {
     let mut report = SalvageReport::default();
@@ -147,7 +168,13 @@ pub fn salvage_files(
         _ => {}
     }
     let write = |report: &mut SalvageReport| {
-        let contents = recover(database.as_ref(), wal.as_ref(), report)?;
+        let contents = recover(database.as_ref(), wal.as_ref(), evidence.commit, report)?;
+        if report.verification == Verification::None {
+            compare_with_references(&contents, wal.as_ref(), &evidence.references, report)?;
+        }
+        if report.verification == Verification::None {
+            report.unverified.insert(0, UNVERIFIED_DATA.into());
+        }
         report.revision = contents.revision;
         report.keys = contents.live_keys().count();
         report.has_alarm = !contents.bucket("alarm").is_empty();
@@ -182,10 +209,11 @@ fn open_database(path: &Path, wal: Option<&Wal>) -> Result<Database, Error> {
     }
 }
 
-/// Combines the database and the WAL, of which at least one exists.
+/// Combines the database and the WAL, of which at least one exists. Entries up to `commit` are committed.
 fn recover<'d>(
     database: Option<&'d Database>,
     wal: Option<&Wal>,
+    commit: u64,
     report: &mut SalvageReport,
 ) -> io::Result<Contents<'d>> {
     let (mut stored, salvaged) = match database {
@@ -197,23 +225,20 @@ fn recover<'d>(
         return Ok(stored);
     };
     let is_intact = database.is_some() && salvaged.damages == 0;
-    let changes = wal.changes.iter();
-    let later_changes = changes.filter(|change| Some(change.index) > stored.applied_index);
-    report.has_peers = stored.bucket("members").len() + later_changes.count() != 1;
     let reaches_database = stored.applied_index <= Some(wal.last());
-    let tail = apply_tail(&mut stored, wal, report.has_peers)?;
+    let tail = apply_tail(&mut stored, wal, commit)?;
 
     let mut chosen = (stored, tail);
     if is_whole(wal) {
         let stored = &chosen.0;
         let mut rebuilt = Contents::new(None)?;
-        let applied = replay(&mut rebuilt, wal, report.has_peers)?;
+        let applied = replay(&mut rebuilt, wal, commit)?;
         let is_usable = (reaches_database || rebuilt.revision >= stored.revision)
             && (!is_intact || applied.is_unambiguous)
             && rebuilt.has_written_most_keys_of(stored);
         match rebuilt.first_difference(stored)? {
             None if is_intact => {
-                report.verification = Verification::WalReplay;
+                report.confirm(Verification::WalReplay, stored, &rebuilt);
                 if reaches_database && applied.is_unambiguous {
                     chosen.1.doubts = applied.doubts;
                 }
@@ -227,6 +252,7 @@ fn recover<'d>(
                     "{reason}, so the snapshot was rebuilt from the WAL, which has every entry from 1 to {}. No second source confirms the result.",
                     wal.last()
                 ));
+                report.verification = Verification::WalReplay;
                 rebuilt.take_cluster_buckets(stored);
                 chosen = (rebuilt, applied);
             }

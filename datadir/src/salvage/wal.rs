@@ -25,7 +25,7 @@ pub(super) fn is_whole(wal: &Wal) -> bool {
 pub(super) fn apply_tail(
     contents: &mut Contents,
     wal: &Wal,
-    has_peers: bool,
+    proven_commit: u64,
 ) -> io::Result<AppliedEntries> {
     let (first, last) = (wal.first(), wal.last());
     let problem = match contents.applied_index {
@@ -40,7 +40,7 @@ pub(super) fn apply_tail(
             applied + 1,
             first - 1
         ),
-        Some(_) => return replay(contents, wal, has_peers),
+        Some(_) => return replay(contents, wal, proven_commit),
     };
     Ok(AppliedEntries {
         doubts: [problem].into_iter().chain(doubts_about_end(wal)).collect(),
@@ -51,15 +51,15 @@ pub(super) fn apply_tail(
 /// Applies all entries that `contents` has not applied yet.
 ///
 /// The commit index is saved lazily, so the last acknowledged writes of a killed member are usually after it. Entries
-/// after it are therefore applied too. A single member commits all of them at its next start; with peers they are
-/// uncertain.
+/// after it are therefore applied too. They are uncertain unless other evidence shows that they are committed,
+/// which it does up to `proven_commit`.
 pub(super) fn replay(
     contents: &mut Contents,
     wal: &Wal,
-    has_peers: bool,
+    proven_commit: u64,
 ) -> io::Result<AppliedEntries> {
     let first = contents.applied_index.unwrap_or(0).saturating_add(1);
-    let commit = wal.commit.max(wal.commit_after_end);
+    let commit = wal.commit.max(wal.commit_after_end).max(proven_commit);
     let mut applied = AppliedEntries::default();
     let (mut uncommitted, mut ambiguous) = (Vec::new(), 0);
     let mut applier = Applier::new(contents);
@@ -69,7 +69,7 @@ pub(super) fn replay(
             Effect::Unchanged => {}
             Effect::Changed => {
                 applied.writes += 1;
-                if has_peers && entry.index > commit {
+                if entry.index > commit {
                     uncommitted.push(entry.index);
                 }
             }
@@ -97,7 +97,7 @@ pub(super) fn replay(
     };
     applied.doubts.extend(uncommitted.map(|writes| {
         format!(
-            "{writes} included, but may never have been committed or acknowledged: the member's saved commit index is {commit}."
+            "{writes} included, but may never have been committed or acknowledged: the highest known commit index is {commit}."
         )
     }));
     applied.doubts.extend(doubts_about_end(wal));

@@ -264,23 +264,14 @@ fn salvage_calls_only_a_proven_copy_complete() {
 }
 
 #[test]
-fn salvage_of_a_data_directory_names_what_it_did_not_verify() {
+fn salvage_of_a_data_directory_names_its_proof() {
     let dir = tempfile::tempdir().unwrap();
     let member = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../inspect/testdata/kube-apiserver.tar.gz"
     );
     let printed = reported(dir.path(), &["inspect", member, "--salvage", "new.db"], 0);
-    let unverified = printed
-        .lines()
-        .find(|line| line.starts_with("Not verified"));
-    for part in ["password hashes", "lease TTLs", "alarms"] {
-        assert!(
-            unverified.is_some_and(|line| line.contains(part)),
-            "{printed}"
-        );
-    }
-    assert!(!printed.contains("Nothing is missing"), "{printed}");
+    assert!(printed.contains("replay of the whole WAL"), "{printed}");
 }
 
 #[test]

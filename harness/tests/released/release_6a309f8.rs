@@ -238,6 +238,9 @@ fn salvage_applies_the_writes_that_a_killed_member_has_only_in_its_wal() {
     );
     assert!(!printed.contains("does not match"), "{printed}");
     reported(dir.path(), &["inspect", "new.db", "m3"], 0);
+    // The other members show that the entry was committed, and that there are no later ones.
+    let line = ["inspect", "m2", "m1", "m3", "--salvage", "proven.db"];
+    reported(dir.path(), &line, 0);
 }
 
 #[test]

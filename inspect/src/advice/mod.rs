@@ -11,8 +11,9 @@ use checker::history::words::and;
 use datadir::Peer;
 use reports::inspection::{Advice, AdviceKind, AdviceStep, Answer, FindingKind, InputKind};
 
+pub(crate) use self::steps::peer_name;
 use self::steps::{
-    add_member, advice, command, etcdctl, identity_flags, peer_name, quoted_path, set_aside, step,
+    add_member, advice, command, etcdctl, identity_flags, quoted_path, set_aside, step,
 };
 use crate::cluster::Cluster;
 use crate::member::InspectedMember;
@@ -262,6 +263,28 @@ impl Advisor<'_> {
         }
     }
 
+    /// The command that salvages `target`, and verifies the result against the other members and the backup.
+    fn salvage_command(
+        &self,
+        target: &InspectedMember,
+        backup: Option<&InspectedMember>,
+    ) -> String {
+        let others = self.sound.iter().chain(&self.broken).copied();
+        let others = others.filter(|other| {
+            other.is_in_cluster && other.wal.is_some() && !std::ptr::eq(*other, target)
+        });
+        // `--wal-dir` is assigned by position, so a target that has lost its WAL would get another member's.
+        let others = others.filter(|other| target.wal_dir.is_some() || !other.has_own_wal_dir);
+        let mut command = "gauntlet inspect".to_owned();
+        for member in std::iter::once(target).chain(others).chain(backup) {
+            command += &format!(" {}", quoted_path(&member.shown));
+            if let Some(dir) = member.wal_dir.as_ref().filter(|_| member.has_own_wal_dir) {
+                command += &format!(" --wal-dir {}", quoted_path(dir));
+            }
+        }
+        command + " --salvage salvaged.db"
+    }
+
     /// Restores `target` from what can be salvaged of it, or from a backup if nothing can.
     fn restore(
         &self,
@@ -274,17 +297,13 @@ impl Advisor<'_> {
         )];
         let can_salvage = can_salvage && (target.report.size > 0 || backup.is_none());
         let (kind, title, file) = if can_salvage {
-            let wal_dir = target.wal_dir.as_ref().filter(|_| target.has_own_wal_dir);
-            let wal_flag = wal_dir
-                .map(|dir| format!(" --wal-dir {}", quoted_path(dir)))
-                .unwrap_or_default();
             let otherwise = match backup {
                 Some(backup) => format!("{} (revision {})", backup.name(), backup.report.revision),
                 None => "a backup".into(),
             };
             steps.push(command(
                 format!("Write what can be read to a snapshot. If it reports a loss, consider restoring {otherwise} instead:"),
-                format!("gauntlet inspect {}{wal_flag} --salvage salvaged.db", quoted_path(&target.shown)),
+                self.salvage_command(target, backup),
             ));
             (
                 AdviceKind::Salvage,

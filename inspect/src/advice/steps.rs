@@ -42,7 +42,7 @@ pub(super) fn quoted_path(path: &Path) -> String {
     })
 }
 
-pub(super) fn peer_name(peer: &Peer) -> String {
+pub(crate) fn peer_name(peer: &Peer) -> String {
     if peer.name.is_empty() {
         format!("{:x}", peer.id)
     } else {

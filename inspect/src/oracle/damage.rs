@@ -92,14 +92,6 @@ impl Damage {
         WritesLost,
     ];
 
-    /// Whether it can change the bytes of a row, and leave the database well-formed.
-    pub(super) fn may_change_row(self) -> bool {
-        matches!(
-            self,
-            DatabaseBit | PageHeaderBit | DatabaseSector | MisplacedPage | ValueChanged
-        )
-    }
-
     pub(super) fn needs_peers(self) -> bool {
         matches!(self, Removed | ForcedOut | OwnCluster | DataDirEmptied)
     }

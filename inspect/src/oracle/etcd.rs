@@ -19,16 +19,21 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Only a failing test waits this long.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
+const LONG_WAIT: Duration = Duration::from_secs(2);
 /// The key that tests whether a member takes writes. It is not part of the data.
 const PROBE_KEY: &[u8] = b"~probe";
 pub(super) const PASSWORD: &str = "secret";
 
-/// Polls until `attempt` returns a value, or gives up after [`WAIT_LIMIT`].
+/// Polls until `attempt` returns a value, or gives up after [`WAIT_LIMIT`]. Logs long waits.
+#[track_caller]
 pub(super) fn wait_for<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + WAIT_LIMIT;
+    let start = Instant::now();
     loop {
-        let result = attempt();
-        if result.is_some() || Instant::now() > deadline {
+        let (result, waited) = (attempt(), start.elapsed());
+        if result.is_some() || waited > WAIT_LIMIT {
+            if waited > LONG_WAIT {
+                eprintln!("waited {waited:.1?} at {}", std::panic::Location::caller());
+            }
             return result;
         }
         std::thread::sleep(Duration::from_millis(20));

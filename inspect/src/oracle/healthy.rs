@@ -42,14 +42,6 @@ impl Variation {
         Self::Defragmented,
         Self::Stopped,
     ];
-
-    /// Whether every member has all acknowledged writes.
-    pub(super) fn is_complete(self) -> bool {
-        !matches!(
-            self,
-            Self::Lagging | Self::CopiedWalFirst | Self::CopiedDatabaseFirst
-        )
-    }
 }
 
 /// Runs a copy of `base` for a while. Returns the new state and the paths to inspect.

@@ -8,12 +8,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use api::pb::mvccpb::KeyValue;
+use datadir::SalvageReport;
 use reports::inspection::{Answer, Answers, FindingKind, Inspection, Verdict};
 
 use super::etcd::{Testbed, wait_for};
 use super::states::State;
 use crate::replay::digest;
-use crate::{inspect, salvage_member};
+use crate::{Files, Options, inspect, salvage_member};
+
+pub(super) const EXACT_SALVAGE: &str =
+    "salvages that exit with 0, and restore to exactly the acknowledged data";
 
 /// The number of older current values that a purged WAL must have to prove that a write succeeded.
 const OLDER_VALUES: usize = 10;
@@ -234,28 +238,28 @@ fn observe(
     behaviour.unwrap_or(Behaviour::Runs)
 }
 
-/// Salvages a member. If that reports no loss, restores the result and compares it with the acknowledged data.
-/// Returns a description of the result. `verified` has the digests of the snapshots that were restored already.
+/// Salvages the first of `paths`. If that would exit with 0, restores the result and requires exactly the `acknowledged`
+/// data. Returns a description of the result. `verified` has the digests of the snapshots that were restored already.
 pub(super) fn check_salvage(
     testbed: &Testbed,
-    state: &State,
-    member: usize,
-    has_changed_row: bool,
+    paths: &[PathBuf],
+    acknowledged: &[KeyValue],
     verified: &mut HashSet<u64>,
 ) -> Result<&'static str, String> {
-    const EXACT: &str = "salvages without loss, equal to the acknowledged data";
     let dir = tempfile::tempdir().unwrap();
     let snapshot = dir.path().join("salvaged.db");
-    if !salvage(&state.member(member), &snapshot) {
-        return Ok("salvages that report a loss or doubt");
+    match salvage(paths, &snapshot) {
+        Ok(report) if report.is_complete() => {}
+        Ok(report) if report.problems.is_empty() => return Ok("salvages that exit with 2"),
+        Ok(_) => return Ok("salvages that exit with 1"),
+        Err(_) => return Ok("salvages that find no data"),
     }
-    let revisions = state
-        .acknowledged
+    let revisions = acknowledged
         .iter()
         .flat_map(|kv| kv.mod_revision.to_be_bytes());
     let identity = digest(&fs::read(&snapshot).unwrap()) ^ digest(&Vec::from_iter(revisions));
     if verified.contains(&identity) {
-        return Ok(EXACT);
+        return Ok(EXACT_SALVAGE);
     }
     let mut restore = Command::new(&testbed.etcdctl);
     restore
@@ -278,16 +282,9 @@ pub(super) fn check_salvage(
         }
     });
     match data.flatten() {
-        Some(data) if data == state.acknowledged => {
+        Some(data) if data == acknowledged => {
             verified.insert(identity);
-            Ok(EXACT)
-        }
-        // bbolt has no checksums, so nothing in a member's files shows that a row older than its WAL has changed.
-        Some(data)
-            if has_changed_row
-                && find_lost_write(state, &data, Some(&read_wal(state, member))).is_none() =>
-        {
-            Ok("salvages without reported loss, with a changed row that the WAL does not prove")
+            Ok(EXACT_SALVAGE)
         }
         Some(_) => {
             Err("the salvage reports no loss, but differs from the acknowledged data".into())
@@ -299,8 +296,8 @@ pub(super) fn check_salvage(
     }
 }
 
-/// Returns whether `gauntlet inspect --salvage` would exit with 0.
-pub(super) fn salvage(source: &Path, to: &Path) -> bool {
+/// Does what `gauntlet inspect PATHS --salvage TO` does.
+pub(super) fn salvage(paths: &[PathBuf], to: &Path) -> Result<SalvageReport, datadir::Error> {
     let file = File::create_new(to).unwrap();
-    salvage_member(source, None, file).is_ok_and(|report| report.is_complete())
+    salvage_member(&Files::find(paths)?, &Options::default(), file)
 }

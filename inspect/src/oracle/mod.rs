@@ -18,7 +18,8 @@ mod recovery;
 mod states;
 mod workload;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::PathBuf;
 use std::sync::Mutex;
 
 use rand::{RngExt as _, SeedableRng as _};
@@ -86,13 +87,26 @@ impl Generator<'_> {
         }
     }
 
-    fn check_salvage(&mut self, state: &State, member: usize, has_changed_row: bool) {
-        let verified = &mut self.verified_salvages;
-        match judge::check_salvage(&self.testbed, state, member, has_changed_row, verified) {
-            Ok(result) => self.tally.count(result),
-            Err(error) => self
-                .tally
-                .fail_with(state, &format!("m{}: {error}", member + 1)),
+    /// Salvages a member alone, and again with all other `paths` to verify it.
+    fn check_salvage(&mut self, state: &State, member: usize, paths: &[PathBuf]) {
+        let source = state.member(member);
+        let others = paths.iter().filter(|path| **path != source);
+        let all = Vec::from_iter(std::iter::once(&source).chain(others).cloned());
+        for count in BTreeSet::from([1, all.len()]) {
+            // A member that started a cluster of its own has acknowledged nothing in it.
+            let acknowledged = if count == 1 && state.history.contains("OwnCluster") {
+                &[][..]
+            } else {
+                &state.acknowledged
+            };
+            let verified = &mut self.verified_salvages;
+            match judge::check_salvage(&self.testbed, &all[..count], acknowledged, verified) {
+                Ok(result) => self.tally.count(result),
+                Err(error) => {
+                    let error = format!("m{} with {count} input(s): {error}", member + 1);
+                    self.tally.fail_with(state, &error);
+                }
+            }
         }
     }
 
@@ -104,10 +118,10 @@ impl Generator<'_> {
         if let Err(error) = judge::check_healthy(&paths) {
             return self.tally.fail_with(&state, &error);
         }
-        if variation.is_complete() {
-            let member = self.rng.random_range(0..state.size);
-            self.check_salvage(&state, member, false);
-        }
+        let member = self.rng.random_range(0..state.size);
+        let backups = paths.iter().filter(|path| path.is_file()).cloned();
+        let inputs = Vec::from_iter(state.members().into_iter().chain(backups));
+        self.check_salvage(&state, member, &inputs);
         let is_plain = matches!(
             variation,
             Variation::Stopped | Variation::Killed | Variation::Defragmented
@@ -125,8 +139,6 @@ impl Generator<'_> {
         if state.is_purged(member) {
             self.tally.count("damaged states with a purged WAL");
         }
-        // In this base, m3 is far behind.
-        let is_behind = member == 2 && state.wal_files(0).len() > 1;
         damage.apply(&self.testbed, &state, member, &mut self.rng);
         let is_alone = !damage.needs_peers() && self.rng.random_ratio(1, 4);
         let paths = if is_alone {
@@ -138,10 +150,7 @@ impl Generator<'_> {
             Ok(found) => found,
             Err(error) => return self.tally.fail_with(&state, &error.to_string()),
         };
-        // What the cluster acknowledged is not what a member of another cluster, or one that lags, has to hold.
-        if damage != Damage::OwnCluster && !is_behind {
-            self.check_salvage(&state, member, damage.may_change_row());
-        }
+        self.check_salvage(&state, member, &state.members());
         let original = state.fork("before etcd ran");
         let verdict = if found.verdict == Verdict::Same {
             "passes"
@@ -235,6 +244,11 @@ fn inspect_predicts_what_etcd_does() {
     for (what, count) in tally.counts.lock().unwrap().iter() {
         println!("{count:6} {what}");
     }
+    let counts = tally.counts.lock().unwrap();
+    assert!(
+        counts.contains_key(judge::EXACT_SALVAGE),
+        "no salvage was proven"
+    );
     let failures = tally.failures.lock().unwrap();
     assert!(
         failures.is_empty(),

@@ -1,6 +1,7 @@
 //! Follows each kind of advice by running its commands, until the cluster takes writes.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use rand_chacha::ChaCha8Rng;
@@ -90,10 +91,7 @@ pub(super) fn follow(
     let mut paths = state.members();
     if outage.has_backup {
         let backup = state.path().join("backup.db");
-        assert!(
-            salvage(&state.member(0), &backup),
-            "a healthy member is salvaged completely"
-        );
+        salvage(&paths, &backup).unwrap();
         paths.push(backup);
     }
     for (member, damage) in outage.damage {
@@ -164,8 +162,10 @@ fn run_commands(
                     .ok_or(format!("no data directory in {line}"))?;
                 processes.push(testbed.start(state.path(), member, state.size, flags));
             }
-            ["gauntlet", "inspect", source, "--salvage", to] => {
-                _ = salvage(source.as_ref(), &state.path().join(to))
+            ["gauntlet", "inspect", paths @ .., "--salvage", to] => {
+                let paths = Vec::from_iter(paths.iter().map(PathBuf::from));
+                salvage(&paths, &state.path().join(to))
+                    .map_err(|error| format!("{line}: {error}"))?;
             }
             ["mv", from, to] => fs::rename(state.path().join(from), state.path().join(to))
                 .map_err(|error| format!("{line}: {error}"))?,

@@ -238,7 +238,13 @@ fn a_database_without_meta_pages_is_recovered() {
     bytes[..2 * PAGE].fill(0);
     assert!(fixture.open(&bytes).is_err());
     let out = tempfile::tempfile().unwrap();
-    let report = salvage_files(&fixture.path("member/snap/db"), None, out).unwrap();
+    let report = salvage_files(
+        &fixture.path("member/snap/db"),
+        None,
+        &Evidence::default(),
+        out,
+    )
+    .unwrap();
     assert_eq!((report.revisions, report.revision), (300, 301));
     assert!(!report.is_complete());
 }

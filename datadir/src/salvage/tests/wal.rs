@@ -45,7 +45,13 @@ impl Fixture {
         fs::write(dir.join("0000000000000000-0000000000000000.wal"), wal).unwrap();
         fs::write(&path, database).unwrap();
         let out = tempfile::NamedTempFile::new().unwrap();
-        let report = salvage_files(&path, Some(&dir), out.reopen().unwrap()).unwrap();
+        let report = salvage_files(
+            &path,
+            Some(&dir),
+            &Evidence::default(),
+            out.reopen().unwrap(),
+        )
+        .unwrap();
         let new = Database::open(out.path()).unwrap();
         let rows = new.rows("key").unwrap().filter_map(|row| {
             let row = row.unwrap();
@@ -123,7 +129,7 @@ fn the_tail_is_applied_as_etcd_applies_it() {
         request!(compaction: CompactionRequest { revision: 12 }),
     ]);
     assert_eq!(rows, "12 key9=a, 13 key9=a, 14 -key2, 14 -key3, 15 -key9");
-    assert!(report.is_complete() && report.has_alarm, "{report:?}");
+    assert!(report.problems.is_empty() && report.has_alarm, "{report:?}");
     // The compaction removes revision 9.
     assert_eq!((report.keys, report.revisions), (7, 14));
     let leases = new
@@ -177,7 +183,7 @@ fn users_and_roles_are_applied_and_decide_which_writes_count() {
         by("ann", 8, put_key("app/1", "revoked")),
     ]);
     assert_eq!(rows, "12 app/1=allowed");
-    assert!(report.is_complete() && crate::Meta::read(&new).unwrap().auth);
+    assert!(report.problems.is_empty() && crate::Meta::read(&new).unwrap().auth);
     let users = new.rows("authUsers").unwrap();
     let users = Vec::from_iter(users.map(|row| User::decode(row.unwrap().value()).unwrap()));
     assert!(users[0].name == b"ann" && users[0].roles.is_empty());

@@ -24,7 +24,7 @@ Examples:
   gauntlet inspect backups/
   ssh node tar czf - /var/lib/etcd | gauntlet inspect -
   gauntlet inspect m1 m2 m3 --release 3.5.1 --html cluster.html
-  gauntlet inspect m1 --salvage saved.db
+  gauntlet inspect m1 m2 m3 --salvage saved.db
   gauntlet inspect --endpoints https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
     --cacert ca.crt --cert client.crt --key client.key
 
@@ -55,8 +55,9 @@ pub(super) struct Args {
     /// Print the WAL entry with this Raft index.
     #[arg(long, value_name = "N", requires = "files")]
     entry: Option<u64>,
-    /// Recover one member's database and WAL into this new file, as a snapshot for `etcdutl snapshot restore`.
-    /// Exits with 1 if anything is lost or doubtful.
+    /// Recover the first member's database and WAL into this new file, as a snapshot for `etcdutl snapshot restore`.
+    /// Further members and backups verify it. Exits with 1 if anything is lost or doubtful, and with 2 if the files
+    /// cannot rule that out.
     #[arg(long, value_name = "FILE", requires = "files", conflicts_with_all = ["entry", "json", "html"])]
     salvage: Option<PathBuf>,
     /// Print everything as one JSON object. It has the values of differing keys, except Secrets.

@@ -1,11 +1,11 @@
 //! `gauntlet inspect --salvage`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use checker::history::words::{and, count, printable};
+use checker::history::words::{count, printable};
 use checker::verdict::Exit;
 use datadir::{Error, SalvageReport, Verification};
-use inspect::salvage_member;
+use inspect::{salvage_member, salvage_source};
 use reports::quoted;
 use runner::system::output::{Output, OutputKind};
 use runner::system::usage::usage;
@@ -15,7 +15,7 @@ use crate::cli::conclusion::{Conclusion, Coverage};
 
 pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     let output = Output::create(to, OutputKind::Snapshot, &args.files)?;
-    let report = salvage(args, &output, to)?;
+    let (report, source) = salvage(args, &output, to)?;
     let messages = output.messages();
     output.commit()?;
 
@@ -30,18 +30,9 @@ pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     let (keys, revision) = (count(report.keys, "key"), report.revision);
     let revisions = count(report.revisions as usize, "revision");
     let mut lines = vec![format!(
-        "{name} has {revisions} of {keys}, and is at revision {revision}.{from_wal}"
+        "{name} has {revisions} of {keys} from {source}, and is at revision {revision}.{from_wal}"
     )];
-    if report.is_complete() {
-        lines.extend(verified(report.verification).lines().map(str::to_owned));
-    } else {
-        lines.push("It may be incomplete or wrong. Lost or doubtful:".into());
-        lines.extend(report.problems.iter().map(|problem| format!("  {problem}")));
-        lines.push("Keep the original files, and prefer a healthy member or backup. Otherwise check your keys after the restore.".into());
-    }
-    if report.has_peers {
-        lines.push("Other members of its cluster may have later writes.".into());
-    }
+    lines.extend(describe_result(&report));
     lines.push(format!(
         "Restore it: etcdutl snapshot restore {} --data-dir NEW",
         quoted(&name)
@@ -55,6 +46,8 @@ pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
     }
     let exit = if report.is_complete() {
         Exit::Holds
+    } else if report.problems.is_empty() {
+        Exit::Inconclusive
     } else {
         Exit::Violated
     };
@@ -64,48 +57,50 @@ pub(super) fn main(args: &Args, to: &Path) -> anyhow::Result<Conclusion> {
         .json(messages.is_stderr()))
 }
 
-fn salvage(args: &Args, output: &Output, to: &Path) -> anyhow::Result<SalvageReport> {
+/// Returns the report, and the path of the input that was salvaged.
+fn salvage(args: &Args, output: &Output, to: &Path) -> anyhow::Result<(SalvageReport, String)> {
     let files = args.find_files()?;
-    let ([source], [] | [_]) = (files.members.as_slice(), args.wal_dir.as_slice()) else {
-        let names = files
-            .members
-            .iter()
-            .take(5)
-            .map(|member| member.shown.display().to_string());
-        return Err(usage(format!(
-            "--salvage takes the files of one member, with at most one --wal-dir: pass one of {}",
-            and(names)
-        )));
-    };
-    let wal_dir = args.wal_dir.first().map(PathBuf::as_path);
-    let mut report = match salvage_member(&source.path, wal_dir, output.file().try_clone()?) {
-        Ok(report) => report,
+    let source = salvage_source(&files).map(|source| source.shown.display().to_string());
+    match salvage_member(&files, &args.options(), output.file().try_clone()?) {
+        Ok(report) => Ok((report, source.unwrap_or_default())),
         Err(Error::Io { source, .. }) => {
             let cause = files.with_shown_paths(&source.to_string());
             anyhow::bail!("cannot write {}: {cause}", to.display())
         }
-        Err(error) => return Err(usage(files.with_shown_paths(&error.to_string()))),
-    };
-    report.problems.extend_from_slice(&files.unreadable);
-    for problem in &mut report.problems {
-        *problem = files.with_shown_paths(problem);
+        Err(error) => Err(usage(files.with_shown_paths(&error.to_string()))),
     }
-    Ok(report)
 }
 
-/// What a salvage without problems has verified, and what it has not.
-fn verified(verification: Verification) -> &'static str {
-    match verification {
-        Verification::SnapshotChecksum => {
-            "Nothing is missing from the snapshot: its checksum and all its pages are intact."
-        }
-        Verification::WalReplay => {
-            "No loss was found in this member: its keys, values, leases, users and roles match a replay of its whole WAL.\n\
-             Not verified, because bbolt has no checksums for data: password hashes, lease TTLs and alarms."
-        }
-        Verification::None => {
-            "No loss was found in this member: its pages are well-formed, no revision since the last compaction is missing, and its WAL is intact.\n\
-             Not verified, because bbolt has no checksums for data: keys and values, users, passwords, roles, leases and alarms."
-        }
+/// States what is proven, what is lost and what could not be verified.
+fn describe_result(report: &SalvageReport) -> Vec<String> {
+    let indented = |text: &String| format!("  {text}");
+    let mut lines = Vec::new();
+    if report.problems.is_empty() {
+        lines.push(if report.is_complete() {
+            "Nothing is missing.".into()
+        } else {
+            "No loss was found, but these files cannot rule one out.".into()
+        });
+        lines.extend(match &report.verification {
+            Verification::None => None,
+            Verification::SnapshotChecksum => {
+                Some("Verified: the backup's checksum, so the data is as it was saved.".into())
+            }
+            Verification::WalReplay => {
+                Some("Verified: the data matches a replay of the whole WAL.".into())
+            }
+            Verification::Reference(name) => Some(format!("Verified: the data matches {name}.")),
+        });
+    } else {
+        lines.push("It may be incomplete or wrong. Lost or doubtful:".into());
+        lines.extend(report.problems.iter().map(indented));
     }
+    if !report.unverified.is_empty() {
+        lines.push("Not verified:".into());
+        lines.extend(report.unverified.iter().map(indented));
+    }
+    if !report.problems.is_empty() {
+        lines.push("Keep the original files, and prefer a healthy member or backup. Otherwise check your keys after the restore.".into());
+    }
+    lines
 }

@@ -13,6 +13,8 @@ use reports::inspection::{AdviceKind, Answer, FindingKind, Inspection, Verdict, 
 
 use crate::{Options, inspect, inspect_with};
 
+mod salvage;
+
 /// Entry N puts a key of its own, at revision N + 1. The WAL is purged up to entry 10, and has a snapshot at 15.
 #[derive(Clone, Copy)]
 struct Files {
@@ -20,6 +22,8 @@ struct Files {
     writes: u64,
     applied: u64,
     logged: u64,
+    /// The number of entries at the end of the WAL that are after its commit index.
+    uncommitted: u64,
     compacted: i64,
     changed_value: u64,
     user: &'static str,
@@ -30,6 +34,7 @@ const HEALTHY: Files = Files {
     writes: 30,
     applied: 30,
     logged: 30,
+    uncommitted: 0,
     compacted: 0,
     changed_value: 0,
     user: "alice",
@@ -62,7 +67,7 @@ impl Files {
             )?;
         }
         wal.snapshot(2, 15)?;
-        wal.commit(2, self.logged)?;
+        wal.commit(2, self.logged - self.uncommitted)?;
         wal.finish()?;
 
         fs::create_dir(dir.join("member/snap"))?;
