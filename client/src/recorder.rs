@@ -480,8 +480,10 @@ impl LineWriter {
     /// Creates a gzip file. Flushed data stays readable even if the rest is lost.
     fn compressed(path: PathBuf) -> anyhow::Result<Self> {
         let plain = Self::create(path)?;
+        let encoder = GzEncoder::new(plain.file, Compression::fast());
         Ok(Self {
-            file: Box::new(GzEncoder::new(plain.file, Compression::fast())),
+            // Each call of the encoder has a fixed cost that exceeds that of compressing one line.
+            file: Box::new(BufWriter::with_capacity(1 << 16, encoder)),
             ..plain
         })
     }

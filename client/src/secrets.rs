@@ -32,12 +32,8 @@ impl Secrets {
             .chain_update(self.salt.to_be_bytes())
             .chain_update(secret)
             .finalize();
-        let hex: String = hash
-            .iter()
-            .take(8)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
-        format!("#{hex}")
+        let prefix = u64::from_be_bytes(std::array::from_fn(|index| hash[index]));
+        format!("#{prefix:016x}")
     }
 
     fn value(&self, value: &mut Bytes) {
