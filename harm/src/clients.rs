@@ -18,6 +18,7 @@ pub(crate) struct Clients<'a> {
 
 pub(crate) struct Process<'a> {
     pub id: u32,
+    pub program: &'a str,
     name: String,
     /// The last time at which the process is known to have been running.
     pub alive_until: u64,
@@ -73,6 +74,7 @@ impl<'a> Clients<'a> {
                 } => {
                     let seen = Process {
                         id: *process,
+                        program,
                         name: format!("{} (pid {pid})", printable(program)),
                         alive_until: end.unwrap_or(0),
                         connections: Vec::new(),

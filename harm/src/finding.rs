@@ -16,6 +16,8 @@ const FINDINGS_MAX: usize = 50;
 pub struct ClientReport {
     /// In order of time.
     pub findings: Vec<ClientFinding>,
+    /// Harm that a correct program may accept, in order of time. Notes never fail a test.
+    pub notes: Vec<ClientFinding>,
     /// One sentence for each reason that a check was limited.
     pub limits: Vec<String>,
 }
@@ -27,7 +29,7 @@ pub enum HarmKind {
     MissedEvents,
     /// A watch broke and was never reopened.
     AbandonedWatch,
-    /// A watch stayed open on a member that was cut off, and fell far behind.
+    /// A watch stayed open on a member that was cut off, and fell far behind. Always a note.
     StalledWatch,
     /// A lease expired, and its owner continued as if it had not.
     ExpiredLease,

@@ -1,11 +1,12 @@
-//! Finds proven harm to the clients of `gauntlet test`: lost watch events, dead or stalled watches, expired leases, and
-//! writes that took effect twice.
+//! Finds proven harm to the clients of `gauntlet test`: lost watch events, abandoned watches, expired leases, and writes
+//! that took effect twice.
 //!
 //! The checker orders the history, and replaying that order gives the keys that each revision changed and the request
 //! or lease expiry that caused it. Each rule compares those revisions with what one client process requested and
-//! received. If a correct program could have produced the same requests, a rule reports nothing.
+//! received. If a correct program could have produced the same requests, a rule reports nothing, or only a note.
 #![forbid(unsafe_code)]
 
+mod baseline;
 mod clients;
 mod duplicates;
 mod finding;
@@ -17,11 +18,9 @@ mod revisions;
 mod tests;
 mod watches;
 
-use std::path::Path;
+use checker::run::Run;
 
-use checker::history::ReadError;
-use checker::run::{About, Recorded, Run};
-
+pub use self::baseline::Baseline;
 use self::clients::Clients;
 use self::finding::Findings;
 pub use self::finding::{ClientFinding, ClientReport, Evidence, HarmKind};
@@ -37,28 +36,31 @@ const REACTION_TIME: u64 = 2_000 * MS;
 const CLOSE_SKEW: u64 = 100 * MS;
 
 /// Finds the harm that external clients suffered in a run. The report of a run without external clients is empty.
-pub fn find(run: &Run<'_>) -> ClientReport {
+pub fn find(run: &Run<'_>, baseline: &Baseline) -> ClientReport {
     if !run.has_external_clients() {
         return ClientReport::default();
     }
     let clients = Clients::of(run);
     let revisions = Revisions::of(run);
-    let mut findings = Findings::default();
+    let (mut findings, mut notes) = (Findings::default(), Findings::default());
     // If the store contradicted itself, its revisions prove nothing about a client.
     if revisions.ordering != Ordering::Violated {
         for process in clients.processes() {
-            watches::check(run, process, &revisions, &mut findings);
+            watches::check(
+                run,
+                process,
+                &revisions,
+                baseline,
+                &mut findings,
+                &mut notes,
+            );
             duplicates::check(process, &revisions, &mut findings);
         }
         leases::check(run, &clients, &revisions, &mut findings);
     }
     ClientReport {
         findings: findings.into_sorted(),
+        notes: notes.into_sorted(),
         limits: limits::describe(run, &clients, revisions.ordering),
     }
-}
-
-/// Like [`find`], for a run directory. Fails if the directory has a newer format.
-pub fn find_in_dir(dir: &Path) -> Result<ClientReport, ReadError> {
-    Ok(find(&Run::of(&Recorded::read(dir)?, About::default())))
 }

@@ -63,6 +63,7 @@ pub fn run_command(
         record.scenario.clear();
         record.omitted.clear();
     }
+    let intentions = harm::Baseline::read(&baseline.dir)?;
     let mut judged = execution::judge(&baseline.dir, &record, &prepared.options)?;
     on_run(&judged.result.run, false);
     if !is_baseline {
@@ -75,6 +76,7 @@ pub fn run_command(
         let finished = execution.run(&schedule.plan(), schedule.first_request_after())?;
         record = TestRecord {
             omitted: record.omitted,
+            baseline: intentions.clone(),
             other_runs: judged.result.runs().cloned().collect(),
             ..finished.record.clone()
         };

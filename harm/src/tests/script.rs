@@ -11,7 +11,7 @@ use checker::model::{Answer, Store};
 use checker::run::{About, Recorded, Run};
 
 use crate::keys::KeyRange;
-use crate::{ClientReport, MS};
+use crate::{Baseline, ClientReport, MS};
 
 /// A connection's number, which is also its only client number, and its member.
 pub(super) type Connection = (u32, &'static str);
@@ -29,6 +29,7 @@ pub(super) struct Script {
     watches: Vec<(u64, Connection, WatchRequest, i64)>,
     /// Watches on this member deliver nothing.
     cut_off: Option<&'static str>,
+    pub baseline: Baseline,
 }
 
 pub(super) fn put(key: &str, value: &str) -> Request {
@@ -409,8 +410,8 @@ impl Script {
         self.deliver_events();
     }
 
-    /// Ends the run with a read of all keys by another process, and looks for harm.
-    pub(super) fn report(mut self) -> ClientReport {
+    /// Ends the run with a read of all keys by another process.
+    fn finish(&mut self) {
         let reader = self.connect(99, "m3");
         self.send(
             reader,
@@ -425,17 +426,27 @@ impl Script {
             phase: Phase::Heal,
         };
         self.recorded.observations.list.push(healed);
-        crate::find(&Run::of(&self.recorded, About::default()))
     }
 
-    /// The titles of the findings of a run that could be checked in full.
+    pub(super) fn into_baseline(mut self) -> Baseline {
+        self.finish();
+        Baseline::of(&Run::of(&self.recorded, About::default()))
+    }
+
+    pub(super) fn report(mut self) -> ClientReport {
+        self.finish();
+        crate::find(&Run::of(&self.recorded, About::default()), &self.baseline)
+    }
+
+    /// The titles of the findings and notes of a run that could be checked in full.
     pub(super) fn titles(self) -> Vec<String> {
         let report = self.report();
         assert_eq!(report.limits, [""; 0]);
-        report
-            .findings
-            .into_iter()
-            .map(|finding| finding.title)
-            .collect()
+        let findings = report.findings.into_iter().map(|finding| finding.title);
+        let notes = report
+            .notes
+            .iter()
+            .map(|note| format!("Note: {}", note.title));
+        findings.chain(notes).collect()
     }
 }

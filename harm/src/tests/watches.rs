@@ -4,9 +4,22 @@ use super::NOTHING;
 use super::script::{
     Connection, Script, delete, if_created_at, leased_put, list, prefix_watch, put,
 };
+use crate::Baseline;
 
 const WATCHER: u32 = 1;
 const WRITER: u32 = 2;
+
+const ABANDONED: &str = "A watch of job/* broke and was never reopened";
+
+/// A run without faults, in which the watcher has a watch for `watch_ms` and then does `finish`.
+fn baseline(prefix: &str, watch_ms: u64, finish: impl FnOnce(&mut Script, Connection)) -> Baseline {
+    let mut script = Script::default();
+    let watcher = script.connect(WATCHER, "m1");
+    script.watch(watcher, prefix_watch(prefix, 0));
+    script.wait(watch_ms);
+    finish(&mut script, watcher);
+    script.into_baseline()
+}
 
 /// A watcher receives revision 2 and loses its connection. Revisions 3 to 6 then change its keys in four different
 /// ways.
@@ -131,6 +144,7 @@ fn two_watchers_of_one_process_are_not_confused() {
 fn a_watch_is_abandoned_only_if_its_process_could_have_reopened_it() {
     let titles = |run_ms, is_unreachable, exits| {
         let (mut script, writer) = broken();
+        script.baseline = baseline("job/", 9_000, |_, _| {});
         if exits {
             script.exit(WATCHER);
         }
@@ -141,13 +155,48 @@ fn a_watch_is_abandoned_only_if_its_process_could_have_reopened_it() {
         script.send(writer, put("job/z", "1"));
         script.titles()
     };
-    assert_eq!(
-        titles(3_000, false, false),
-        ["A watch of job/* broke and was never reopened"]
-    );
+    assert_eq!(titles(4_000, false, false), [ABANDONED]);
+    assert_eq!(titles(3_000, false, false), [format!("Note: {ABANDONED}")]);
     assert_eq!(titles(500, false, false), NOTHING);
-    assert_eq!(titles(3_000, true, false), NOTHING);
-    assert_eq!(titles(3_000, false, true), NOTHING);
+    assert_eq!(titles(4_000, true, false), NOTHING);
+    assert_eq!(titles(4_000, false, true), NOTHING);
+}
+
+#[test]
+fn a_watch_is_abandoned_only_if_the_program_keeps_it_without_faults() {
+    let cancels = |script: &mut Script, watcher| {
+        script.disconnect(watcher, true);
+        script.wait(1_000);
+    };
+    for (case, baseline, prefix) in [
+        ("kept", baseline("job/", 9_000, |_, _| {}), ""),
+        ("random keys", baseline("x7q/", 9_000, |_, _| {}), ""),
+        (
+            "other keys",
+            baseline("config/", 9_000, |_, _| {}),
+            "Note: ",
+        ),
+        ("short run", baseline("job/", 1_000, |_, _| {}), "Note: "),
+        ("canceled", baseline("job/", 9_000, cancels), "Note: "),
+        ("no baseline", Baseline::default(), "Note: "),
+    ] {
+        let (mut script, writer) = broken();
+        script.baseline = baseline;
+        script.wait(8_000);
+        script.send(writer, put("job/z", "1"));
+        assert_eq!(script.titles(), [format!("{prefix}{ABANDONED}")], "{case}");
+    }
+}
+
+#[test]
+fn a_program_that_restarts_its_watch_without_faults_misses_no_events() {
+    let mut script = reopen(broken().0, WATCHER, 0);
+    script.baseline = baseline("job/", 3_000, |script, watcher| {
+        script.disconnect(watcher, true);
+        let watcher = script.connect(WATCHER, "m1");
+        script.watch(watcher, prefix_watch("job/", 0));
+    });
+    assert_eq!(script.titles(), NOTHING);
 }
 
 #[test]
@@ -174,7 +223,7 @@ fn a_watch_stalls_if_it_stays_on_a_member_that_is_cut_off() {
     };
     assert_eq!(
         titles(5_000, false, false),
-        ["A watch of job/* on m1 fell 5.00 s behind"]
+        ["Note: A watch of job/* on m1 fell 5.00 s behind"]
     );
     assert_eq!(titles(3_000, false, false), NOTHING);
     assert_eq!(titles(5_000, true, false), NOTHING);

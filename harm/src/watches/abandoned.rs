@@ -3,7 +3,8 @@
 use checker::history::Request;
 use checker::run::Class;
 
-use super::{ClientWatch, WatchEnd, describe_lost, skips_on_purpose};
+use super::{ClientWatch, WatchEnd, describe_lost};
+use crate::baseline::WatchUsage;
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
 use crate::keys::{KeyRange, reads};
@@ -13,15 +14,24 @@ use crate::{CLOSE_SKEW, MS, REACTION_TIME};
 /// How long a process may take to reopen a watch if it has reopened it before, and so may be in a retry backoff.
 const RETRY_TIME: u64 = 10_000 * MS;
 
+/// How long a process may wait before its first retry, for its watch to count as lost. Exceeds common retry delays.
+const FIRST_RETRY_TIME: u64 = 3_500 * MS;
+
+pub(super) enum Abandonment {
+    /// The program keeps this watch when there are no faults, and had enough time to reopen it.
+    Proven(ClientFinding),
+    /// The program may have dropped the watch on purpose, or have been waiting to retry.
+    Possible(ClientFinding),
+}
+
+/// Checks a watch that was interrupted. `usage` is how the program uses that watch without faults.
 pub(super) fn check<'a>(
     process: &Process<'a>,
     group: &[ClientWatch<'a>],
     watch: &ClientWatch<'a>,
     revisions: &Revisions<'a>,
-) -> Option<ClientFinding> {
-    if !watch.was_interrupted() {
-        return None;
-    }
+    usage: WatchUsage,
+) -> Option<Abandonment> {
     let is_resumed = group
         .iter()
         .any(|other| other.was_interrupted() && watch.follows(other));
@@ -33,7 +43,7 @@ pub(super) fn check<'a>(
     let has_failed = |attempt: &&ClientWatch<'_>| {
         attempt.created.is_none() && attempt.end != WatchEnd::Voluntary
     };
-    if !attempts.iter().all(has_failed) || skips_on_purpose(group) {
+    if !attempts.iter().all(has_failed) {
         return None;
     }
     let last = attempts.last().copied().unwrap_or(watch);
@@ -67,13 +77,26 @@ pub(super) fn check<'a>(
         process.alive_until,
         "the process is still running, without a watch",
     ));
-    Some(ClientFinding {
+
+    let first_call = group.iter().filter(|earlier| watch.follows(earlier));
+    let first_call = first_call.fold(watch.request.call, |first, earlier| {
+        first.min(earlier.request.call)
+    });
+    // The baseline must have lasted until the process could have reopened the watch: the watch may have a deadline.
+    let is_wanted = usage.kept_for > (deadline - patience).saturating_sub(first_call);
+    let had_time = deadline + FIRST_RETRY_TIME.saturating_sub(patience) <= process.alive_until;
+    let conclusion = match (is_wanted, had_time) {
+        (true, true) => "Without faults, it keeps this watch until it exits.",
+        (true, false) => "It may have been waiting to retry: let it run longer to find out.",
+        (false, _) => "It may no longer have needed the watch.",
+    };
+    let finding = ClientFinding {
         kind: HarmKind::AbandonedWatch,
         client: process.describe(&watch.request),
         member: watch.request.member.to_owned(),
         title: format!("A watch of {} broke and was never reopened", watch.keys()),
         detail: format!(
-            "The watch ended at {} because {}. The process ran for another {} and never received {lost}.",
+            "The watch ended at {} because {}. The process ran for another {} and never received {lost}. {conclusion}",
             seconds(watch.ended_at),
             watch.end.describe(),
             seconds(process.alive_until.saturating_sub(watch.ended_at))
@@ -85,6 +108,11 @@ pub(super) fn check<'a>(
         until: process.alive_until,
         occurrences: 1,
         evidence,
+    };
+    Some(if is_wanted && had_time {
+        Abandonment::Proven(finding)
+    } else {
+        Abandonment::Possible(finding)
     })
 }
 

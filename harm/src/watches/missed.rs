@@ -3,7 +3,7 @@
 use checker::history::words::count;
 use checker::run::Class;
 
-use super::{ClientWatch, WatchEnd, describe_lost, skips_on_purpose};
+use super::{ClientWatch, WatchEnd, describe_lost};
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{ClientFinding, Evidence, HarmKind, seconds};
 use crate::keys::{KeyRange, compared, may_write, reads};
@@ -70,16 +70,13 @@ fn find_late_successor<'g, 'a>(
     group: &'g [ClientWatch<'a>],
     watch: &ClientWatch<'a>,
 ) -> Option<&'g ClientWatch<'a>> {
-    if !watch.was_interrupted() {
-        return None;
-    }
     let resumes = |later: &ClientWatch<'_>, earlier: &ClientWatch<'_>| {
         later.follows(earlier) && (1..=earlier.next_revision).contains(&later.start_revision())
     };
     let mut later = group
         .iter()
         .filter(|later| later.created.is_some() && later.follows(watch));
-    if later.clone().any(|later| resumes(later, watch)) || skips_on_purpose(group) {
+    if later.clone().any(|later| resumes(later, watch)) {
         return None;
     }
     // The process may have several watchers of the same keys.

@@ -10,6 +10,8 @@ use checker::history::words::{Detail, count, quote, range};
 use checker::history::{ErrorOrigin, EventKind, Outcome, WatchResponse};
 use checker::run::{Run, Watch};
 
+use self::abandoned::Abandonment;
+use crate::baseline::{Baseline, WatchUsage};
 use crate::clients::{ClientRequest, Process};
 use crate::finding::{Evidence, Findings};
 use crate::keys::KeyRange;
@@ -22,6 +24,9 @@ const DEADLINE_EXCEEDED: i32 = 4;
 
 /// A response that the proxy saw this shortly before a connection broke may not have reached the client.
 const DELIVERY_TIME: u64 = 250 * MS;
+
+/// A watch that ends this shortly before its process exits has ended as part of that exit.
+const EXIT_TIME: u64 = 500 * MS;
 
 /// One watch of a client process.
 struct ClientWatch<'a> {
@@ -57,8 +62,63 @@ pub(crate) fn check<'a>(
     run: &'a Run<'a>,
     process: &Process<'a>,
     revisions: &Revisions<'a>,
+    baseline: &Baseline,
     findings: &mut Findings,
+    notes: &mut Findings,
 ) {
+    let groups = group_watches(run, process);
+    let watched = Vec::from_iter(groups.iter().map(|group| group[0].range()));
+    for group in &groups {
+        for watch in group {
+            if let Some(note) = stalled::check(run, process, watch, revisions) {
+                notes.add(process.id, watch.keys(), note);
+            }
+            if !watch.was_interrupted() {
+                continue;
+            }
+            let usage = baseline.usage(process, watch.range(), &watched);
+            if usage.skips_events || skips_on_purpose(group) {
+                continue;
+            }
+            if let Some(finding) = missed::check(process, group, watch, revisions) {
+                findings.add(process.id, watch.keys(), finding);
+                continue;
+            }
+            match abandoned::check(process, group, watch, revisions, usage) {
+                Some(Abandonment::Proven(finding)) => {
+                    findings.add(process.id, watch.keys(), finding)
+                }
+                Some(Abandonment::Possible(note)) => notes.add(process.id, watch.keys(), note),
+                None => {}
+            }
+        }
+    }
+}
+
+/// How a process used its watches of each key range.
+pub(crate) fn usages<'a>(
+    run: &'a Run<'a>,
+    process: &Process<'a>,
+) -> Vec<(KeyRange<'a>, WatchUsage)> {
+    let kept_for = |watch: &ClientWatch<'_>| {
+        if watch.end == WatchEnd::Voluntary && watch.lasted_until_exit(process) {
+            (watch.ended_at.min(process.alive_until)).saturating_sub(watch.request.call)
+        } else {
+            0
+        }
+    };
+    let groups = group_watches(run, process);
+    Vec::from_iter(groups.iter().map(|group| {
+        let usage = WatchUsage {
+            kept_for: group.iter().map(kept_for).min().unwrap_or(0),
+            skips_events: skips_on_purpose(group),
+        };
+        (group[0].range(), usage)
+    }))
+}
+
+/// Groups a process's watches by their keys and filters. A watch can resume only another of its group.
+fn group_watches<'a>(run: &'a Run<'a>, process: &Process<'a>) -> Vec<Vec<ClientWatch<'a>>> {
     let requests = process.requests.iter();
     let is_watch = |request: &&ClientRequest<'_>| request.request.kind() == "watch";
     let requests: HashMap<_, _> = requests
@@ -66,9 +126,8 @@ pub(crate) fn check<'a>(
         .map(|request| (request.id, *request))
         .collect();
     if requests.is_empty() {
-        return;
+        return Vec::new();
     }
-    // Only a watch with the same keys and filters can resume another.
     let mut groups: BTreeMap<_, Vec<ClientWatch<'_>>> = BTreeMap::new();
     for watch in &run.watches {
         if let Some(request) = requests.get(&watch.op.id) {
@@ -78,16 +137,7 @@ pub(crate) fn check<'a>(
             group.or_default().push(ClientWatch::new(*request, watch));
         }
     }
-    for group in groups.values() {
-        for watch in group {
-            let stalled = stalled::check(run, process, watch, revisions);
-            let lost = missed::check(process, group, watch, revisions)
-                .or_else(|| abandoned::check(process, group, watch, revisions));
-            for finding in stalled.into_iter().chain(lost) {
-                findings.add(process.id, watch.keys(), finding);
-            }
-        }
-    }
+    groups.into_values().collect()
 }
 
 /// The revision up to which a message shows that the watch is complete.
@@ -149,6 +199,10 @@ impl<'a> ClientWatch<'a> {
                 || self.ended_at.saturating_sub(created_at) >= DELIVERY_TIME
         };
         self.end != WatchEnd::Voluntary && self.created.is_some_and(is_known)
+    }
+
+    fn lasted_until_exit(&self, process: &Process<'_>) -> bool {
+        self.ended_at.saturating_add(EXIT_TIME) >= process.alive_until
     }
 
     /// Whether the watch was requested after `earlier` had ended.

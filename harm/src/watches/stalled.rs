@@ -1,4 +1,7 @@
 //! A watch stayed open on a member that a fault had cut off, and delivered nothing while its keys changed.
+//!
+//! This is only a note. The events arrive once the member is back, and the requests do not show whether the program can
+//! tolerate the delay.
 
 use checker::history::{FaultPhase, FaultRecord};
 use checker::run::Run;
@@ -16,9 +19,6 @@ const STALL_TIME: u64 = 4_000 * MS;
 /// The shortest delay of an event in a stall. It is less than the silence, since nothing is committed during an election.
 const EVENT_DELAY: u64 = 2_000 * MS;
 
-/// A client that closes its connection this shortly before it exits has not given up on the watch.
-const EXIT_TIME: u64 = 500 * MS;
-
 pub(super) fn check<'a>(
     run: &Run<'_>,
     process: &Process<'a>,
@@ -30,8 +30,7 @@ pub(super) fn check<'a>(
     let progress =
         messages.filter_map(|message| Some((message.at, delivered_revision(&message.response)?)));
     // A client that cancels a silent watch has noticed the stall, or no longer needs the watch.
-    let gave_up = watch.end == WatchEnd::Voluntary
-        && watch.ended_at.saturating_add(EXIT_TIME) < process.alive_until;
+    let gave_up = watch.end == WatchEnd::Voluntary && !watch.lasted_until_exit(process);
     let end = (!gave_up).then_some((watch.ended_at.min(process.alive_until), i64::MAX - 1));
     for (at, delivered) in progress.chain(end) {
         // A member that is cut off still reports progress, at its old revision.
@@ -107,8 +106,9 @@ fn describe(
             seconds(event.revision.known_at),
             seconds(until)
         ),
-        advice: "Require a leader for the watch (WithRequireLeader in Go, the metadata hasleader=true elsewhere), \
-                 enable keepalives, and reopen the watch on another member when it fails."
+        advice: "If your program cannot tolerate that delay, require a leader for the watch (WithRequireLeader in Go, \
+                 the metadata hasleader=true elsewhere), enable keepalives, and reopen the watch on another member \
+                 when it fails."
             .to_owned(),
         from,
         until,

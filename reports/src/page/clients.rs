@@ -1,11 +1,20 @@
-//! Renders a finding about a client, with a timeline of the requests that prove it.
+//! Renders a finding or note about a client, with a timeline of the requests that prove it.
 
 use harm::{ClientFinding, Evidence};
 use maud::{Markup, html};
 
+use crate::test_result::NOTE_PREFIX;
 use crate::{clip, clock};
 
 pub(super) fn finding(finding: &ClientFinding) -> Markup {
+    article(finding, &html! { h2.odd { (clip(&finding.title)) } })
+}
+
+pub(super) fn note(note: &ClientFinding) -> Markup {
+    article(note, &html! { h2 { (NOTE_PREFIX) (clip(&note.title)) } })
+}
+
+fn article(finding: &ClientFinding, heading: &Markup) -> Markup {
     let times = || {
         let cited = finding.evidence.iter().map(|evidence| evidence.at);
         cited.chain([finding.from, finding.until])
@@ -17,7 +26,7 @@ pub(super) fn finding(finding: &ClientFinding) -> Markup {
     let harm_width = (percent(finding.until) - percent(finding.from)).max(1.0);
     html! {
         article.harm {
-            h2.odd { (clip(&finding.title)) }
+            (heading)
             p.small {
                 (clip(&finding.client)) ", to " (clip(&finding.member))
                 @if finding.occurrences > 1 { ". The first of " (finding.occurrences) " times" }

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::{clients, first};
 use crate::recorded::Recorded;
-use crate::test_result::{TestResult, TestRun};
+use crate::test_result::{NOTE_PREFIX, TestResult, TestRun};
 use crate::{Story, clip, document};
 
 const FAULTS_MAX: usize = 8;
@@ -28,6 +28,7 @@ pub(super) fn section(recorded: &Recorded<'_>, story: &Story, test: &TestResult)
                 @if !test.hint.is_empty() { p.lede { (clip(&test.hint)) } }
                 (list("What it was waiting for", &test.waiting_for))
                 @for finding in &test.run.findings { (clients::finding(finding)) }
+                @for note in &test.run.notes { (clients::note(note)) }
                 @if test.run.findings.is_empty() { (list("Requests that failed", &test.failed_requests)) }
                 (other_runs(&test.other_runs))
             }
@@ -71,6 +72,7 @@ fn other_runs(runs: &[TestRun]) -> Markup {
                         a href={ "../" (document::url_encode(name)) "/report.html" } { (printable(&run.to_string())) }
                         @if actions.is_empty() { " (no faults)" } @else { " (" (clip(&actions.join(", "))) ")" }
                         @for finding in run.findings.iter().take(FAULTS_MAX) { p.odd { (clip(&finding.title)) } }
+                        @for note in run.notes.iter().take(FAULTS_MAX) { p { (NOTE_PREFIX) (clip(&note.title)) } }
                     }
                 }
             }

@@ -35,7 +35,10 @@ pub fn html(report: &Report<'_>, story: &Story) -> String {
         .flat_map(|check| &check.findings);
     let named = findings.flat_map(|finding| finding.operations.iter().copied());
     let proved = story.proof.iter().flat_map(|proof| &proof.requests);
-    let harms = story.test.iter().flat_map(|test| &test.run.findings);
+    let harms = story
+        .test
+        .iter()
+        .flat_map(|test| test.run.findings.iter().chain(&test.run.notes));
     let cited = harms.flat_map(|finding| &finding.evidence);
     let named: Vec<u64> = named
         .chain(cited.filter_map(|evidence| evidence.operation))

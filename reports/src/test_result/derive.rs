@@ -17,8 +17,8 @@ const REQUESTS_MAX: usize = 5;
 impl TestResult {
     /// [`store`](Self::store) stays empty until [`Story::lead_with`](crate::Story::lead_with) sets it.
     pub fn of(record: &TestRecord, report: &Report<'_>) -> Self {
-        let clients = harm::find(report.run);
-        let run = summarize_run(record, report, clients.findings);
+        let clients = harm::find(report.run, &record.baseline);
+        let run = summarize_run(record, report, &clients);
         let runs: Vec<_> = record.other_runs.iter().chain([&run]).collect();
         let outcome = decide(record, &runs);
         let store_faults = runs.iter().map(|run| run.store_exit);
@@ -69,7 +69,7 @@ impl TestResult {
 fn summarize_run(
     record: &TestRecord,
     report: &Report<'_>,
-    findings: Vec<harm::ClientFinding>,
+    clients: &harm::ClientReport,
 ) -> TestRun {
     let run = report.run;
     let healed = run.phase_at(Phase::Heal).unwrap_or(u64::MAX);
@@ -112,7 +112,8 @@ fn summarize_run(
         requests: run.traffic().len() as u64,
         requests_in_faults: exposure.requests as u64,
         faults: met.map(describe).collect(),
-        findings,
+        findings: clients.findings.clone(),
+        notes: clients.notes.clone(),
         ineffective: ineffective.collect(),
         store_exit: store_exit(report).code(),
     }

@@ -11,7 +11,7 @@ use std::fmt;
 
 use checker::history::words::count;
 use checker::verdict::{Exit, Judgement, Verdict};
-use harm::ClientFinding;
+use harm::{Baseline, ClientFinding};
 use serde::{Deserialize, Serialize};
 
 pub use self::junit::junit;
@@ -20,6 +20,9 @@ use crate::{Story, clock};
 
 /// The key in a judgement's `options` that preserves the store's own exit code after the test's has replaced it.
 const STORE_EXIT: &str = "store_exit";
+
+/// Distinguishes the title of a note from that of a finding.
+pub(crate) const NOTE_PREFIX: &str = "Note: ";
 
 /// What `gauntlet test` knows about a run besides its history: `test.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +49,8 @@ pub struct TestRecord {
     pub processes: Vec<String>,
     /// Why faults of the scenario were omitted.
     pub omitted: Vec<String>,
+    /// What the command's run without faults shows about its intentions. Empty in that run itself.
+    pub baseline: Baseline,
     /// The other runs of the same test.
     pub other_runs: Vec<TestRun>,
 }
@@ -171,6 +176,9 @@ pub struct TestRun {
     pub requests_in_faults: u64,
     pub faults: Vec<MetFault>,
     pub findings: Vec<ClientFinding>,
+    /// Harm that a correct program may accept. Notes do not affect the outcome.
+    #[serde(default)]
+    pub notes: Vec<ClientFinding>,
     /// Why faults had no effect.
     pub ineffective: Vec<String>,
     /// The exit code of the store's verdict alone.

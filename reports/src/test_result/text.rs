@@ -1,8 +1,9 @@
 //! Renders the result of a test for terminals and logs.
 
 use checker::history::words::count;
+use harm::ClientFinding;
 
-use super::TestResult;
+use super::{NOTE_PREFIX, TestResult, TestRun};
 use crate::text::{Text, TextStyle};
 use crate::witness::write_story;
 use crate::{Story, clock};
@@ -32,12 +33,31 @@ pub(super) fn write_command(text: &mut Text<'_>, test: &TestResult) {
     if !test.hint.is_empty() {
         text.paragraph("  ", &test.hint);
     }
+    write_findings(text, test, ("", "more mistake"), |run| &run.findings);
+    write_findings(text, test, (NOTE_PREFIX, "more note"), |run| &run.notes);
+    text.end();
+    list(text, "Waiting", &test.waiting_for);
+    list(text, "Faults", &test.fault_lines(FAULTS_MAX));
+    if test.run.findings.is_empty() {
+        list(text, "Errors", &test.failed_requests);
+    }
+    list(text, "Limits", &test.limits);
+}
+
+/// Writes the first findings or notes of all runs. `prefix` starts each title, and `noun` counts the rest.
+fn write_findings(
+    text: &mut Text<'_>,
+    test: &TestResult,
+    (prefix, noun): (&str, &str),
+    select: fn(&TestRun) -> &[ClientFinding],
+) {
     let runs = [&test.run].into_iter().chain(&test.other_runs);
-    let findings = runs.flat_map(|run| run.findings.iter().map(move |finding| (run, finding)));
+    let findings = runs.flat_map(|run| select(run).iter().map(move |finding| (run, finding)));
     let findings: Vec<_> = findings.collect();
     for (run, finding) in findings.iter().take(FINDINGS_MAX) {
         text.end();
-        text.styled((TextStyle::Plain, "  "), &finding.title, &TextStyle::Bold);
+        let title = format!("{prefix}{}", finding.title);
+        text.styled((TextStyle::Plain, "  "), &title, &TextStyle::Bold);
         let (client, at) = (&finding.client, clock::moment(finding.from));
         text.paragraph("    ", &format!("{client}, at {at}. {}", finding.detail));
         text.paragraph("    ", &finding.advice);
@@ -46,16 +66,9 @@ pub(super) fn write_command(text: &mut Text<'_>, test: &TestResult) {
         }
     }
     if findings.len() > FINDINGS_MAX {
-        let more = count(findings.len() - FINDINGS_MAX, "more mistake");
+        let more = count(findings.len() - FINDINGS_MAX, noun);
         text.line(&format!("  The reports have {more}."));
     }
-    text.end();
-    list(text, "Waiting", &test.waiting_for);
-    list(text, "Faults", &test.fault_lines(FAULTS_MAX));
-    if test.run.findings.is_empty() {
-        list(text, "Errors", &test.failed_requests);
-    }
-    list(text, "Limits", &test.limits);
 }
 
 fn list(text: &mut Text<'_>, label: &str, lines: &[String]) {

@@ -114,7 +114,7 @@ fn has_served(dir: &Path) -> bool {
 }
 
 /// Checks the run of each cluster that the command started, and returns the one to report. It prefers runs with a store
-/// violation, then with findings about clients, then with faults.
+/// violation, then with findings or notes about clients, then with faults.
 fn combine(
     dirs: &[PathBuf],
     command: &TestRecord,
@@ -139,6 +139,7 @@ fn combine(
             is_new_violation,
             result.is_store_at_fault(),
             !run.findings.is_empty(),
+            !run.notes.is_empty(),
             !run.faults.is_empty(),
         )
     };
