@@ -16,6 +16,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: cargo test --workspace --locked
+      - run: sudo target/debug/gauntlet selftest --quick
 
   tier-2:
     runs-on: ubuntu-latest

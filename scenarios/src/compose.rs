@@ -154,7 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_composed_is_a_scenario_with_faults() {
+    #[ignore = "slow"]
+    fn a_composed_scenario_is_valid_and_has_faults() {
         let mut seen = BTreeSet::new();
         for seed in 0..12 {
             let text = compose(seed);

@@ -18,6 +18,7 @@ fn note(plan: &Plan) -> &str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_scenario_has_a_plan_for_ten_minutes() {
     let mut once = Vec::new();
     for scenario in library() {

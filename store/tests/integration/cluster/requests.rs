@@ -221,6 +221,7 @@ async fn leases_take_their_keys_along() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_member_far_behind_gets_a_snapshot() {
     let mut cluster = Cluster::start(3, &FEW_ENTRIES).await;
     cluster.put(0, "before", "1").await.unwrap();

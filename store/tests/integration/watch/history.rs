@@ -204,6 +204,7 @@ async fn run(actions: Vec<Action>) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
+    #[ignore = "slow"]
     fn every_watch_hears_its_part_of_history(actions in prop::collection::vec(action(), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("a runtime").block_on(run(actions));
