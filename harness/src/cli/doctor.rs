@@ -7,6 +7,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use checker::verdict::Exit;
 use clap::{Args as ClapArgs, ValueEnum as _};
+use doctor::Target;
 use failpoints::process::{SpawnSpec, Spawner};
 use install::{self, Source};
 use nix::sys::resource::{Resource, getrlimit};
@@ -14,11 +15,32 @@ use runner::campaign::runtime;
 use runner::cluster::launcher::launcher;
 use runner::run::capabilities::Capability;
 use runner::system::console::outln;
+use runner::system::output::{self, Messages, Output, OutputKind};
+use runner::system::signals;
 
 use crate::cli::conclusion::{Conclusion, Coverage};
 
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  gauntlet doctor
+  gauntlet doctor --store ./kine --write kine.toml
+  gauntlet doctor --store 'cmd:mystore --listen {client_host}:{client_port} --data {data_dir}' --write mystore.toml
+
+Exit codes with --store: 0 the store has all that Kubernetes needs, 1 it does not, or a probe crashed or hung it, 2 a
+probe was inconclusive. The store file is written in each case. Pass it to other commands as --store cmd-file:FILE.";
+
 #[derive(Debug, ClapArgs)]
 pub(super) struct Args {
+    /// Start this store and compare it with etcd, instead of checking the machine. As for `gauntlet run`, or any program
+    /// whose --help shows how to start it.
+    #[arg(long)]
+    store: Option<String>,
+    /// Save the store's command and missing features as a store file.
+    #[arg(long, value_name = "FILE", requires = "store")]
+    write: Option<PathBuf>,
+    /// Print the comparison as JSON.
+    #[arg(long, requires = "store")]
+    json: bool,
     /// Directory to test as the parent of run directories.
     #[arg(long, default_value = "runs")]
     out: PathBuf,
@@ -28,6 +50,46 @@ pub(super) struct Args {
 type Prerequisite = (&'static str, Result<String, String>, &'static str);
 
 pub(super) fn main(args: &Args) -> anyhow::Result<Conclusion> {
+    match &args.store {
+        Some(store) => check_store(store, args),
+        None => check_machine(args),
+    }
+}
+
+fn check_store(spec: &str, args: &Args) -> anyhow::Result<Conclusion> {
+    signals::install_handlers();
+    let target = Target::resolve(spec)?;
+    if let Some(path) = &args.write {
+        output::check(path, OutputKind::StoreFile)?;
+        target.check_destination(path)?;
+    }
+    let table = doctor::examine(&target)?;
+    let file = args
+        .write
+        .as_ref()
+        .map(|path| Output::create(path, OutputKind::StoreFile, &[]));
+    let file = file.transpose()?;
+    let messages = file.as_ref().map_or(Messages::Stdout, Output::messages);
+    if args.json {
+        messages.line(serde_json::to_string_pretty(&table)?);
+    } else {
+        messages.line(&table);
+    }
+    if let Some((file, path)) = file.zip(args.write.as_ref()) {
+        file.write(target.store_file(&table)?.as_bytes())?;
+        let store = reports::quoted(&format!("cmd-file:{}", path.display())).to_string();
+        if !args.json {
+            messages.line(format!(
+                "Wrote {}. Next: gauntlet run kubernetes --store {store}",
+                path.display()
+            ));
+        }
+    }
+    let probes = Coverage::all_of(table.decided(), table.rows.len(), "probe(s)");
+    Ok(Conclusion::new(table.exit(), probes).json(args.json || messages.is_stderr()))
+}
+
+fn check_machine(args: &Args) -> anyhow::Result<Conclusion> {
     let launcher = launcher();
     let tried = |result: anyhow::Result<String>| result.map_err(|error| format!("{error:#}"));
     let mut checks: Vec<Prerequisite> = vec![

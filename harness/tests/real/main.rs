@@ -15,6 +15,7 @@ mod cluster;
 mod cmd;
 mod deployments;
 mod disk;
+mod doctor;
 mod effects;
 mod embedded;
 mod expectations;

@@ -1,0 +1,17 @@
+//! Finds out which parts of etcd's API a store supports, and writes its store file. See docs/stores.md.
+//!
+//! A [`Target`] is a store with the command that starts it. [`examine`] starts it and runs every probe. The resulting
+//! [`Table`] has a row for each capability, and derives the features that the store file declares as missing.
+#![forbid(unsafe_code)]
+
+mod discover;
+mod examine;
+mod prober;
+mod probes;
+mod table;
+mod target;
+
+pub use examine::examine;
+pub use prober::Request;
+pub use table::{Conformance, Row, Table};
+pub use target::Target;

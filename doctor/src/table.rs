@@ -1,0 +1,363 @@
+//! The conformance table, and the declarations that follow from it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use checker::verdict::Exit;
+use scenarios::stores::Feature;
+use serde::{Serialize, Serializer};
+
+use crate::prober::Request;
+use crate::probes::{Declaration, Probe};
+use crate::target::Target;
+
+/// The maximum length of a row's detail, in characters. It may quote the store.
+const DETAIL_MAX: usize = 400;
+
+/// How a capability of the store compares with etcd's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Conformance {
+    Same,
+    Rejected,
+    Different,
+    /// A response or event did not arrive, although the store serves other requests.
+    NoResponse,
+    /// A member exited during the probe.
+    Crashed,
+    /// A member stopped serving during the probe.
+    Hung,
+    Inconclusive,
+}
+
+impl Conformance {
+    fn label(self) -> &'static str {
+        match self {
+            Self::Same => "same",
+            Self::Rejected => "rejected",
+            Self::Different => "different",
+            Self::NoResponse => "no response",
+            Self::Crashed => "CRASHED",
+            Self::Hung => "HUNG",
+            Self::Inconclusive => "inconclusive",
+        }
+    }
+
+    fn is_difference(self) -> bool {
+        !matches!(self, Self::Same | Self::Inconclusive)
+    }
+}
+
+/// The result of one probe.
+#[derive(Clone, Debug, Serialize)]
+pub struct Row {
+    pub name: &'static str,
+    pub about: &'static str,
+    pub needed_by_kubernetes: bool,
+    pub result: Conformance,
+    /// How the store differs. Empty if it does not.
+    pub detail: String,
+    /// The request that shows the difference.
+    pub request: Option<Request>,
+    /// All requests of the probe, if the store differs.
+    pub requests: Vec<Request>,
+    #[serde(skip)]
+    declaration: Declaration,
+}
+
+impl Row {
+    pub(crate) fn new(probe: &Probe, result: Conformance, detail: &str) -> Self {
+        Self {
+            name: probe.name,
+            about: probe.about,
+            needed_by_kubernetes: probe.needed_by_kubernetes,
+            result,
+            detail: single_line(detail),
+            request: None,
+            requests: Vec::new(),
+            declaration: probe.declaration,
+        }
+    }
+
+    pub(crate) fn with_requests(self, request: Option<Request>, requests: Vec<Request>) -> Self {
+        Self {
+            request,
+            requests,
+            ..self
+        }
+    }
+
+    /// Records that the store stopped serving during the probe.
+    pub(crate) fn set_breakdown(&mut self, result: Conformance, detail: &str) {
+        self.result = result;
+        self.detail = single_line(detail);
+        self.request = self
+            .request
+            .take()
+            .or_else(|| self.requests.last().cloned());
+    }
+
+    fn missing_feature(&self) -> Option<Feature> {
+        match self.declaration {
+            _ if !self.result.is_difference() => None,
+            Declaration::LacksIfRejected(_) if self.result == Conformance::Different => None,
+            Declaration::Lacks(feature) | Declaration::LacksIfRejected(feature) => Some(feature),
+            Declaration::Nothing | Declaration::Withholds(_) => None,
+        }
+    }
+
+    fn withheld_features(&self) -> &'static [Feature] {
+        match self.declaration {
+            Declaration::Withholds(features) if self.result != Conformance::Same => features,
+            _ => &[],
+        }
+    }
+}
+
+fn single_line(text: &str) -> String {
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    words.join(" ").chars().take(DETAIL_MAX).collect()
+}
+
+/// The results of all probes of a store.
+#[derive(Debug, Serialize)]
+pub struct Table {
+    pub build: &'static str,
+    /// The store's name and version.
+    pub store: String,
+    /// The command that starts a member, if it was derived from the program's help.
+    pub command: Option<String>,
+    pub rows: Vec<Row>,
+    /// The features to declare as missing.
+    #[serde(serialize_with = "serialize_names")]
+    pub without: BTreeSet<Feature>,
+    /// Missing features that are not declared, because that would hide a difference that matters to Kubernetes.
+    #[serde(serialize_with = "serialize_names")]
+    pub withheld: BTreeSet<Feature>,
+}
+
+fn serialize_names<S: Serializer>(
+    features: &BTreeSet<Feature>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(features.iter().map(|feature| feature.name()))
+}
+
+/// Splits the features that the store lacks into those to declare and those to withhold.
+fn declare(rows: &[Row], known: BTreeSet<Feature>) -> (BTreeSet<Feature>, BTreeSet<Feature>) {
+    let mut missing = known;
+    missing.extend(rows.iter().filter_map(Row::missing_feature));
+    let is_declared = |feature: &Feature| {
+        !rows
+            .iter()
+            .any(|row| row.withheld_features().contains(feature))
+    };
+    let (mut without, withheld): (BTreeSet<_>, BTreeSet<_>) =
+        missing.into_iter().partition(is_declared);
+    // Together, these two declare a store that has only LeaseGrant. `lease` alone would omit Kubernetes' leases.
+    if without.contains(&Feature::Lease) {
+        without.insert(Feature::AtomicExpiry);
+    }
+    (without, withheld)
+}
+
+impl Table {
+    pub(crate) fn new(target: &Target, mut rows: Vec<Row>) -> Self {
+        for row in rows
+            .iter_mut()
+            .filter(|row| row.result == Conformance::Same)
+        {
+            row.requests.clear();
+        }
+        rows.sort_by_key(|row| !row.needed_by_kubernetes);
+        let (without, withheld) = declare(&rows, target.known_missing());
+        Self {
+            build: runner::BUILD,
+            store: target.display_name(),
+            command: target.derived_command().map(str::to_owned),
+            rows,
+            without,
+            withheld,
+        }
+    }
+
+    /// The differences that break Kubernetes' contract, and the probes that crashed or hung the store.
+    pub fn failures(&self) -> impl Iterator<Item = &Row> {
+        self.rows.iter().filter(|row| {
+            row.needed_by_kubernetes && row.result.is_difference()
+                || matches!(row.result, Conformance::Crashed | Conformance::Hung)
+        })
+    }
+
+    /// The number of probes with a result other than inconclusive.
+    pub fn decided(&self) -> usize {
+        let rows = self.rows.iter();
+        rows.filter(|row| row.result != Conformance::Inconclusive)
+            .count()
+    }
+
+    pub fn exit(&self) -> Exit {
+        if self.failures().next().is_some() {
+            Exit::Violated
+        } else {
+            Exit::Holds
+        }
+    }
+
+    /// Sentences that sum up the table.
+    pub(crate) fn summary(&self) -> Vec<String> {
+        let names = |is_listed: &dyn Fn(&Row) -> bool| {
+            let rows = self.rows.iter().filter(|row| is_listed(row));
+            Vec::from_iter(rows.map(|row| row.name)).join(", ")
+        };
+        let features = |set: &BTreeSet<Feature>| {
+            Vec::from_iter(set.iter().map(|feature| feature.name())).join(", ")
+        };
+        let same = self
+            .rows
+            .iter()
+            .filter(|row| row.result == Conformance::Same)
+            .count();
+        let mut lines = vec![format!(
+            "{same} of {} capabilities are the same as etcd's.",
+            self.rows.len()
+        )];
+        if names(&|row| row.needed_by_kubernetes && row.result != Conformance::Same).is_empty() {
+            lines.push("They include all that Kubernetes needs.".to_owned());
+        }
+        let lists = [
+            (
+                "Kubernetes needs these, and they differ",
+                names(&|row| row.needed_by_kubernetes && row.result.is_difference()),
+            ),
+            (
+                "These crashed or hung the store",
+                names(&|row| matches!(row.result, Conformance::Crashed | Conformance::Hung)),
+            ),
+            (
+                "These could not be probed",
+                names(&|row| row.result == Conformance::Inconclusive),
+            ),
+            (
+                "No declaration covers these differences, so runs may report them",
+                names(&|row| {
+                    !row.needed_by_kubernetes
+                        && row.result.is_difference()
+                        && row.missing_feature().is_none()
+                }),
+            ),
+            (
+                "Missing, but not declared, because `kubernetes` would then omit requests that fail",
+                features(&self.withheld),
+            ),
+        ];
+        let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
+        lines.extend(lists.map(|(heading, list)| format!("{heading}: {list}.")));
+        lines
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Store: {}", self.store)?;
+        if let Some(command) = &self.command {
+            writeln!(f, "Command, derived from its help: {command}")?;
+        }
+        writeln!(
+            f,
+            "\n{:<20} {:<12} {:<10} DESCRIPTION",
+            "CAPABILITY", "RESULT", "KUBERNETES"
+        )?;
+        for row in &self.rows {
+            let needed = if row.needed_by_kubernetes {
+                "needed"
+            } else {
+                "-"
+            };
+            writeln!(
+                f,
+                "{:<20} {:<12} {needed:<10} {}",
+                row.name,
+                row.result.label(),
+                row.about
+            )?;
+            if let Some(request) = &row.request {
+                writeln!(f, "    > {request}")?;
+            }
+            if !row.detail.is_empty() {
+                writeln!(f, "    < {}", row.detail)?;
+            }
+        }
+        write!(f, "\n{}", self.summary().join("\n"))?;
+        if !self.without.is_empty() {
+            let names = Vec::from_iter(self.without.iter().map(|feature| feature.name()));
+            write!(f, "\nMissing features: {}", names.join(","))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Conformance::*;
+    use super::*;
+    use crate::probes::PROBES;
+
+    /// The declared and the withheld features of a store that differs in these probes.
+    fn declared(differences: &[(&str, Conformance)], known: &[Feature]) -> [Vec<&'static str>; 2] {
+        let rows = PROBES.iter().map(|probe| {
+            let difference = differences.iter().find(|(name, _)| *name == probe.name);
+            Row::new(probe, difference.map_or(Same, |(_, result)| *result), "")
+        });
+        let (without, withheld) = declare(&Vec::from_iter(rows), known.iter().copied().collect());
+        [without, withheld].map(|set| set.iter().map(|feature| feature.name()).collect())
+    }
+
+    #[test]
+    fn optional_differences_are_declared_but_wrong_results_are_not() {
+        let differences = [
+            ("txn-prev-kv", Different),
+            ("other-revisions", Different),
+            ("txn-operations", Different),
+            ("snapshot", Rejected),
+            ("sort", Inconclusive),
+        ];
+        let [without, withheld] = declared(&differences, &[]);
+        assert_eq!(
+            without,
+            ["snapshot", "consecutive-revisions", "txn-prev-kv"]
+        );
+        assert!(withheld.is_empty());
+    }
+
+    #[test]
+    fn a_store_with_only_lease_grant_keeps_the_leases_of_kubernetes() {
+        let [without, _] = declared(&[("lease-revoke", Rejected)], &[]);
+        assert_eq!(without, ["lease", "atomic-expiry"]);
+    }
+
+    #[test]
+    fn no_declaration_hides_a_difference_that_matters_to_kubernetes() {
+        let differences = [
+            ("lease-expiry", NoResponse),
+            ("lease-revoke", Rejected),
+            ("compact", Rejected),
+        ];
+        let [without, withheld] = declared(&differences, &[Feature::Compact]);
+        assert_eq!((without, withheld), (vec![], vec!["lease", "compact"]));
+        // Without watches, `kubernetes` is skipped. It does not pass.
+        for probe in PROBES.iter().filter(|probe| probe.needed_by_kubernetes) {
+            let [without, _] = declared(&[(probe.name, Rejected)], &[]);
+            assert!(without.is_empty() || without == ["watch"], "{}", probe.name);
+        }
+    }
+
+    #[test]
+    fn text_from_the_store_stays_on_one_line() {
+        assert_eq!(
+            single_line("panic:\n\t\u{1b}[31mnil\0map"),
+            "panic: [31mnil map"
+        );
+    }
+}

@@ -1,0 +1,248 @@
+//! The store that is probed, and its store file.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use install::{InstallError, output_of};
+use runner::campaign::resolve;
+use runner::subject::{self, EMBEDDED, Subject, SubjectError};
+use runner::system::usage::usage;
+use scenarios::plan::StoreKind;
+use scenarios::stores::Feature;
+
+use crate::discover::{discover_arguments, module_version, stated_version};
+use crate::table::Table;
+
+/// The first line of a store file. [`runner::system::output`] recognises the file by it.
+const HEADER: &str =
+    "# Written by `gauntlet doctor`. Remove this line to keep it from replacing the file.";
+
+const COMMAND_ADVICE: &str = "pass the command that starts one member, with placeholders for its address and directory, for example\n  \
+    --store 'cmd:PROGRAM --listen {client_host}:{client_port} --data {data_dir}'\n\
+    docs/stores.md lists the placeholders, and describes store files for environment variables and databases";
+
+/// Features that scenarios enable through etcd's flags. No request can probe them.
+const NEED_ETCD_FLAGS: [Feature; 6] = [
+    Feature::Jwt,
+    Feature::LeaseCheckpoints,
+    Feature::CertificateUsers,
+    Feature::CorruptionChecks,
+    Feature::CompactionChecks,
+    Feature::AutoCompaction,
+];
+
+/// A store, with the settings of the store file that starts it.
+pub struct Target {
+    subject: Subject,
+    settings: toml::Table,
+    /// The store file that `settings` were read from.
+    source: Option<PathBuf>,
+    /// Whether the command was derived from the program's help.
+    is_derived: bool,
+}
+
+impl Target {
+    /// Resolves a `--store` value. Unlike in other commands, it may name a program that is not etcd.
+    pub fn resolve(spec: &str) -> anyhow::Result<Self> {
+        let is_program = spec != EMBEDDED
+            && !["etcd@", "cmd:", "cmd-file:"]
+                .iter()
+                .any(|prefix| spec.starts_with(prefix));
+        let Some(binary) = deploy::find_program(spec, Path::new(""))
+            .ok()
+            .filter(|_| is_program)
+        else {
+            return Self::of_subject(spec, resolve(spec, &[])?);
+        };
+        let path = binary.to_str().context("the program's path is not UTF-8")?;
+        match subject::resolve(path, &[], &mut |_| {}) {
+            Ok(subject) => Self::of_subject(spec, subject),
+            Err(SubjectError::Install(InstallError::NotEtcd { .. }) | SubjectError::Named(_)) => {
+                // A name in PATH keeps the store file portable.
+                Self::of_program(if spec.contains('/') { path } else { spec }, &binary)
+            }
+            Err(error) => Err(usage(format!("--store: {error}"))),
+        }
+    }
+
+    fn of_subject(spec: &str, subject: Subject) -> anyhow::Result<Self> {
+        let source = spec.strip_prefix("cmd-file:").map(PathBuf::from);
+        let binary = &subject.program.binary;
+        let mut settings = toml::Table::new();
+        let mut set = |key: &str, value: String| settings.insert(key.to_owned(), value.into());
+        if let Some(path) = &source {
+            settings = checker::history::read_text(path)?.parse()?;
+        } else if let Some(command) = spec.strip_prefix("cmd:") {
+            set("command", command.to_owned());
+            if let Some(version) = module_version(binary) {
+                set("version", version.to_string());
+            }
+        } else {
+            let program = shlex::try_quote(&binary.to_string_lossy())?.into_owned();
+            if subject.pin.kind == StoreKind::Embedded {
+                set("command", format!("{program} store {{etcd_flags}}"));
+            } else {
+                set("command", format!("{program} {{etcd_flags}}"));
+                set("name", "etcd".to_owned());
+                set("version", subject.pin.version.clone());
+            }
+        }
+        Ok(Self {
+            subject,
+            settings,
+            source,
+            is_derived: false,
+        })
+    }
+
+    /// Derives the command from the help of `binary`. `program` is how the store file names it.
+    fn of_program(program: &str, binary: &Path) -> anyhow::Result<Self> {
+        let help =
+            |subcommand: &[&str]| output_of(binary, &[subcommand, &["--help"]].concat()).ok();
+        let arguments = discover_arguments(help).ok_or_else(|| {
+            usage(format!(
+                "--store: {program} is not etcd, and its --help shows no flag for a listen address; {COMMAND_ADVICE}"
+            ))
+        })?;
+        let command = format!("{} {}", shlex::try_quote(program)?, arguments.join(" "));
+        let mut settings = toml::Table::new();
+        if !command.contains("{data_dir}") {
+            // The members of a deployment run in their data directories if they have no flag for it.
+            let name = binary.file_name().unwrap_or_default().to_string_lossy();
+            settings.insert("name".to_owned(), name.into_owned().into());
+        }
+        settings.insert("command".to_owned(), command.into());
+        let stated = output_of(binary, &["--version"]).ok();
+        if let Some(version) = stated
+            .and_then(|output| stated_version(&output))
+            .or_else(|| module_version(binary))
+        {
+            settings.insert("version".to_owned(), version.to_string().into());
+        }
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, settings.to_string())?;
+        Ok(Self {
+            subject: resolve(&format!("cmd-file:{}", file.path().display()), &[])?,
+            settings,
+            source: None,
+            is_derived: true,
+        })
+    }
+
+    pub(crate) fn subject(&self) -> &Subject {
+        &self.subject
+    }
+
+    fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.get(key)?.as_str()
+    }
+
+    pub(crate) fn display_name(&self) -> String {
+        let pin = &self.subject.pin;
+        let name = match pin.kind {
+            StoreKind::Embedded => return pin.describe(),
+            StoreKind::Etcd => "etcd".to_owned(),
+            StoreKind::Command => pin.program().unwrap_or_default(),
+        };
+        let version = self.setting("version").unwrap_or_default();
+        format!("{name} {version}").trim_end().to_owned()
+    }
+
+    pub(crate) fn derived_command(&self) -> Option<&str> {
+        self.setting("command").filter(|_| self.is_derived)
+    }
+
+    /// The features that are missing whatever the probes show. A store file's declarations are kept, because a probe
+    /// cannot refute a difference that appears only after a fault.
+    pub(crate) fn known_missing(&self) -> BTreeSet<Feature> {
+        let declared = self.settings.get("without").and_then(toml::Value::as_array);
+        let names = declared
+            .into_iter()
+            .flatten()
+            .filter_map(toml::Value::as_str);
+        let mut missing = BTreeSet::from_iter(names.filter_map(|name| name.trim().parse().ok()));
+        match self.subject.pin.kind {
+            StoreKind::Etcd => {}
+            StoreKind::Embedded => {
+                missing.extend(
+                    Feature::ALL
+                        .iter()
+                        .filter(|feature| self.subject.without.lacks(**feature)),
+                );
+            }
+            StoreKind::Command => {
+                missing.insert(Feature::Downgrade);
+                if !self.subject.program.arguments.takes_etcd_flags() {
+                    missing.extend(NEED_ETCD_FLAGS);
+                }
+            }
+        }
+        missing
+    }
+
+    /// The error for a store that did not start.
+    pub(crate) fn start_error(&self, cause: &str) -> anyhow::Error {
+        match self.derived_command() {
+            Some(command) => usage(format!(
+                "--store: the store did not start with the command that was derived from its help:\n  {command}\n\
+                 {cause}\nInstead, {COMMAND_ADVICE}"
+            )),
+            None if self.subject.pin.kind == StoreKind::Command => usage(format!(
+                "--store: the store did not start: {cause}\nIts command must stay in the foreground, and serve etcd's gRPC API \
+                 without TLS on {{client_host}}:{{client_port}}; see docs/stores.md"
+            )),
+            None => anyhow::anyhow!("the store did not start: {cause}"),
+        }
+    }
+
+    /// Fails if the settings would not work in a file at `path`, because they refer to their own file's directory.
+    pub fn check_destination(&self, path: &Path) -> anyhow::Result<()> {
+        let Some(source) = &self.source else {
+            return Ok(());
+        };
+        let dir_of = |file: &Path| {
+            std::path::absolute(file)
+                .ok()?
+                .parent()?
+                .canonicalize()
+                .ok()
+        };
+        let has_hooks = ["setup", "teardown", "service", "remote"]
+            .iter()
+            .any(|key| self.settings.contains_key(*key));
+        let words = self
+            .setting("command")
+            .and_then(shlex::split)
+            .unwrap_or_default();
+        let has_relative_program = words
+            .first()
+            .is_some_and(|program| program.contains('/') && !program.starts_with('/'));
+        let uses_dir =
+            has_hooks || has_relative_program || self.settings.to_string().contains("{store_dir}");
+        if uses_dir && dir_of(source) != dir_of(path) {
+            return Err(usage(format!(
+                "--write {}: the commands of {} depend on its directory; choose a file in the same directory",
+                path.display(),
+                source.display()
+            )));
+        }
+        Ok(())
+    }
+
+    /// The text of a store file that starts this store and declares the table's missing features.
+    pub fn store_file(&self, table: &Table) -> anyhow::Result<String> {
+        let mut text = format!("{HEADER}\n");
+        for line in table.summary() {
+            writeln!(text, "# {line}")?;
+        }
+        for row in table.failures() {
+            writeln!(text, "#   {}: {}", row.name, row.detail)?;
+        }
+        let mut settings = self.settings.clone();
+        let names = Vec::from_iter(table.without.iter().map(|feature| feature.name()));
+        settings.insert("without".to_owned(), names.into());
+        Ok(text + &toml::to_string_pretty(&settings)?)
+    }
+}
