@@ -22,8 +22,9 @@ const COMMON_PERCENT: usize = 35;
 
 /// A sample of generated requests, for estimating how common a shape is.
 static SAMPLE: LazyLock<Vec<RequestShape>> = LazyLock::new(|| {
-    let drawn =
-        (0..20).flat_map(|seed| draw::sequence(seed, Setup::of(1, 1), 150, |_| false).lines);
+    let drawn = (0..20).flat_map(|seed| {
+        draw::sequence(&Default::default(), seed, Setup::of(1, 1), 150, |_| false).lines
+    });
     drawn.map(|line| RequestShape::of(&line)).collect()
 });
 

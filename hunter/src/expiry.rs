@@ -19,6 +19,10 @@ const ROUNDS_MAX: usize = 4;
 
 /// Revokes the leases that could expire soon. Returns whether none is left for certain.
 pub(crate) async fn revoke_short_leases(client: &mut Client) -> anyhow::Result<bool> {
+    // A store that cannot list its leases is not granted short ones.
+    if !client.shared.support.has_call(Call::LeaseLeases) {
+        return Ok(true);
+    }
     for _ in 0..ROUNDS_MAX {
         // The list is local, so a linearizable read must bring the member up to date first.
         client.read(&Line::new(Call::Range, all_keys())).await?;

@@ -6,6 +6,7 @@ use checker::known::Symptom;
 use scenarios::plan::StorePin;
 use serde::{Deserialize, Serialize};
 
+use crate::page::escape_controls;
 use crate::sequence::Sequence;
 use crate::sign::Sighting;
 
@@ -76,7 +77,7 @@ impl HuntFinding {
     /// Updates the description from a rerun, whose shrunk sequence gives more precise evidence.
     pub(crate) fn update_from(&mut self, seen: &Sighting, ends_again: bool) {
         self.sign.clone_from(&seen.sign);
-        self.title.clone_from(&seen.title);
+        self.title = escape_controls(&seen.title);
         self.explanation.clone_from(&seen.explanation);
         self.known.clone_from(&seen.known);
         self.releases.clone_from(&seen.releases);
@@ -99,6 +100,15 @@ impl HuntFinding {
     /// Orders findings: new before known, reproduced before not reproduced, then by severity.
     pub fn sort_key(&self) -> (bool, bool, u8) {
         (self.known.is_some(), !self.is_confirmed(), self.rank())
+    }
+
+    /// The store that produced the finding: its `--store` value or, in a mixed cluster, the faulty members' releases.
+    pub fn culprit(&self) -> String {
+        if self.releases.is_empty() {
+            self.store.clone()
+        } else {
+            format!("{} in a mixed cluster", self.releases.join(" and "))
+        }
     }
 
     pub fn cost(&self) -> &'static str {

@@ -14,7 +14,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::avoid::{FEW, have_one_cause};
 use crate::find::{HuntFinding, REQUESTS, Reproducer, SCENARIO};
+use crate::launch::Launch;
 use crate::page::page;
+use crate::script::PROTOSET;
 use crate::sequence::Sequence;
 
 const FIND: &str = "find.json";
@@ -154,6 +156,9 @@ impl FindingStore {
         write_whole(&dir.join(file), text.as_bytes())?;
         let _ = fs::remove_file(dir.join(stale));
         write_whole(&dir.join("README.md"), page(finding, repro).as_bytes())?;
+        if matches!(Launch::of(&finding.store), Some(Launch::Command(_))) {
+            write_whole(&dir.join(PROTOSET), api::pb::DESCRIPTORS)?;
+        }
         if let Some(run) = run {
             let own = dir.join("run");
             let _ = fs::remove_dir_all(&own);

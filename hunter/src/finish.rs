@@ -51,6 +51,8 @@ pub(crate) fn finish(
     let whole = entry.repro.clone();
     if let Reproducer::Requests(sequence) = &mut entry.repro {
         *sequence = smallest(runner, sequence, &entry.finding.sign, until)?;
+        // The page's script must send what the session sent.
+        runner.support(&sequence.setup).fit_sequence(sequence);
     }
     entry.finding.pending = time < limit && Instant::now() >= until;
     let Some(run) = measure_rate(runner, entry, by)? else {

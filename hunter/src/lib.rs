@@ -6,6 +6,7 @@
 //!   and checks the history. [`shrink`] reduces a failing sequence.
 //! - [`places`] lists the functions that traffic reaches, so that each can be paused in turn.
 //! - [`finds`] stores one finding ([`find`]) per cause, with a [`page`] and a [`script`]. Intended behaviour is not stored.
+//! - [`support`] fits requests to a store that lacks features of etcd.
 //! - [`avoid`] recognises requests that would only trigger a finding again.
 #![forbid(unsafe_code)]
 
@@ -17,6 +18,7 @@ mod faults;
 pub mod find;
 pub mod finds;
 pub(crate) mod finish;
+mod launch;
 mod page;
 pub(crate) mod places;
 mod playing;
@@ -30,6 +32,7 @@ pub(crate) mod shares;
 pub(crate) mod shrink;
 pub(crate) mod sign;
 mod state;
+mod support;
 pub mod transcript;
 pub(crate) mod twin;
 pub mod worker;

@@ -7,6 +7,7 @@ use reports::quoted;
 use scenarios::bugs::NEWEST;
 
 use crate::find::{HuntFinding, REQUESTS, Reproducer, ReproductionRate, SCENARIO};
+use crate::launch::Launch;
 use crate::script::script;
 use crate::sequence::{Fault, Line, Sequence, Twin};
 use crate::state;
@@ -15,6 +16,8 @@ use crate::twin::Responses;
 const GUARANTEES: &str = "https://etcd.io/docs/latest/learning/api_guarantees/";
 
 pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
+    let launch = Launch::of(&finding.store);
+    let is_etcd = launch == Some(Launch::Etcd);
     let mut text = format!("# {}\n\n* **Effect:** {}.\n", finding.title, finding.cost());
     if let Some(known) = &finding.known {
         let _ = writeln!(text, "* **Known** as {known}.");
@@ -45,23 +48,32 @@ pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
         *store == finding.store || finding.tried.iter().any(|tried| tried.store == *store)
     };
     let untried = Vec::from_iter(untried.filter(|store| !is_tried(store))).join(", ");
-    if finding.known.is_none() && !untried.is_empty() {
+    if is_etcd && finding.known.is_none() && !untried.is_empty() {
         let _ = writeln!(
             text,
             "* **Not tried** on {untried}. To try one, pass it as `--store` in the command below."
         );
     }
     if finding.sign.is_crash() {
-        text.push_str(
+        let contact = if is_etcd {
+            "etcd's security contact first (https://github.com/etcd-io/etcd/blob/main/security/README.md)"
+        } else {
+            "the store's security contact first"
+        };
+        let _ = writeln!(
+            text,
             "* **Before you publish this:** these requests may crash other people's clusters. Unless the bug is fixed, \
-             report it to\n  etcd's security contact first (https://github.com/etcd-io/etcd/blob/main/security/README.md).\n",
+             report it to\n  {contact}."
         );
     }
     text.push_str("\n## To reproduce\n\n");
     let store = quoted(&finding.store);
     match repro {
         Reproducer::Requests(sequence) => {
-            scripts(&mut text, finding, sequence);
+            if let Some(launch) = &launch {
+                scripts(&mut text, finding, sequence, launch);
+                text.push_str("Or: ");
+            }
             let other = sequence
                 .setup
                 .other_store()
@@ -69,7 +81,7 @@ pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
             let other = other.unwrap_or_default();
             let _ = writeln!(
                 text,
-                "Or: `gauntlet hunt --replay {REQUESTS} --store {store}{other}`"
+                "`gauntlet hunt --replay {REQUESTS} --store {store}{other}`"
             );
         }
         Reproducer::Scenario(_) => {
@@ -89,14 +101,38 @@ pub(crate) fn page(finding: &HuntFinding, repro: &Reproducer) -> String {
         "```\n\n## What was expected\n\n{}",
         expected(finding, repro)
     );
-    text
+    escape_controls(&text)
 }
 
-fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence) {
-    let release = finding.version.parse().ok();
-    let block =
-        |sequence: &Sequence| format!("\n\n```sh\n{}```\n\n", script(sequence, release.as_ref()));
-    text.push_str("Run this with bash, with `etcd` and `curl` on the path.");
+/// Escapes control characters, which keys and log lines may contain. With a NUL byte, tools treat the page as binary.
+pub(crate) fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() && !matches!(character, '\n' | '\t') {
+            escaped.extend(character.escape_debug());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
+fn scripts(text: &mut String, finding: &HuntFinding, sequence: &Sequence, launch: &Launch) {
+    let release = finding
+        .version
+        .parse()
+        .ok()
+        .filter(|_| *launch == Launch::Etcd);
+    let block = |sequence: &Sequence| {
+        format!(
+            "\n\n```sh\n{}```\n\n",
+            script(sequence, release.as_ref(), launch)
+        )
+    };
+    text.push_str(match launch {
+        Launch::Etcd => "Run this with bash, with `etcd` and `curl` on the path.",
+        Launch::Command(_) => "Run this with bash in this directory, with `grpcurl` on the path.",
+    });
     if sequence.setup.clients > 1 {
         let clients = sequence.setup.clients;
         let _ = write!(
@@ -166,6 +202,33 @@ fn expected(finding: &HuntFinding, repro: &Reproducer) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_page_of_another_store_starts_that_store_and_is_text() {
+        let finding = HuntFinding {
+            store: "cmd:mystore --dir {data_dir} --port {client_port}".into(),
+            title: "the key a\0b is missing".into(),
+            explanation: vec!["\u{1b}[2J".into()],
+            ..HuntFinding::default()
+        };
+        let sequence = Sequence {
+            setup: crate::sequence::Setup::of(1, 1),
+            lines: vec![Line::new(Call::Put, serde_json::json!({"key": "YQ=="}))],
+        };
+        let page = page(&finding, &Reproducer::Requests(sequence));
+        for expected in [
+            "exec mystore \"--dir\" \"$PWD\"",
+            "ask 1 etcdserverpb.KV/Put",
+            "a\\0b",
+        ] {
+            assert!(page.contains(expected), "{expected}: {page}");
+        }
+        assert!(
+            !page.contains(['\0', '\u{1b}'])
+                && !page.contains(":-etcd")
+                && !page.contains("Not tried")
+        );
+    }
 
     #[test]
     fn the_newest_releases_that_a_new_find_was_not_tried_on_are_named() {

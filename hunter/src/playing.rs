@@ -14,9 +14,11 @@ use futures_util::future::join_all;
 use runner::nemesis::Nemesis;
 use runner::run::judging::{Evidence, runs_second_store};
 use runner::workload::admin::Admin;
+use runner::workload::setup::set_up;
 use runner::workload::traffic::Gate;
 use runner::workload::wind_down::enter;
 use scenarios::plan::Plan;
+use scenarios::stores::{Feature, lacks};
 use tokio::sync::watch;
 
 use crate::client::{
@@ -25,6 +27,7 @@ use crate::client::{
 use crate::expiry::NO_EXPIRY_WITHIN;
 use crate::sequence::{Line, Placeholders, Sequence};
 use crate::state::{Difference, State};
+use crate::support::Support;
 use crate::twin::Responses;
 use crate::{expiry, state};
 
@@ -73,6 +76,7 @@ impl<'a> LiveSession<'a> {
         plan: &Plan,
         sequence: &Sequence,
         mode: CheckMode,
+        support: Support,
     ) -> anyhow::Result<Self> {
         let ports = (0..3).map(|_| failpoints::ports::lease());
         let ports = ports.collect::<Result<Vec<_>, _>>()?;
@@ -84,10 +88,12 @@ impl<'a> LiveSession<'a> {
         }
         names.0.insert("revision".into(), 1);
         names.0.insert("compacted".into(), 0);
+        names.0.insert("modified".into(), 1);
         names.0.insert("added".into(), 0);
         let shared = Arc::new(SessionState {
             recorder: admin.recorder().clone(),
             clients: sequence.setup.clients,
+            support,
             status: Mutex::new(SessionStatus::new(sequence.setup.members)),
             steps: AtomicUsize::new(0),
             sent: Mutex::default(),
@@ -129,14 +135,27 @@ impl<'a> LiveSession<'a> {
         })
     }
 
-    pub(crate) async fn play(mut self, sequence: &Sequence) -> anyhow::Result<SessionEnd> {
+    pub(crate) async fn play(
+        mut self,
+        plan: &Plan,
+        sequence: &Sequence,
+    ) -> anyhow::Result<SessionEnd> {
         let whole = self.mode == CheckMode::State;
         enter(self.admin, Phase::Setup).await?;
         let members = self.admin.cluster().names().await;
         for member in &members {
             anyhow::ensure!(self.serves(member).await?, "{member} does not serve");
         }
-        self.admin.learn_members(READY_LIMIT).await?;
+        if lacks(plan, Feature::EmptyStart) {
+            // The checker needs the store's initial state. The sequence creates its own users.
+            let plan = Plan {
+                auth: None,
+                ..plan.clone()
+            };
+            set_up(self.admin, &plan).await?;
+        } else if !lacks(plan, Feature::Membership) {
+            self.admin.learn_members(READY_LIMIT).await?;
+        }
         for (number, member) in members.iter().enumerate() {
             let id = self.admin.cluster().id(member).await;
             let name = format!("member{}", number + 1);
@@ -487,6 +506,9 @@ impl<'a> LiveSession<'a> {
                 member,
                 ..Line::new(call, request)
             };
+            if !self.shared.support.has_call(call) {
+                continue;
+            }
             if call == Call::HashKV {
                 if self.compacts_by_itself {
                     continue;

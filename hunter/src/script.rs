@@ -1,4 +1,4 @@
-//! Writes a sequence as a bash script that needs nothing but etcd and curl.
+//! Writes a sequence as a bash script that needs nothing but etcd and curl, or another store and grpcurl.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,18 +10,38 @@ use scenarios::stores::flags;
 use semver::Version;
 use serde_json::Value;
 
+use crate::launch::{ETCD_FLAGS, Launch};
 use crate::sequence::{Fault, Line, LineAction, Placeholders, Sequence};
 
 const BEGIN: &str = r#"cd "$(mktemp -d)"; trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT
 base=${PORT:-23790}
 client() { echo http://127.0.0.1:$((base + 2 * $1 - 2)); }
 peer() { echo http://127.0.0.1:$((base + 2 * $1 - 1)); }
-ask() { answer=$(curl -sSNm 3 ${token:+-H "Authorization: $token"} $(client $1)/v3/$2 -d "$3" 2>&1); echo "$2: $answer"; }
+"#;
+
+const FOR_ETCD: &str = r#"ask() { answer=$(curl -sSNm 3 ${token:+-H "Authorization: $token"} $(client $1)/v3/$2 -d "$3" 2>&1); echo "$2: $answer"; }
 ready() { for _ in {1..50}; do ask $1 kv/range '{"key":"YQ=="}' | grep -q '{' && break; sleep 0.1; done; }
 start() {
-  ${program[$1]:-etcd} --name m$1 --listen-client-urls $(client $1) --advertise-client-urls $(client $1) \
+  ${program[$1]:-etcd} {etcd_flags}2>> m$1.log &
+  pid[$1]=$!
+}
+"#;
+
+const MEMBER_FLAGS: &str = r#"--name m$1 --listen-client-urls $(client $1) --advertise-client-urls $(client $1) \
     --listen-peer-urls $(peer $1) --initial-advertise-peer-urls $(peer $1) --initial-cluster $cluster \
-    --initial-cluster-state ${state:-new} FLAGS2>> m$1.log &
+    --initial-cluster-state ${state:-new} "#;
+
+/// The file beside a finding's page that describes etcd's API to grpcurl.
+pub(crate) const PROTOSET: &str = "etcd.protoset";
+
+/// Other stores need not have etcd's JSON gateway. A watch ends when its request stream is closed.
+const FOR_COMMAND: &str = r#"ask() {
+  answer=$({ echo "$3"; [[ $2 != *Watch ]] || sleep 2; } | grpcurl -plaintext -max-time 3 -protoset "$protoset" \
+    ${token:+-H "token: $token"} -d @ 127.0.0.1:$((base + 2 * $1 - 2)) $2 2>&1 | tr -s ' \n' ' '); echo "$2: $answer"
+}
+ready() { for _ in {1..50}; do ask $1 etcdserverpb.KV/Range '{"key":"YQ=="}' | grep -q '{' && break; sleep 0.1; done; }
+start() {
+  mkdir -p m$1; (cd m$1 && exec {command}) >> m$1.log 2>&1 &
   pid[$1]=$!
 }
 "#;
@@ -46,18 +66,18 @@ const HELPERS: [(&str, &str); 3] = [
 ];
 
 /// Builds the script, with flags spelt as this release expects. It ends by printing the panic of any member that crashed.
-pub(crate) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
+pub(crate) fn script(sequence: &Sequence, release: Option<&Version>, launch: &Launch) -> String {
     let setup = &sequence.setup;
     let mut script = Script {
         uses: sequence.text(),
+        by_grpcurl: *launch != Launch::Etcd,
         ..Script::default()
     };
     // A request with placeholders cannot be encoded in advance.
     script.by_grpc = setup.empty_fields && !script.uses.contains('$');
     if setup.empty_fields && !script.by_grpc {
         script.add(
-            "# etcd's gateway leaves empty fields out: only gauntlet hunt --replay sends them."
-                .into(),
+            "# This script leaves empty fields out: only gauntlet hunt --replay sends them.".into(),
         );
     }
     let all = 1..=setup.members;
@@ -70,12 +90,16 @@ pub(crate) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
     all.for_each(|n| script.add(format!("ready {n}")));
     for n in 1..=5 {
         let asked = if n <= setup.members { n } else { 1 };
-        let status = format!("ask {asked} maintenance/status {{}} > /dev/null; ");
-        script.set(&status, &format!("member{n}"), "$(field member_id)");
+        let status = format!(
+            "ask {asked} {} {{}} > /dev/null; ",
+            script.path(Call::Status)
+        );
+        script.set(&status, &format!("member{n}"), "$(field 'member_*[iI]d')");
         script.set("", &format!("port{n}"), &format!("$((base + {}))", 12 + n));
     }
     script.set("", "revision", "1");
     script.set("", "compacted", "0");
+    script.set("", "modified", "1");
     script.set("", "added", "0");
     script.set("", "peer1", "$((base + 1))");
     for line in &sequence.lines {
@@ -102,7 +126,14 @@ pub(crate) fn script(sequence: &Sequence, release: Option<&Version>) -> String {
         .chain(count)
         .filter(|flag| !flag.is_empty());
     let flags: String = flags.map(|flag| format!("{} ", quoted(&flag))).collect();
-    let mut text = BEGIN.replace("FLAGS", &flags);
+    let flags = format!("{MEMBER_FLAGS}{flags}");
+    let mut text = match launch {
+        Launch::Etcd => BEGIN.to_owned() + &FOR_ETCD.replace(ETCD_FLAGS, &flags),
+        Launch::Command(command) => {
+            let functions = FOR_COMMAND.replace("{command}", &command.replace(ETCD_FLAGS, &flags));
+            format!("protoset=$PWD/{PROTOSET}\n{BEGIN}{functions}")
+        }
+    };
     for (_, helper) in HELPERS
         .iter()
         .filter(|(call, _)| script.text.contains(call))
@@ -119,6 +150,7 @@ struct Script {
     uses: String,
     /// Whether to send requests by gRPC with their empty fields, which the JSON gateway would omit.
     by_grpc: bool,
+    by_grpcurl: bool,
     logs_in: bool,
     passwords: BTreeMap<String, String>,
     away: Option<(Fault, u32)>,
@@ -127,6 +159,15 @@ struct Script {
 impl Script {
     fn add(&mut self, command: String) {
         let _ = writeln!(self.text, "{command}");
+    }
+
+    /// The name by which `ask` takes a call.
+    fn path(&self, call: Call) -> String {
+        if self.by_grpcurl {
+            call.path().as_str().trim_start_matches('/').to_owned()
+        } else {
+            gateway(call)
+        }
     }
 
     /// Makes the script set a shell variable after a command, if later requests use it.
@@ -146,7 +187,8 @@ impl Script {
                 let password = self.passwords.get(name).map_or(first.password(), |p| p);
                 let user = word(&serde_json::json!({"name": name, "password": password}));
                 self.add(format!(
-                    "token= ask {n} auth/authenticate {user} > /dev/null; token=$(field token)"
+                    "token= ask {n} {} {user} > /dev/null; token=$(field token)",
+                    self.path(Call::Authenticate)
                 ));
             }
         }
@@ -156,8 +198,8 @@ impl Script {
             ""
         };
         let command = self.by_grpc.then(|| grpc(call, line)).flatten();
-        let command =
-            command.unwrap_or_else(|| format!("ask {n} {} {}", gateway(call), word(&line.request)));
+        let command = command
+            .unwrap_or_else(|| format!("ask {n} {} {}", self.path(call), word(&line.request)));
         self.add(format!("{command}{rest}"));
         self.logs_in |= call == Call::AuthEnable;
         if let Some((user, password)) = line.sets_password() {
@@ -167,6 +209,18 @@ impl Script {
         if call == Call::Compact {
             let revision = line.request["revision"].as_str().unwrap_or("0");
             self.set(ACCEPTED, "compacted", &with_variables(revision));
+        }
+        if call == Call::Txn {
+            self.set(
+                "[[ $answer = *succeeded* ]] && ",
+                "modified",
+                "$(field revision)",
+            );
+            self.set(
+                "[[ $answer = *kvs* ]] && ",
+                "modified",
+                "$(field 'mod_*[rR]evision')",
+            );
         }
         if call == Call::MemberAdd {
             self.set(ACCEPTED, "added", "$(field ID)");
@@ -197,8 +251,9 @@ impl Script {
                 None => return,
             },
             Fault::Join => format!(
-                "sleep 5; ask 1 cluster/member/add '{{\"peerURLs\":[\"'$(peer {n})'\"],\"isLearner\":true}}'\n\
-                 member{n}=$(field ID) cluster+=,m{n}=$(peer {n}) state=existing; start {n}; ready {n}"
+                "sleep 5; ask 1 {} '{{\"peerURLs\":[\"'$(peer {n})'\"],\"isLearner\":true}}'\n\
+                 member{n}=$(field ID) cluster+=,m{n}=$(peer {n}) state=existing; start {n}; ready {n}",
+                self.path(Call::MemberAdd)
             ),
         };
         self.add(command);

@@ -2,8 +2,9 @@
 //!
 //! The first line describes the cluster, and a line may also be a [`Fault`]. Values known only at run time are
 //! placeholders: `$revision` (the latest revision seen), `$compacted` (the last compacted revision), `$member1` (the first
-//! member's ID), `$added` (the ID of the member last added by a request), `$peer1` (the first member's peer port) and
-//! `$port1` (an unused port). The first two accept an offset, as in `$revision-3`.
+//! member's ID), `$added` (the ID of the member last added by a request), `$peer1` (the first member's peer port),
+//! `$port1` (an unused port), and `$modified` (the mod revision of the key that the last transaction wrote or read).
+//! The first two accept an offset, as in `$revision-3`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -354,7 +355,7 @@ impl Placeholders {
     pub(crate) fn any() -> Self {
         let members = (1..=9).map(|number| format!("member{number}"));
         let ports = (1..=3).map(|number| format!("port{number}"));
-        let names = ["revision", "compacted", "added", "peer1"]
+        let names = ["revision", "compacted", "modified", "added", "peer1"]
             .map(str::to_owned)
             .into_iter();
         let names = names.chain(members).chain(ports);

@@ -22,7 +22,8 @@ use crate::find::REQUESTS;
 use crate::playing::{CheckMode, LiveSession};
 use crate::sequence::{Fault, Line, Sequence, Setup, Twin};
 use crate::sign::Sighting;
-use crate::twin::Responses;
+use crate::support::{PREFIX, Support};
+use crate::twin::{Responses, TwinResponse};
 use runner::run::judging::expiry::SHORT_TTL;
 
 /// The base scenario of every session. Its cluster settings are overridden.
@@ -104,6 +105,17 @@ impl HuntRunner {
         }
     }
 
+    /// The part of the API that all stores of this sequence support.
+    pub(crate) fn support(&self, setup: &Setup) -> Support {
+        let other = setup.other_store().and_then(|store| self.others.get(store));
+        Support::of(
+            other
+                .into_iter()
+                .chain([&self.subject])
+                .map(|subject| &subject.without),
+        )
+    }
+
     /// Runs a sequence, and keeps its run directory.
     pub fn play(&self, sequence: &Sequence, seed: u64) -> anyhow::Result<PlayResult> {
         match &sequence.setup.twin {
@@ -179,9 +191,17 @@ impl HuntRunner {
             return Ok(first);
         }
         let responses = second.responses.into_iter();
-        let responses: Responses = responses
+        let mut responses: Responses = responses
             .filter_map(|(at, response)| Some((numbers[at]?, response)))
             .collect();
+        let support = self.support(&sequence.setup);
+        for (at, response) in first.responses.iter_mut().chain(&mut responses) {
+            if let (Some(call), TwinResponse::Accepted(body)) =
+                (sequence.lines[*at].call(), response)
+            {
+                support.remove_declared_differences(call, body);
+            }
+        }
         first.compared = first.responses.len() == sequence.lines.len()
             && responses.len() == numbers.iter().flatten().count()
             && sequence.lines.iter().all(crate::twin::is_repeatable);
@@ -205,8 +225,8 @@ impl HuntRunner {
     ) -> anyhow::Result<PlayResult> {
         let plan = self.plan(sequence, seed)?;
         let phases = async |admin: &Admin| {
-            LiveSession::new(admin, &plan, sequence, mode)?
-                .play(sequence)
+            LiveSession::new(admin, &plan, sequence, mode, self.support(&sequence.setup))?
+                .play(&plan, sequence)
                 .await
         };
         let Driven {
@@ -271,6 +291,9 @@ impl HuntRunner {
             .filter_map(|store| self.others.get(store));
         plan.swaps = mixed.clone().map(|other| other.pin.clone()).collect();
         plan.cluster.members = sequence.setup.members;
+        if self.support(&sequence.setup).is_confined() {
+            plan.traffic.profile.prefixes = vec![PREFIX.into()];
+        }
         // Use short timeouts: a single member cannot lose leadership, and larger clusters elect a new leader sooner.
         (plan.cluster.heartbeat_ms, plan.cluster.election_ms) = match sequence.setup.members {
             1 => (10, 100),

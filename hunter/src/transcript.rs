@@ -13,8 +13,8 @@ use crate::avoid::is_among;
 use crate::playing::CheckMode;
 use crate::sequence::{Fault, Line, Sequence, Setup};
 use crate::session::HuntRunner;
+use crate::support::Support;
 use crate::twin::{self, TwinResponse};
-use crate::worker::required_feature;
 use crate::{draw, state};
 
 const REQUESTS: usize = 300;
@@ -73,20 +73,22 @@ pub fn generate(seed: u64, stores: [&Subject; 2]) -> Sequence {
         .iter()
         .filter(|(bug, _)| base_bugs.iter().any(|(other, _)| other.id == bug.id));
     let masking = Vec::from_iter(shared.filter_map(|(bug, _)| bug.hunt_avoids));
-    let lacks = |feature| stores.iter().any(|store| store.without.lacks(feature));
+    let support = Support::of(stores.map(|store| &store.without));
     let unwanted = |line: &Line| match line.call() {
         None => is_deterministic || line.fault() != Some(Fault::Restart),
         Some(call) => {
             (is_deterministic || call == Call::LeaseGrant) && !twin::is_repeatable(line)
                 || line.is_disruptive()
-                || required_feature(call).is_some_and(lacks)
+                || !support.has_call(call)
                 || masking.iter().any(|avoided| is_among(line, *avoided))
         }
     };
-    let mut sequence = draw::sequence(seed, setup, REQUESTS, unwanted);
+    let mut sequence = draw::sequence(&support, seed, setup, REQUESTS, unwanted);
     let queries = state::queries().map(|(call, request)| Line::new(call, request));
     let queries = queries.into_iter().filter(|line| !unwanted(line));
-    sequence.lines.extend(queries);
+    sequence
+        .lines
+        .extend(queries.filter_map(|line| support.fit(&line)));
     sequence
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use checker::verdict::{Exit, Verdict};
-use client::calls::{Call, GrpcService};
 use runner::campaign::{Cell, create_output_dir, planting, resolve};
 use runner::run::judging;
 use scenarios::stores::Feature;
@@ -14,29 +13,13 @@ use scenarios::{Scenario, bugs};
 use crate::avoid::{RequestShape, is_among, is_unattributable};
 use crate::find::Reproducer;
 use crate::schedule::HuntOptions;
-use crate::sequence::{Fault, Line, Sequence, Setup};
+use crate::sequence::{Fault, Line, Sequence, Setup, Twin};
 use crate::session::{HuntRunner, Tally};
 use crate::sign::Sighting;
+use crate::support::Support;
 use crate::{draw, twin};
 
 const REQUESTS: usize = 400;
-
-/// The feature that a call needs. The call is not generated for a store that lacks it.
-pub(crate) fn required_feature(call: Call) -> Option<Feature> {
-    Some(match (call.service(), call) {
-        (GrpcService::Auth, _) => Feature::Auth,
-        (GrpcService::Cluster, _) => Feature::Membership,
-        (GrpcService::Lease, _) => Feature::Lease,
-        (GrpcService::Watch, _) => Feature::Watch,
-        (_, Call::Compact) => Feature::Compact,
-        (_, Call::RangeStream) => Feature::RangeStream,
-        (_, Call::Txn) => Feature::Txn,
-        (_, Call::Alarm) => Feature::Alarm,
-        (_, Call::Defragment) => Feature::Defragment,
-        (_, Call::Downgrade) => Feature::Downgrade,
-        _ => return None,
-    })
-}
 
 pub struct SessionResult {
     pub by: Reproducer,
@@ -135,10 +118,9 @@ pub(crate) fn requests(
     let other = &runners[(at + 1) % runners.len()];
     let spec = other.subject.pin.spec.as_str();
     let second = Some(spec).filter(|_| runners.len() > 1 && stream.below(2) == 0);
-    let lacks = |feature| {
-        runner.subject.without.lacks(feature)
-            || second.is_some() && other.subject.without.lacks(feature)
-    };
+    let stores = std::iter::once(runner).chain(second.map(|_| other));
+    let support = Support::of(stores.map(|runner| &runner.subject.without));
+    let lacks = |feature| support.lacks(feature);
     // A rolling upgrade passes through clusters of a release and the next.
     let ahead = minors_ahead(runner, other);
     let mixed = second.filter(|_| matches!(ahead, Some(0 | 1)));
@@ -149,6 +131,16 @@ pub(crate) fn requests(
         _ => draw::setup(seed, mixed),
     };
     setup.flags.retain(|flag| runner.accepts(flag));
+    if !runner.subject.program.arguments.takes_etcd_flags() {
+        setup.flags.clear();
+    }
+    if setup
+        .twin
+        .as_ref()
+        .is_some_and(|twin| !support.has_twin(twin))
+    {
+        setup.twin = Some(Twin::Restarted);
+    }
     if lacks(Feature::Clusters) {
         setup.members = 1;
     }
@@ -179,10 +171,9 @@ pub(crate) fn requests(
             let shape = RequestShape::of(line);
             avoid.iter().any(|(trigger, _)| trigger.is_in(&shape))
                 || masking.iter().any(|avoided| is_masking(line, *avoided))
-                || line.call().and_then(required_feature).is_some_and(lacks)
         }
     };
-    let sequence = draw::sequence(seed, setup, REQUESTS, unwanted);
+    let sequence = draw::sequence(&support, seed, setup, REQUESTS, unwanted);
     let shown = run_session(runner, &Reproducer::Requests(sequence), 1)?;
     // Minor releases may respond differently by design. It is a bug only if members of a mixed cluster diverge.
     if let Reproducer::Requests(sent) = &shown.by

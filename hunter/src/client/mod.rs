@@ -18,6 +18,7 @@ use client::rpc::{Credentials, Session, Until, error_outcome, recorded};
 use failpoints::ports::PortLease;
 use prost::Message as _;
 use runner::workload::admin::Admin;
+use scenarios::stores::Feature;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -25,6 +26,7 @@ use tonic::{Code, Status};
 
 pub(crate) use self::status::SessionStatus;
 use crate::sequence::{Line, Placeholders};
+use crate::support::Support;
 use crate::twin::{Responses, TwinResponse};
 
 /// How long a stream must be silent to count as drained.
@@ -51,6 +53,7 @@ pub(crate) enum HistoryState {
 pub(crate) struct SessionState {
     pub(crate) recorder: Recorder,
     pub(crate) clients: u32,
+    pub(crate) support: Support,
     /// Whether requests encode empty fields explicitly, with length 0, instead of omitting them.
     pub(crate) empty_fields: bool,
     pub(crate) status: Mutex<SessionStatus>,
@@ -160,6 +163,18 @@ fn leaving_member(target: Option<String>, voters: &[String]) -> Option<String> {
     target.filter(|name| voters.iter().any(|voter| voter != name))
 }
 
+/// The mod revision of the key that a conditional write has written, or has read instead.
+fn mod_revision(txn_response: &[u8]) -> Option<i64> {
+    let response = pb::TxnResponse::decode(txn_response).ok()?;
+    if response.succeeded {
+        return Some(response.header?.revision);
+    }
+    match response.responses.first()?.response.as_ref()? {
+        pb::response_op::Response::ResponseRange(range) => Some(range.kvs.first()?.mod_revision),
+        _ => None,
+    }
+}
+
 struct Reply {
     response: RawResponse,
     /// The client's timeout expired, as opposed to a deadline in the store.
@@ -207,6 +222,13 @@ impl Client {
             && let Some((number, line)) = lines.next()
         {
             lock(&self.shared.sent).push(*number);
+            if self.is_unchecked(line) {
+                // Both runs of a twin skip it, so that their later responses are still compared.
+                if let Some(responses) = &self.shared.responses {
+                    lock(responses).insert(*number, TwinResponse::Rejected("invalid".into()));
+                }
+                continue;
+            }
             let response = self.send(line).await?;
             if let (Some(responses), Some(response)) = (&self.shared.responses, response) {
                 // A restart invalidates auth tokens by design, so both twins must log in again at the same points.
@@ -218,6 +240,21 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Whether a request is invalid at this point, and the store is declared not to reject it.
+    fn is_unchecked(&self, line: &Line) -> bool {
+        let support = &self.shared.support;
+        support.lacks(Feature::Validation)
+            && line.call().is_some_and(|call| {
+                let names = lock(&self.shared.names);
+                support.is_unchecked(
+                    call,
+                    &names.fill(&line.request),
+                    names.0["compacted"],
+                    names.0["revision"],
+                )
+            })
     }
 
     /// Whether a request has timed out, and its cause has not been examined yet.
@@ -239,6 +276,9 @@ impl Client {
     /// Sends a request, and records it if the history can represent it. Returns `None` for a skipped request or a watch.
     async fn send(&mut self, line: &Line) -> anyhow::Result<Option<RawResponse>> {
         let call = line.call().context("a fault cannot be sent as a request")?;
+        let Some(line) = &self.shared.support.fit(line) else {
+            return Ok(None);
+        };
         let status = self.shared.status();
         if status.skips(call, line.member, self.shared.clients) {
             return Ok(None);
@@ -394,6 +434,11 @@ impl Client {
                     .as_str()
                     .and_then(|text| text.parse().ok());
                 names.0.insert("compacted".into(), revision.unwrap_or(0));
+            }
+            Call::Txn => {
+                if let Some(revision) = messages.first().and_then(|message| mod_revision(message)) {
+                    names.0.insert("modified".into(), revision.into());
+                }
             }
             _ if call.service() == GrpcService::Cluster => {
                 let response = messages

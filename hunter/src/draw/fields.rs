@@ -176,7 +176,7 @@ impl Generator {
         base64(format!("v{}", self.values))
     }
 
-    fn key(&mut self) -> String {
+    pub(super) fn key(&mut self) -> String {
         let at = if self.on_hot_key || self.per_cent(self.first_share) {
             self.first
         } else {

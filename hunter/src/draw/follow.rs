@@ -35,6 +35,9 @@ impl Generator {
             ..Line::new(call, request)
         };
         let mut follow = Vec::new();
+        if call == Call::Txn && self.kubernetes_only && self.per_cent(60) {
+            follow.push(self.retry(line));
+        }
         match call {
             Call::Alarm if line.request["action"] == "ACTIVATE" => {
                 // Until the alarm is deactivated, writes are rejected; with a CORRUPT alarm, reads are too.

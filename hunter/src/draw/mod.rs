@@ -2,6 +2,7 @@
 
 mod fields;
 mod follow;
+mod kubernetes;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,10 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client::calls::{Call, GrpcService};
 use client::rpc::{Credentials, recorded};
+use scenarios::stores::Feature;
 use scenarios::stream::Stream;
 use serde_json::{Value, json};
 
 use crate::sequence::{Fault, Line, LineAction, Placeholders, Sequence, Setup, Twin};
+use crate::support::Support;
 use crate::{state, twin};
 
 /// The names of the generated users and roles; the first of each is root.
@@ -124,6 +127,8 @@ struct Generator {
     /// The index of the hot key, which most requests use.
     first: usize,
     setup: Setup,
+    /// Whether the store has only the transactions that Kubernetes sends.
+    kubernetes_only: bool,
     members: u32,
     /// The member that most recently recovered or joined.
     back: Option<u32>,
@@ -189,8 +194,9 @@ pub(crate) fn twins(seed: u64, other: Option<&str>) -> Setup {
     }
 }
 
-/// Generates the requests and faults for a seed, omitting `unwanted` lines.
+/// Generates the requests and faults for a seed, omitting `unwanted` lines and whatever the store does not support.
 pub(crate) fn sequence(
+    support: &Support,
     seed: u64,
     setup: Setup,
     requests: usize,
@@ -210,7 +216,9 @@ pub(crate) fn sequence(
     let fault_every = one_of([50, 100, 100, 300]);
     let hot_txn_share = one_of([0, 25, 50, 75]);
     let mut generator = Generator {
-        waits: focus == Some(GrpcService::Lease) && stream.below(3) != 0,
+        waits: focus == Some(GrpcService::Lease)
+            && stream.below(3) != 0
+            && support.has_call(Call::LeaseLeases),
         focus,
         first: stream.below(keys - 1) as usize,
         stream,
@@ -218,17 +226,30 @@ pub(crate) fn sequence(
         members: setup.members,
         back: None,
         setup,
+        kubernetes_only: support.lacks(Feature::Txn),
         on_hot_key: false,
         values: 0,
         unusual: false,
-        unusual_share,
+        unusual_share: if support.lacks(Feature::Validation) {
+            0
+        } else {
+            unusual_share
+        },
         first_share,
         hot_txn_share,
         shares: BTreeMap::new(),
     };
     let is_twin = generator.setup.twin.is_some();
     generator.waits &= !is_twin;
-    let unwanted = |line: &Line| unwanted(line) || is_twin && !twin::is_repeatable(line);
+    // With several clients, it is unknown which compactions are valid.
+    let may_compact = generator.setup.clients == 1 || !support.lacks(Feature::Validation);
+    let unwanted = |line: &Line| {
+        support.fit(line).is_none_or(|line| {
+            unwanted(&line)
+                || is_twin && !(twin::is_repeatable(&line) && support.is_comparable(&line))
+                || line.is_call(Call::Compact) && !may_compact
+        })
+    };
     let mut lines = generator.first_lines();
     lines.retain(|line| !unwanted(line));
     let calls = generator.some_calls();
@@ -290,10 +311,12 @@ pub(crate) fn sequence(
         let queries = state::queries().map(|(call, request)| Line::new(call, request));
         lines.extend(queries.into_iter().filter(|line| !unwanted(line)));
     }
-    Sequence {
+    let mut sequence = Sequence {
         setup: generator.setup,
         lines,
-    }
+    };
+    support.fit_sequence(&mut sequence);
+    sequence
 }
 
 /// Whether the history can represent a request, or does not need to because it modifies no keys.
@@ -444,6 +467,7 @@ impl Generator {
                     .map(|field| self.field(&field, &input, 0));
                 json!({"createRequest": create})
             }
+            Call::Txn if self.kubernetes_only => self.kubernetes_txn(),
             // All operations use one key, so each depends on the one before it.
             Call::Txn if !self.on_hot_key && self.per_cent(self.hot_txn_share) => {
                 self.on_hot_key = true;
@@ -485,7 +509,7 @@ mod tests {
         let names = Placeholders::any();
         let mut drawn = BTreeSet::new();
         for seed in 0..120 {
-            for line in sequence(seed, Setup::of(1, 1), 300, |_| false).lines {
+            for line in sequence(&Support::default(), seed, Setup::of(1, 1), 300, |_| false).lines {
                 let Some(call) = line.call() else { continue };
                 let request = names.fill(&line.request);
                 if let Err(error) = call.encode(&request) {
@@ -523,7 +547,10 @@ mod tests {
     #[test]
     fn without_faults_only_the_first_member_is_used() {
         for seed in 0..30 {
-            let lines = sequence(seed, Setup::of(1, 1), 300, |line| line.fault().is_some()).lines;
+            let lines = sequence(&Support::default(), seed, Setup::of(1, 1), 300, |line| {
+                line.fault().is_some()
+            })
+            .lines;
             assert!(
                 lines
                     .iter()
@@ -535,7 +562,9 @@ mod tests {
     /// A read before the heal would not show whether the member caught up.
     #[test]
     fn a_member_is_asked_after_it_is_healed() {
-        let lines = (0..40).flat_map(|seed| sequence(seed, Setup::of(3, 1), 300, |_| false).lines);
+        let lines = (0..40).flat_map(|seed| {
+            sequence(&Support::default(), seed, Setup::of(3, 1), 300, |_| false).lines
+        });
         let lines: Vec<_> = lines.collect();
         let healed = lines
             .windows(2)
@@ -553,7 +582,7 @@ mod tests {
 
     #[test]
     fn a_seed_gives_one_sequence() {
-        let drawn = |seed| sequence(seed, Setup::of(1, 1), 50, |_| false);
+        let drawn = |seed| sequence(&Support::default(), seed, Setup::of(1, 1), 50, |_| false);
         assert_eq!(drawn(7), drawn(7));
         assert_ne!(drawn(7), drawn(8));
     }

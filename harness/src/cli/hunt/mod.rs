@@ -3,6 +3,7 @@
 mod print;
 mod replay;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -186,7 +187,12 @@ pub(super) fn hunt(
     // Report the findings regardless of how the hunt ended.
     let finds = by_cause(hunt.own());
     outln!("{}", hunt.progress.summary());
-    print::finds(&finds, &options.out, print::LISTED_MAX);
+    print::finds(
+        &finds,
+        &options.out,
+        print::LISTED_MAX,
+        options.stores.len(),
+    );
     print::refused(&hunt.progress);
     let earlier = hunt.earlier().count();
     if earlier > 0 {
@@ -269,7 +275,12 @@ fn list(args: &Args) -> anyhow::Result<Conclusion> {
         .map_err(|error| usage(format!("--out: {}", causes(&error))))?;
     let finds = by_cause(finds.all());
     outln!("Findings in {}, by cause: {}", out.display(), finds.len());
-    print::finds(&finds, out, usize::MAX);
+    let last_stores = Progress::read(out)
+        .ok()
+        .flatten()
+        .map_or(0, |progress| progress.stores().len());
+    let stores = BTreeSet::from_iter(finds.iter().map(|finding| &finding.store));
+    print::finds(&finds, out, usize::MAX, stores.len().max(last_stores));
     let exit = allowing_known(exit_of(&finds), args.allow_known);
     let records = shards::read_all(&out.join("finds"))?;
     let mut problems = if records.is_empty() {

@@ -62,7 +62,8 @@ impl Log {
     }
 }
 
-pub(super) fn finds(finds: &[HuntFinding], out: &Path, most: usize) {
+/// Lists at most `most` findings. If the hunt had several `stores`, each finding names its own.
+pub(super) fn finds(finds: &[HuntFinding], out: &Path, most: usize, stores: usize) {
     for finding in finds.iter().take(most) {
         let rate = match finding.tried.first() {
             Some(tried) if tried.shown > 0 => format!("in {} of {} tries", tried.shown, tried.runs),
@@ -76,7 +77,12 @@ pub(super) fn finds(finds: &[HuntFinding], out: &Path, most: usize) {
             finding.known.as_deref().unwrap_or("new"),
             finding.title
         );
-        outln!("    {}, {rate}: {}", finding.cost(), dir.display());
+        let store = if stores > 1 {
+            format!(" on {}", finding.culprit())
+        } else {
+            String::new()
+        };
+        outln!("    {}{store}, {rate}: {}", finding.cost(), dir.display());
     }
     if finds.len() > most {
         outln!("  and {} more: gauntlet hunt --list", finds.len() - most);
