@@ -21,7 +21,9 @@ use crate::known::{self, KnownBug};
 use crate::linearizable::{self, LeftOut};
 use crate::run::Run;
 use crate::transactions::{self, SecondOpinion};
-use crate::verdict::{CheckReport, Exit, FINDINGS_MAX, Finding, Guarantee, Judgement, Verdict};
+use crate::verdict::{
+    CheckReport, Exit, Finding, Guarantee, Judgement, Verdict, truncate_findings,
+};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options<'a> {
@@ -38,7 +40,7 @@ pub struct Options<'a> {
     pub limits: Option<CheckReport>,
     /// The store's known bugs that can occur in this run.
     pub bugs: Vec<KnownBug>,
-    /// Limits of the linearizability check. Its `foreign_compactions` and `partial` are taken from the run.
+    /// Limits of the linearizability check. Its `foreign_compactions`, `partial` and `differences` are taken from the run.
     pub linearizable: linearizable::Options<'a>,
 }
 
@@ -53,6 +55,7 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     let bounds = linearizable::Options {
         foreign_compactions: run.about.foreign_compactions,
         partial: run.about.partial,
+        differences: run.about.differences,
         ..options.linearizable
     };
     let (report, left_out) = match unmodelled::Limit::of(run, Guarantee::Linearizable) {
@@ -127,6 +130,9 @@ pub fn judge(run: &mut Run<'_>, options: &Options<'_>) -> Judgement {
     ];
     let set = [
         ("linearizable.partial", bounds.partial),
+        ("revision_gaps", bounds.differences.revision_gaps),
+        ("expiry_by_key", bounds.differences.expiry_by_key),
+        ("initial_data", bounds.differences.initial_data),
         ("no_hashes", run.about.no_hashes),
     ];
     given.extend(
@@ -184,8 +190,16 @@ fn linearizable(run: &Run<'_>, options: &linearizable::Options<'_>) -> (CheckRep
     let recorded = cut.as_ref().unwrap_or(run.recorded);
     let (history, observations) = (&recorded.history.list, &recorded.observations.list);
     let (mut report, rest) = linearizable::report(history, observations, options);
+    for (kind, count) in run.unimplemented() {
+        let what = format!("{kind} request");
+        report
+            .coverage
+            .add_not_judged(count, &what, "not implemented by the store");
+    }
     add_coverage(&mut report, rest.as_ref());
-    if matches!(report.verdict, Verdict::Violated | Verdict::Inconclusive) {
+    // The list-append check assumes that only the run's requests create and delete keys.
+    let is_closed = !options.differences.expiry_by_key && run.initial_data().keys.is_empty();
+    if is_closed && matches!(report.verdict, Verdict::Violated | Verdict::Inconclusive) {
         let options = transactions::Options::default();
         let opinion = transactions::second_opinion(history, observations, &options);
         report.figures.extend(opinion.named_figures());
@@ -239,9 +253,7 @@ fn merge_second_opinion(report: &mut CheckReport, opinion: &SecondOpinion) {
     } else {
         report.findings.extend(violations);
     }
-    let omitted = report.findings.len().saturating_sub(FINDINGS_MAX);
-    report.findings.truncate(FINDINGS_MAX);
-    report.findings_omitted += omitted as u64;
+    report.findings_omitted += truncate_findings(&mut report.findings);
 }
 
 fn add_violation(check: &mut CheckReport, finding: &Finding) {
@@ -314,6 +326,7 @@ pub fn combine(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::FINDINGS_MAX;
 
     fn report(verdict: Verdict) -> CheckReport {
         CheckReport {

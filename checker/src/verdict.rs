@@ -4,6 +4,8 @@ mod coverage;
 mod finding_kind;
 mod guarantee;
 
+use std::collections::HashSet;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::coverage::{Cases, Coverage};
@@ -84,6 +86,37 @@ pub struct CheckReport {
 
 pub const FINDINGS_MAX: usize = 50;
 
+/// Keeps [`FINDINGS_MAX`] findings, and returns how many were dropped. The first finding of each kind is kept in
+/// preference to repetitions, so that a frequent known bug hides no new one.
+pub(crate) fn truncate_findings(findings: &mut Vec<Finding>) -> u64 {
+    let excess = findings.len().saturating_sub(FINDINGS_MAX);
+    let mut kinds = HashSet::new();
+    let is_first = findings
+        .iter()
+        .map(|finding| finding.kind.as_ref().is_some_and(|kind| kinds.insert(kind)));
+    let is_first: Vec<bool> = is_first.collect();
+    let mut room = FINDINGS_MAX.saturating_sub(kinds.len());
+    let mut is_first = is_first.into_iter();
+    findings.retain(|_| {
+        let is_first = is_first.next() == Some(true);
+        let keep = is_first || room > 0;
+        room -= usize::from(keep && !is_first);
+        keep
+    });
+    findings.truncate(FINDINGS_MAX);
+    excess as u64
+}
+
+/// Moves harmless findings to the end and, unless a member has diverged, stale lists to the front. A client never
+/// recovers from a stale list, but on a diverged member it is only a symptom.
+pub(crate) fn sort_by_harm(findings: &mut [Finding]) {
+    let has_diverged = findings.iter().any(|finding| !finding.odd.is_empty());
+    findings.sort_by_key(|finding| {
+        let is_worst = !has_diverged && finding.finding_kind() == Some(FindingKind::StaleList);
+        (!is_worst, finding.is_harmless())
+    });
+}
+
 /// A violation, a reason for an inconclusive verdict, or a remark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
@@ -162,6 +195,9 @@ pub struct Facts {
     /// The releases of the members that produced the finding; empty unless the run had several.
     #[serde(skip_serializing_if = "is_default")]
     pub releases: Vec<String>,
+    /// The general kind, if the finding's kind is a special case of it. Signatures for either kind match.
+    #[serde(skip_serializing_if = "is_default")]
+    pub general_kind: Option<Kind>,
 }
 
 /// The classification of a finding, independent of its keys, revisions and members.
@@ -199,6 +235,20 @@ impl Finding {
     /// The kind of violation; `None` for a remark or a reason for an inconclusive verdict.
     pub fn finding_kind(&self) -> Option<FindingKind> {
         self.kind.as_ref()?.finding_kind()
+    }
+
+    /// The finding's kind, followed by the general kind of which it is a special case, if any.
+    pub fn kinds(&self) -> impl Iterator<Item = &Kind> {
+        self.kind
+            .iter()
+            .flat_map(|kind| std::iter::once(kind).chain(&self.facts.general_kind))
+    }
+
+    /// Whether this is a violation from which clients recover without losing anything.
+    pub fn is_harmless(&self) -> bool {
+        self.finding_kind()
+            .and_then(FindingKind::harmful_form)
+            .is_some()
     }
 
     pub fn new(title: impl Into<String>, explanation: Vec<String>) -> Self {

@@ -200,8 +200,11 @@ fn find_order(run: &Run<'_>) -> Result<Vec<OrderStep>, Ordering> {
         &options,
     ) {
         Outcome::Holds { order } => Ok(order),
-        Outcome::Violated { .. } => Err(Ordering::Violated),
-        Outcome::Inconclusive { .. } => Err(Ordering::Unknown),
+        // The store's declared differences from etcd, which the replay cannot follow, may explain a contradiction.
+        Outcome::Violated { .. } if run.about.differences == Default::default() => {
+            Err(Ordering::Violated)
+        }
+        Outcome::Violated { .. } | Outcome::Inconclusive { .. } => Err(Ordering::Unknown),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use checker::history::words::{Detail, printable};
-use checker::history::{Asked, Bytes, KeyValue, Outcome, Purpose, Response};
+use checker::history::{Asked, Bytes, KeyValue, Outcome, Purpose, Request, Response};
 
 use crate::recorded::Recorded;
 
@@ -48,6 +48,8 @@ pub(crate) struct FinalResponses<'a> {
     status: Option<&'a Asked>,
     hash: Option<&'a Asked>,
     pub(crate) content: Option<&'a Asked>,
+    /// The final key-values, by the start of the range that was read.
+    ranges: BTreeMap<&'a Bytes, &'a [KeyValue]>,
 }
 
 pub(crate) fn last<'a>(recorded: &Recorded<'a>, name: &str) -> FinalResponses<'a> {
@@ -56,7 +58,14 @@ pub(crate) fn last<'a>(recorded: &Recorded<'a>, name: &str) -> FinalResponses<'a
         match asked.purpose {
             Purpose::ConvergenceStatus => last.status = Some(asked),
             Purpose::ConvergenceHash => last.hash = Some(asked),
-            Purpose::ConvergenceContent => last.content = Some(asked),
+            Purpose::ConvergenceContent => {
+                last.content = Some(asked);
+                if let (Request::Range(range), Some(Response::Range(response))) =
+                    (&asked.request, asked.outcome.response())
+                {
+                    last.ranges.insert(&range.key, &response.kvs);
+                }
+            }
             _ => {}
         }
     }
@@ -108,6 +117,14 @@ fn row<'a>(recorded: &Recorded<'a>, name: &'a str) -> MemberRow<'a> {
             None => {}
         }
     }
+    if last
+        .content
+        .is_some_and(|asked| asked.outcome.response().is_some())
+    {
+        let kvs = || last.ranges.values().copied().flatten();
+        cells[6] = Some(kvs().count().to_string());
+        cells[7] = Some(fingerprint(kvs()));
+    }
     let cells = cells
         .into_iter()
         .map(|text| StateValue { text, odd: false })
@@ -133,16 +150,12 @@ fn fill(cells: &mut [Option<String>], response: &Response) {
                 revision => revision.to_string(),
             });
         }
-        Response::Range(content) => {
-            cells[6] = Some(content.count.to_string());
-            cells[7] = Some(fingerprint(&content.kvs));
-        }
         _ => {}
     }
 }
 
 /// A short hash of the key-values, for display only. The checker compares the full content.
-fn fingerprint(kvs: &[KeyValue]) -> String {
+fn fingerprint<'a>(kvs: impl Iterator<Item = &'a KeyValue>) -> String {
     let mut print = DefaultHasher::new();
     for kv in kvs {
         (kv.key.as_slice(), kv.value.as_slice()).hash(&mut print);
@@ -292,7 +305,7 @@ mod tests {
             value: "1".into(),
             ..KeyValue::default()
         };
-        let of = |kv: KeyValue| fingerprint(&[kv]);
+        let of = |kv: KeyValue| fingerprint([&kv].into_iter());
         assert_ne!(
             of(kv.clone()),
             of(KeyValue {

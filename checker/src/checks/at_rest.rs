@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::history::words::quote;
 use crate::history::{
-    Asked, Bytes, KeyValue, Outcome, ProcessEventKind, Purpose, RangeRequest, Request, Response,
-    StatusResponse,
+    Asked, Bytes, DeleteRequest, KeyValue, Outcome, ProcessEventKind, Purpose, RangeRequest,
+    RangeResponse, Request, Response, StatusResponse, TxnOp, TxnRequest,
 };
 use crate::run::{Roster, Run, error_text};
 
@@ -236,20 +236,85 @@ pub(super) fn last_start(run: &Run<'_>, member: &str) -> u64 {
     starts.map(|event| event.at).max().unwrap_or(0)
 }
 
-/// One member's response to a read of all keys.
+/// One member's final key-values: from a read of all keys or, if the store does not support that, of each prefix.
 #[derive(Clone, Debug)]
 pub(super) struct FinalRead<'a> {
     pub(super) member: &'a str,
-    pub(super) asked: &'a Asked,
-    pub(super) range: &'a RangeRequest,
+    /// The reads, each with its range and its response's revision, in order. Never empty.
+    parts: Vec<(&'a Asked, &'a RangeRequest, i64)>,
+    /// The revision of the last read.
     pub(super) revision: i64,
     pub(super) keys: BTreeMap<&'a Bytes, &'a KeyValue>,
 }
 
-impl FinalRead<'_> {
-    pub(super) fn covers(&self, key: &Bytes) -> bool {
-        in_range(key, &self.range.key, &self.range.range_end)
+impl<'a> FinalRead<'a> {
+    /// Adds a read. It replaces earlier reads of the same range.
+    fn add(&mut self, asked: &'a Asked, range: &'a RangeRequest, response: &'a RangeResponse) {
+        self.parts.retain(|(_, other, _)| {
+            (&other.key, &other.range_end) != (&range.key, &range.range_end)
+        });
+        self.keys
+            .retain(|key, _| !in_range(key, &range.key, &range.range_end));
+        self.revision = response.header.revision;
+        self.parts.push((asked, range, self.revision));
+        self.keys
+            .extend(response.kvs.iter().map(|kv| (&kv.key, kv)));
     }
+
+    pub(super) fn covers(&self, key: &Bytes) -> bool {
+        let mut parts = self.parts.iter();
+        parts.any(|(_, range, _)| in_range(key, &range.key, &range.range_end))
+    }
+
+    /// The read whose range has this key, or else the last read.
+    pub(super) fn read_of(&self, key: Option<&Bytes>) -> &'a Asked {
+        let has_key = |range: &RangeRequest| {
+            key.is_some_and(|key| in_range(key, &range.key, &range.range_end))
+        };
+        let part = self.parts.iter().rfind(|(_, range, _)| has_key(range));
+        part.unwrap_or(&self.parts[self.parts.len() - 1]).0
+    }
+
+    pub(super) fn began(&self) -> u64 {
+        self.parts[0].0.at
+    }
+
+    pub(super) fn ended(&self) -> u64 {
+        self.read_of(None).until
+    }
+
+    pub(super) fn has_same_ranges(&self, other: &Self) -> bool {
+        let ranges = |read: &Self| {
+            Vec::from_iter(
+                read.parts
+                    .iter()
+                    .map(|&(_, range, _)| (&range.key, &range.range_end)),
+            )
+        };
+        ranges(self) == ranges(other)
+    }
+
+    pub(super) fn has_same_revisions(&self, other: &Self) -> bool {
+        self.revisions().eq(other.revisions())
+    }
+
+    pub(super) fn revisions(&self) -> impl Iterator<Item = i64> {
+        self.parts.iter().map(|(.., revision)| *revision)
+    }
+}
+
+/// The deletes of a request, including those in both branches of transactions.
+pub(super) fn deletes(request: &Request) -> impl Iterator<Item = &DeleteRequest> {
+    let (own, txn) = match request {
+        Request::Delete(delete) => (Some(delete), None),
+        Request::Txn(txn) => (None, Some(txn)),
+        _ => (None, None),
+    };
+    let inner = txn.into_iter().flat_map(TxnRequest::ops);
+    own.into_iter().chain(inner.filter_map(|op| match op {
+        TxnOp::Delete(delete) => Some(delete),
+        _ => None,
+    }))
 }
 
 /// Whether a key is in a range. An empty `end` selects one key; an `end` of `\0` selects every key from `start` on.
@@ -306,21 +371,21 @@ impl<'a> FinalReads<'a> {
                 Outcome::Ok {
                     response: Response::Range(response),
                 } if !response.more && range.is_plain() => {
-                    let content = FinalRead {
-                        member,
-                        asked,
-                        range,
-                        revision: response.header.revision,
-                        keys: response.kvs.iter().map(|kv| (&kv.key, kv)).collect(),
-                    };
-                    if range.serializable {
+                    let reads = if range.serializable {
                         contents.missing.remove(member);
-                        contents.serializable.insert(member, content);
+                        &mut contents.serializable
                     } else {
-                        contents.linearizable.insert(member, content);
-                    }
+                        &mut contents.linearizable
+                    };
+                    let content = reads.entry(member).or_insert_with(|| FinalRead {
+                        member,
+                        parts: Vec::new(),
+                        revision: 0,
+                        keys: BTreeMap::new(),
+                    });
+                    content.add(asked, range, response);
                 }
-                outcome if range.serializable && !contents.serializable.contains_key(member) => {
+                outcome if contents.missing.contains_key(member) => {
                     let why = match outcome {
                         Outcome::Ok { .. } => "its response is incomplete".to_owned(),
                         Outcome::Error { .. } => format!("it returned {}", error_text(outcome)),

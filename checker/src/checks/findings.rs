@@ -1,7 +1,8 @@
 //! Collects the findings and the coverage of a check, and derives its verdict.
 
 use crate::verdict::{
-    CheckReport, Coverage, FINDINGS_MAX, Finding, FindingKind, Guarantee, Kind, Verdict,
+    CheckReport, Coverage, Finding, FindingKind, Guarantee, Kind, Verdict, sort_by_harm,
+    truncate_findings,
 };
 
 #[derive(Default)]
@@ -109,10 +110,11 @@ impl CheckResult {
         match self {
             Self::NotRun(why) => report.summary = why.to_owned(),
             Self::Judged {
-                findings,
+                mut findings,
                 holds,
                 figures,
             } => {
+                sort_by_harm(&mut findings.broken);
                 (report.verdict, report.summary) = findings.verdict(holds);
                 let rest = if findings.inconclusive.is_empty() {
                     Verdict::Holds
@@ -130,8 +132,7 @@ impl CheckResult {
             let reason = Finding::new(&report.summary, vec![]);
             report.findings.insert(0, reason);
         }
-        report.findings_omitted = report.findings.len().saturating_sub(FINDINGS_MAX) as u64;
-        report.findings.truncate(FINDINGS_MAX);
+        report.findings_omitted = truncate_findings(&mut report.findings);
         report
     }
 }
@@ -139,6 +140,7 @@ impl CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::verdict::FINDINGS_MAX;
 
     #[test]
     fn a_check_holds_only_if_it_judged_something_and_names_what_it_did_not() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::history::words::{and, count};
-use crate::verdict::{CheckReport, Exit, Guarantee, Judgement, Known, Verdict};
+use crate::verdict::{CheckReport, Exit, Finding, Guarantee, Judgement, Known, Verdict};
 
 /// Whether a check has a violation that is not attributed to a known bug.
 fn has_new_violation(check: &CheckReport) -> bool {
@@ -99,12 +99,18 @@ pub(crate) fn sentence(judgement: &Judgement, tainted: &BTreeSet<Guarantee>) -> 
     format!("{verdict}{}.{rest}", parts.concat())
 }
 
-/// The violated guarantee to name, preferably one with a violation that is not a known bug.
+/// The violated guarantee to name, preferably one with a harmful violation that is not a known bug.
 pub(crate) fn first_broken(checks: &[CheckReport]) -> Option<Guarantee> {
     let broken = checks.iter().filter(|c| c.verdict == Verdict::Violated);
     let first = broken.min_by_key(|check| {
         let live_last = check.guarantee == Guarantee::Live;
-        (live_last, !has_new_violation(check), check.guarantee)
+        let is_harmless = check.findings.first().is_some_and(Finding::is_harmless);
+        (
+            live_last,
+            !has_new_violation(check),
+            is_harmless,
+            check.guarantee,
+        )
     });
     first.map(|check| check.guarantee)
 }

@@ -9,7 +9,7 @@ use super::releases::{self, Scope};
 use super::signature::Signature;
 use crate::history::words::and;
 use crate::run::Run;
-use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Known, Verdict};
+use crate::verdict::{CheckReport, Finding, FindingKind, Guarantee, Kind, Known, Verdict};
 
 /// A known bug of one of the run's releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,7 +145,7 @@ pub(crate) fn attribute(
     let mut matched: Vec<MatchedBug<'_>> = Vec::new();
     let mut kinds = BTreeSet::new();
     for (guarantee, finding) in violations(checks) {
-        kinds.extend(finding.finding_kind());
+        kinds.extend(finding.kinds().filter_map(Kind::finding_kind));
         let producers = releases::processes(run, finding, Scope::Producers).unwrap_or_default();
         let releases: BTreeSet<_> = producers
             .iter()
@@ -296,9 +296,8 @@ impl Unmatched<'_> {
     /// Whether this violation is evidence for the bug: the bug can have caused it, and its kind is among the bug's
     /// `marks`.
     fn indicates(&self, bug: &KnownBug) -> bool {
-        let has_mark = |kind: FindingKind| bug.marks.iter().any(|mark| mark == kind.name());
-        (bug.marks.is_empty() || self.finding.finding_kind().is_some_and(has_mark))
-            && self.is_explained_by(&[bug])
+        let has_mark = |kind: &Kind| bug.marks.contains(&kind.what);
+        (bug.marks.is_empty() || self.finding.kinds().any(has_mark)) && self.is_explained_by(&[bug])
     }
 }
 
@@ -382,7 +381,7 @@ mod tests {
     use crate::judge::summary::{exit, first_broken, sentence};
     use crate::known::MemberRelease;
     use crate::run::{About, Recorded, Records};
-    use crate::verdict::{Exit, Judgement, Kind};
+    use crate::verdict::{Exit, Judgement};
     use Guarantee::{Converges, Durable, Linearizable, Watch};
     use Verdict::{Holds, Inconclusive};
     use serde_json::json;

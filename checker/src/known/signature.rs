@@ -100,12 +100,29 @@ impl Signature {
     /// Whether the finding has the signature's kind, crash message and crash site. Preconditions are not evaluated.
     pub fn describes(&self, finding: &Finding) -> bool {
         let site = finding.facts.site.as_str();
-        finding
-            .kind
-            .as_ref()
-            .is_some_and(|kind| self.matches_kind(kind))
+        finding.kinds().any(|kind| self.matches_kind(kind))
             && finding.says.contains(&self.says)
             && (site.contains(&self.site) || fingerprint(site) == self.site)
+    }
+
+    /// The signature for a bug of little impact. A kind that has harmless special cases then stands only for those, so
+    /// that the bug explains no harmful finding.
+    pub fn for_minor_bug(&self) -> Self {
+        let narrow = |name: &String| {
+            let is_case =
+                |kind: &&FindingKind| kind.harmful_form().is_some_and(|form| form.name() == name);
+            let cases = FindingKind::ALL.iter().filter(is_case);
+            let cases: Vec<_> = cases.map(ToString::to_string).collect();
+            if cases.is_empty() || !self.request.is_empty() {
+                vec![name.clone()]
+            } else {
+                cases
+            }
+        };
+        Self {
+            what: self.what.iter().flat_map(narrow).collect(),
+            ..self.clone()
+        }
     }
 
     fn identifies_crash(&self) -> bool {

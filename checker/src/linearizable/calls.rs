@@ -52,13 +52,15 @@ pub(super) struct Calls<'a> {
     /// Lease requests, serializable reads, and requests that read at a past revision.
     aside: Vec<OperationId>,
     pub invoked: usize,
+    /// Whether lease requests are left out, because the model has no leases.
+    ignores_leases: bool,
     /// A description of the defect if the recording itself is invalid.
     pub damaged: Option<String>,
 }
 
 impl<'a> Calls<'a> {
     pub(super) fn of(history: &'a [Record], observations: &'a [ObservationRecord]) -> Self {
-        Self::read(history, observations, |_| ())
+        Self::read(history, observations, false, |_| ())
     }
 
     /// Like [`of`](Self::of), but also passes each call to `each` while its records are in the CPU cache: in order of
@@ -66,6 +68,7 @@ impl<'a> Calls<'a> {
     pub(super) fn read(
         history: &'a [Record],
         observations: &'a [ObservationRecord],
+        ignores_leases: bool,
         mut each: impl FnMut(Call<'a>),
     ) -> Self {
         let mut this = Self {
@@ -77,6 +80,7 @@ impl<'a> Calls<'a> {
             watched: Vec::new(),
             aside: Vec::new(),
             invoked: 0,
+            ignores_leases,
             damaged: None,
         };
         for (at, record) in history.iter().enumerate() {
@@ -106,7 +110,7 @@ impl<'a> Calls<'a> {
         }
         for (at, record) in observations.iter().enumerate() {
             if let ObservationRecord::Asked(asked) = record
-                && is_modelled(&asked.request)
+                && this.includes(&asked.request)
                 && !is_local(&asked.request)
             {
                 this.asked.insert(asked.id, at);
@@ -124,6 +128,10 @@ impl<'a> Calls<'a> {
             .filter_map(|at| this.harness_call(*at))
             .for_each(each);
         this
+    }
+
+    fn includes(&self, request: &Request) -> bool {
+        is_modelled(request) && !(self.ignores_leases && is_lease_request(request))
     }
 
     fn pair(&mut self, id: u64) -> &mut RecordIndices {
@@ -168,7 +176,7 @@ impl<'a> Calls<'a> {
             Some(Record::Return(ret)) => Some(ret),
             _ => None,
         };
-        is_modelled(&invoke.request).then(|| Call {
+        self.includes(&invoke.request).then(|| Call {
             id: OperationId::History(invoke.id),
             client: Some(invoke.client),
             member: &invoke.member,

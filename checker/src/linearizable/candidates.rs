@@ -27,6 +27,14 @@ impl Candidate {
         }
     }
 
+    /// A skipped revision is tried after the writes that responses require, and before other indeterminate writes.
+    pub(super) fn skip() -> Self {
+        Self {
+            step: Step::Skip,
+            rank: (1, i64::MAX, 0),
+        }
+    }
+
     pub(super) fn expiry(
         step: Step,
         operations: &Operations,
@@ -196,14 +204,19 @@ fn cannot_put(put: &PutRequest, facts: &Facts, revision: i64) -> bool {
             .is_some_and(|span| span.missing <= 0)
 }
 
-fn covers(start: &Bytes, end: &Bytes, key: &Bytes) -> bool {
+pub(super) fn covers(start: &Bytes, end: &Bytes, key: &Bytes) -> bool {
     use std::ops::RangeBounds as _;
     crate::model::bounds(start, end).is_some_and(|bounds| bounds.contains(&key))
 }
 
-/// One step of the linearization: an operation or a lease expiry.
+/// One step of the linearization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Step {
     Op(Op),
-    Expiry { lease: i64, grant: Op },
+    Expiry {
+        lease: i64,
+        grant: Op,
+    },
+    /// A revision that changes no key in the model.
+    Skip,
 }

@@ -84,19 +84,37 @@ impl<'a> Checks<'a> {
     }
 }
 
-impl Check<'_> {
+impl<'a> Check<'a> {
+    /// The check of a whole response to a request that changes nothing.
+    pub(super) fn whole(revision: i64) -> Self {
+        Self {
+            revision,
+            op: 0,
+            scope: CheckScope::Whole,
+        }
+    }
+
+    /// The range and its response, if the check concerns only a range.
+    pub(super) fn range(
+        &self,
+        op: &Operation<'a>,
+    ) -> Option<(&'a RangeRequest, &'a RangeResponse)> {
+        match (self.scope, op.request, op.response()?) {
+            (CheckScope::Pinned(range, answer), ..)
+            | (CheckScope::Whole, Request::Range(range), Response::Range(answer)) => {
+                Some((range, answer))
+            }
+            _ => None,
+        }
+    }
+
     /// Compares the response with a store that is at the check's revision. Leaves the store unchanged.
-    pub(super) fn judge(&self, op: &Operation<'_>, store: &mut Store) -> Result<(), Difference> {
+    pub(super) fn judge(&self, op: &Operation<'a>, store: &mut Store) -> Result<(), Difference> {
         debug_assert_eq!(store.revision(), self.revision);
         let response = op.response().expect("only responses are checked");
-        match self.scope {
-            CheckScope::Pinned(range, answer) => store.range_now(range).agrees_with(answer),
-            CheckScope::Whole => match (op.request, response) {
-                (Request::Range(range), Response::Range(answer)) => {
-                    store.range_now(range).agrees_with(answer)
-                }
-                _ => judge_read_only(op.request, response, store),
-            },
+        match self.range(op) {
+            Some((range, answer)) => store.range_now(range).agrees_with(answer),
+            None => judge_read_only(op.request, response, store),
         }
     }
 }

@@ -12,11 +12,10 @@ use super::facts::{absent, show};
 use super::leases::lease_of;
 use super::operation::{Operation, OperationId, Role};
 use super::places::{OrderSlot, OrderedOp, RevisionOrder};
+use super::tolerance::required_versions;
 use super::verify::{self, Replay, Savepoint};
 use super::{Options, OrderStep};
-use crate::history::{
-    Bytes, CompareResult, CompareTarget, Event, EventKind, KeyValue, Request, Response,
-};
+use crate::history::{Bytes, Event, EventKind, KeyValue, Request, Response};
 use crate::model::Store;
 
 /// The number of most recently invoked indeterminate writes, other than plain puts, that are tried for a gap.
@@ -99,14 +98,7 @@ fn guarded<'a>(op: &Operation<'a>, mut f: impl FnMut(&'a Bytes, i64)) {
     if let (Request::Txn(txn), Some(Response::Txn(answer))) = (op.request, op.response())
         && answer.succeeded
     {
-        for guard in &txn.compare {
-            if let (CompareResult::Equal, CompareTarget::Mod(modified)) =
-                (guard.result, &guard.target)
-                && guard.range_end.is_empty()
-            {
-                f(&guard.key, *modified);
-            }
-        }
+        required_versions(txn).for_each(|(key, modified)| f(key, modified));
     }
 }
 
@@ -136,7 +128,7 @@ pub(super) fn order<'a>(
 ) -> Option<ReplayedOrder> {
     let places = RevisionOrder::of(ops, calls, options.foreign_compactions)?;
     let steps = &places.steps;
-    let mut replay = Replay::of(calls, options).ok()?;
+    let mut replay = Replay::of(calls, options, None).ok()?;
     let mut gaps = GapFiller::of(calls, ops, hints, &places);
     let mut order = Vec::with_capacity(steps.len());
     let mut guesses: Vec<Guess> = Vec::new();

@@ -241,6 +241,7 @@ impl Layout<'_, '_> {
                 self.leases.earliest_expiry(lease, &all[grant], latest.0),
                 Some(grant),
             ),
+            Step::Skip => latest,
         })
     }
 
@@ -248,6 +249,7 @@ impl Layout<'_, '_> {
         match step {
             Step::Op(op) => lease_of(&self.operations.all[op]),
             Step::Expiry { lease, .. } => Some(lease),
+            Step::Skip => None,
         }
     }
 

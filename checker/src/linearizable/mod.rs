@@ -38,6 +38,7 @@ mod revisions;
 mod rounds;
 mod search;
 mod statics;
+mod tolerance;
 mod unnamed;
 mod verify;
 
@@ -49,7 +50,8 @@ pub use verify::verify;
 use std::sync::atomic::AtomicBool;
 
 use crate::history::{ObservationRecord, Record};
-use crate::verdict::{CheckReport, FINDINGS_MAX, Finding, Guarantee, Verdict};
+use crate::run::StoreDifferences;
+use crate::verdict::{CheckReport, Finding, Guarantee, Verdict, truncate_findings};
 use calls::NEVER;
 
 pub const ENGINE: &str = "revision-order 2";
@@ -67,6 +69,8 @@ pub struct Options<'a> {
     pub foreign_compactions: bool,
     /// Whether key-values in responses may lack versions and revisions, which are then 0.
     pub partial: bool,
+    /// The store's declared differences from etcd.
+    pub differences: StoreDifferences,
     /// Whether to try one replay in revision order before starting the exhaustive search.
     pub fast_path: bool,
     /// Set by the caller to stop the search early; the outcome is then inconclusive.
@@ -80,6 +84,7 @@ impl Default for Options<'_> {
             bytes_max: 1 << 30,
             foreign_compactions: false,
             partial: false,
+            differences: StoreDifferences::default(),
             fast_path: true,
             stop: None,
         }
@@ -98,7 +103,8 @@ pub enum OrderStep {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     Holds {
-        /// A linearization, which [`verify`] confirms.
+        /// A linearization. It does not list skipped revisions or keys that expired separately; without these,
+        /// [`verify`] confirms it.
         order: Vec<OrderStep>,
     },
     Violated {
@@ -199,9 +205,14 @@ pub fn report(
     let mut left = None;
     let (verdict, summary, mut findings) = match outcome {
         Outcome::Holds { .. } => {
+            let differences = options.differences;
+            let origin = if differences.revision_gaps || differences.expiry_by_key {
+                "have no acknowledged write"
+            } else {
+                "were made by requests without an acknowledged result"
+            };
             let summary = format!(
-                "{operations} operations over {revisions} revisions fit one order; {gaps} revisions \
-                 were made by requests without an acknowledged result"
+                "{operations} operations over {revisions} revisions fit one order; {gaps} revisions {origin}"
             );
             (Verdict::Holds, summary, Vec::new())
         }
@@ -222,8 +233,7 @@ pub fn report(
             (Verdict::Inconclusive, finding.title.clone(), vec![finding])
         }
     };
-    let findings_omitted = findings.len().saturating_sub(FINDINGS_MAX);
-    findings.truncate(FINDINGS_MAX);
+    let findings_omitted = truncate_findings(&mut findings);
     let report = CheckReport {
         guarantee: Guarantee::Linearizable,
         verdict,
@@ -231,7 +241,7 @@ pub fn report(
         summary,
         rest: left.as_ref().map(Rest::verdict),
         findings,
-        findings_omitted: findings_omitted as u64,
+        findings_omitted,
         coverage: Default::default(),
         figures: vec![
             ("operations".to_owned(), operations),

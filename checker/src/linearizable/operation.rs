@@ -90,6 +90,8 @@ pub(super) struct Operations<'a> {
     pub damaged: Option<String>,
     /// Whether key-values in responses may lack versions and revisions, which are then 0.
     pub partial: bool,
+    /// How many revisions may exist in addition to those of requests and leases.
+    pub spare_revisions: i64,
 }
 
 impl<'a> Operations<'a> {
@@ -117,6 +119,7 @@ impl<'a> Operations<'a> {
             malformed: Vec::new(),
             damaged: None,
             partial: false,
+            spare_revisions: 0,
         };
         for call in calls {
             let index = this.all.len();

@@ -36,7 +36,7 @@ impl Revisions {
             .iter()
             .filter(|op| may_change(op.role, op.request))
             .count();
-        let last = proven.min(i64::try_from(fillers).unwrap_or(i64::MAX - 2) + 2);
+        let last = proven.min(fillers as i64 + operations.spare_revisions + 2);
         let size = usize::try_from(last).expect("bounded by the number of operations") + 1;
 
         let mut writer = vec![None; size];

@@ -15,10 +15,11 @@ use super::revisions::{Revisions, slot};
 use super::search::{
     Mismatch, Placement, Reason, Search, SearchInput, SearchOutcome, SearchResult, is_data_only,
 };
+use super::tolerance::{Declared, SKIPPED_MAX, Tolerance};
 use super::{Options, OrderStep, Outcome, Progress, Rest, statics, verify};
 use crate::history::{ObservationRecord, Record};
 use crate::run::{ExcludedPart, LeftOut};
-use crate::verdict::Finding;
+use crate::verdict::{Finding, sort_by_harm};
 
 /// The maximum number of times that the check is repeated, each time without the responses found invalid so far.
 const ROUNDS_MAX: usize = 16;
@@ -50,6 +51,7 @@ pub(super) fn judge(
     options: &Options,
     progress: &mut Progress,
 ) -> Outcome {
+    let declared = Declared::of(history, observations, options.differences);
     let mut left_out = LeftOut::default();
     let (mut witness, mut malformed) = (Vec::new(), Vec::new());
     let mut rest: Option<(Vec<Record>, Vec<ObservationRecord>)> = None;
@@ -73,7 +75,7 @@ pub(super) fn judge(
         };
         let mut now = Progress::default();
         let before = left_out.size();
-        let round = round(result, &options, &mut now, &mut left_out);
+        let round = round(result, &declared, &options, &mut now, &mut left_out);
         now.steps += progress.steps;
         *progress = if rest.is_none() {
             now
@@ -120,6 +122,7 @@ pub(super) fn judge(
         order = order.and(Err((1, first.title.clone())));
     }
     malformed.iter_mut().for_each(|finding| finding.kind = None);
+    sort_by_harm(&mut witness);
     witness.extend(malformed);
     witness.iter_mut().for_each(append_count);
     Outcome::Violated {
@@ -134,7 +137,7 @@ pub(super) fn judge(
 /// Adds a finding, or increments the count of an existing one with the same kind and members.
 fn add(list: &mut Vec<Finding>, finding: Finding) {
     let same = |known: &&mut Finding| {
-        known.kind == finding.kind && {
+        known.kind == finding.kind && known.facts.general_kind == finding.facts.general_kind && {
             let mut members = [known.members.clone(), finding.members.clone()];
             members.iter_mut().for_each(|members| members.sort());
             members[0] == members[1]
@@ -157,8 +160,9 @@ fn append_count(finding: &mut Finding) {
 }
 
 /// Checks a history once, and excludes the responses that were found invalid.
-fn round(
-    result: Streams<'_>,
+fn round<'a>(
+    result: Streams<'a>,
+    declared: &Declared<'a>,
     options: &Options,
     progress: &mut Progress,
     out: &mut LeftOut,
@@ -166,14 +170,22 @@ fn round(
     let mut placed = Vec::with_capacity(result.history.len() / 2);
     let mut hints = RevisionHints::up_to(result.history.len());
     let mut is_sound = true;
-    let calls = Calls::read(result.history, result.observations, |call| {
-        let (op, malformed) = Operation::of(&call);
-        is_sound &= malformed.is_none() && op.stray_revision().is_none() && call.at <= call.until;
-        hints.answer(&op);
-        placed.push(OrderedOp::of(&op));
-    });
+    let ignores_leases = declared.differences.expiry_by_key;
+    let calls = Calls::read(
+        result.history,
+        result.observations,
+        ignores_leases,
+        |call| {
+            let (op, malformed) = Operation::of(&call);
+            is_sound &=
+                malformed.is_none() && op.stray_revision().is_none() && call.at <= call.until;
+            hints.answer(&op);
+            placed.push(OrderedOp::of(&op));
+        },
+    );
     calls.events().for_each(|event| hints.event(event));
     if options.fast_path
+        && declared.is_strict()
         && is_sound
         && calls.damaged.is_none()
         && let Some(found) = gaps::order(&calls, &placed, &hints, options)
@@ -189,13 +201,21 @@ fn round(
     drop((placed, hints));
     let mut operations = Operations::read(&calls);
     operations.partial = options.partial;
+    operations.spare_revisions = declared.spare_revisions();
+    for op in &mut operations.all {
+        // Compactions before the run are unknown.
+        if matches!(op.role, Role::SawCompacted(revision) if !declared.is_strict() && revision <= declared.initial.revision)
+        {
+            op.role = Role::Nothing;
+        }
+    }
     if let Some(why) = operations.damaged {
         return Round::Inconclusive { reached: 1, why };
     }
     if !operations.malformed.is_empty() {
         return Round::Malformed(malformed(&operations, out));
     }
-    by_search(&calls, &operations, options, progress, out)
+    by_search(&calls, &operations, declared, options, progress, out)
 }
 
 fn malformed(operations: &Operations, out: &mut LeftOut) -> Vec<Finding> {
@@ -214,9 +234,10 @@ fn malformed(operations: &Operations, out: &mut LeftOut) -> Vec<Finding> {
 }
 
 /// Looks for direct contradictions, then searches for a way to fill the revision gaps.
-fn by_search(
-    calls: &Calls<'_>,
-    operations: &Operations,
+fn by_search<'a>(
+    calls: &Calls<'a>,
+    operations: &Operations<'a>,
+    declared: &Declared<'a>,
     options: &Options,
     progress: &mut Progress,
     out: &mut LeftOut,
@@ -224,7 +245,13 @@ fn by_search(
     let revisions = Revisions::of(operations);
     progress.operations = operations.all.len() as u64;
     progress.revisions = u64::try_from(revisions.last).unwrap_or(0);
-    progress.gaps = revisions.gaps().count() as u64;
+    let initial = declared.initial.revision;
+    progress.gaps = revisions.gaps().filter(|gap| *gap > initial).count() as u64;
+    let is_beyond = |op: &Operation| op.proves_revision() > Some(revisions.last);
+    if operations.spare_revisions == SKIPPED_MAX && operations.all.iter().any(is_beyond) {
+        let why = format!("more than {SKIPPED_MAX} revisions have no write");
+        return Round::Inconclusive { reached: 1, why };
+    }
     let is_gap = |r: i64| {
         r >= 2 && r <= revisions.last && revisions.writer[slot(r, revisions.last)].is_none()
     };
@@ -237,7 +264,8 @@ fn by_search(
         facts: &facts,
     };
 
-    let witness = statics::contradictions(&explainer, &domains, out);
+    let tolerance = Tolerance::of(declared, operations, &revisions, &facts);
+    let witness = statics::contradictions(&explainer, &tolerance, &domains, out);
     if !witness.is_empty() {
         return Round::Violated(witness);
     }
@@ -265,6 +293,7 @@ fn by_search(
         footprints: &footprints,
         leases: &leases,
         checks: &checks,
+        tolerance: &tolerance,
     };
     let SearchResult {
         mut found,
@@ -304,9 +333,7 @@ fn by_search(
     }
     match found {
         SearchOutcome::Inconclusive { reached, why } => Round::Inconclusive { reached, why },
-        SearchOutcome::Complete(placement) => {
-            build_and_verify(calls, operations, &revisions, &leases, &placement, options)
-        }
+        SearchOutcome::Complete(placement) => build_and_verify(calls, known, &placement, options),
         SearchOutcome::Contradiction(_) => unreachable!("handled above"),
     }
 }
@@ -352,14 +379,19 @@ fn exclude_mismatch(mismatch: &Mismatch, operations: &Operations, out: &mut Left
 }
 
 /// Builds the order once every revision has a write assigned, and verifies it by replay.
-fn build_and_verify(
-    calls: &Calls<'_>,
-    operations: &Operations,
-    revisions: &Revisions,
-    leases: &Leases,
+fn build_and_verify<'a>(
+    calls: &Calls<'a>,
+    known: SearchInput<'a, '_>,
     placement: &Placement,
     options: &Options,
 ) -> Round {
+    let SearchInput {
+        operations,
+        revisions,
+        leases,
+        tolerance,
+        ..
+    } = known;
     let inconclusive = |why| Round::Inconclusive {
         reached: revisions.last,
         why,
@@ -381,14 +413,21 @@ fn build_and_verify(
             });
         }
     };
-    let order: Vec<OrderStep> = steps
+    let with_skips: Vec<_> = steps
         .into_iter()
         .map(|step| match step {
-            Step::Op(op) => OrderStep::Operation(operations.all[op].id),
-            Step::Expiry { lease, .. } => OrderStep::Expiry { lease },
+            Step::Op(op) => Some(OrderStep::Operation(operations.all[op].id)),
+            Step::Expiry { lease, .. } => Some(OrderStep::Expiry { lease }),
+            Step::Skip => None,
         })
         .collect();
-    match verify::confirm(calls, &order, options) {
+    let order: Vec<OrderStep> = with_skips.iter().flatten().copied().collect();
+    let confirmed = if tolerance.declared.is_strict() {
+        verify::confirm(calls, &order, options)
+    } else {
+        verify::confirm_with_tolerance(calls, &with_skips, options, tolerance)
+    };
+    match confirmed {
         Ok(()) => Round::Holds(order),
         Err(why) => inconclusive(format!("the order found failed verification: {why}")),
     }

@@ -8,6 +8,7 @@ use super::leases::time_to_live;
 use super::members::shift;
 use super::operation::{Op, Role};
 use super::revisions::slot;
+use super::tolerance::Tolerance;
 use crate::history::Request;
 use crate::run::{ExcludedPart, LeftOut};
 use crate::verdict::{self, FINDINGS_MAX, Finding, FindingKind};
@@ -52,6 +53,7 @@ impl Kind {
 
 struct DirectChecks<'a, 's> {
     explainer: Explainer<'a, 's>,
+    tolerance: &'s Tolerance<'a, 's>,
     found: Vec<Group>,
     out: &'s mut LeftOut,
     /// Operations already reported in a contradiction, which later checks skip.
@@ -60,13 +62,15 @@ struct DirectChecks<'a, 's> {
 }
 
 /// Finds the contradictions that need no search, groups them, and excludes the responses at fault.
-pub(super) fn contradictions(
-    explainer: &Explainer,
+pub(super) fn contradictions<'a>(
+    explainer: &Explainer<'a, '_>,
+    tolerance: &Tolerance<'a, '_>,
     domains: &MaybeWrites,
     out: &mut LeftOut,
 ) -> Vec<Finding> {
     let mut statics = DirectChecks {
         explainer: *explainer,
+        tolerance,
         found: Vec::new(),
         out,
         blamed: vec![false; explainer.operations.all.len()],
@@ -130,6 +134,23 @@ impl DirectChecks<'_, '_> {
         self.add_named(kind, ops, named, explain);
     }
 
+    /// Adds a finding about an outdated response, which belongs to the first of `ops`.
+    fn add_stale(&mut self, kind: Kind, ops: &[Op], explain: impl FnOnce(&Explainer) -> Finding) {
+        let general = verdict::Kind::new(kind.finding_kind());
+        let specific = self.explainer.stale_kind(ops[0]);
+        match specific.filter(|specific| kind == Kind::Unseen || *specific == FindingKind::StaleTxn)
+        {
+            Some(specific) => {
+                self.add_named(kind, ops, verdict::Kind::new(specific), |explainer| {
+                    let mut finding = explain(explainer);
+                    finding.facts.general_kind = Some(general);
+                    finding
+                })
+            }
+            None => self.add_named(kind, ops, general, explain),
+        }
+    }
+
     fn add_named(
         &mut self,
         kind: Kind,
@@ -143,7 +164,9 @@ impl DirectChecks<'_, '_> {
         }
         members.sort_unstable();
         let same = |group: &&mut Group| {
-            group.first.kind.as_ref() == Some(&named) && group.members == members
+            group.kind == kind
+                && group.first.kind.as_ref() == Some(&named)
+                && group.members == members
         };
         let room = self.found.len() < 4 * FINDINGS_MAX;
         match self.found.iter_mut().find(same) {
@@ -251,7 +274,7 @@ impl DirectChecks<'_, '_> {
             let seen = before.checked_sub(1).map(|last| furthest[last]);
             let to_come = nearest.get(after).copied();
             if let Some(seen) = seen.filter(|seen| self.place(read) < self.place(*seen)) {
-                self.add(Kind::Inversion, &[read, seen], |t| t.inversion(read, seen));
+                self.add_stale(Kind::Inversion, &[read, seen], |t| t.inversion(read, seen));
                 self.blame(read);
             } else if let Some(write) = to_come.filter(|w| self.place(*w) < self.place(read)) {
                 self.add(Kind::Inversion, &[write, read], |t| {
@@ -290,7 +313,7 @@ impl DirectChecks<'_, '_> {
             if let Some((place, furthest)) = seen.peek().copied()
                 && self.place(*op).is_some_and(|own| own < place)
             {
-                self.add(Kind::Inversion, &[*op, furthest], |t| {
+                self.add_stale(Kind::Inversion, &[*op, furthest], |t| {
                     t.inversion(*op, furthest)
                 });
                 self.blame(*op);
@@ -308,7 +331,10 @@ impl DirectChecks<'_, '_> {
         } = self.explainer;
         for shown in &facts.shown {
             let (kv, revision) = (shown.kv, shown.kv.mod_revision);
-            if revision < 2 || revision > revisions.last || self.blamed[shown.op] {
+            if self.tolerance.is_initial(revision)
+                || revision > revisions.last
+                || self.blamed[shown.op]
+            {
                 continue;
             }
             match revisions.writer[slot(revision, revisions.last)] {
@@ -381,7 +407,7 @@ impl DirectChecks<'_, '_> {
         }
         unseen.sort_by_key(|(revision, op, _)| (*revision, *op));
         for (revision, op, shown) in unseen {
-            self.add(Kind::Unseen, &[shown.op, op], |t| {
+            self.add_stale(Kind::Unseen, &[shown.op, op], |t| {
                 t.unseen_write(shown, op, revision)
             });
             self.blame_key_values(shown.op);
@@ -439,7 +465,7 @@ impl DirectChecks<'_, '_> {
         expiries.sort_unstable();
         let mut gaps = 0;
         for gap in revisions.gaps() {
-            if !revisions.revokes_at(gap).is_empty() {
+            if !revisions.revokes_at(gap).is_empty() || self.tolerance.may_skip(gap) {
                 continue;
             }
             gaps += 1;

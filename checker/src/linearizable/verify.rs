@@ -3,9 +3,10 @@
 use hashbrown::{HashMap, HashSet};
 
 use super::calls::{Calls, PREFETCH_BATCH, is_local};
-use super::content::Checks;
+use super::content::{Check, Checks};
 use super::leases::{Leases, lease_of};
 use super::operation::{Operation, OperationId, Operations, Role};
+use super::tolerance::Tolerance;
 use super::unnamed::named;
 use super::{Options, OrderStep};
 use crate::history::{ObservationRecord, Record, Request, Response};
@@ -39,13 +40,35 @@ pub(super) fn confirm(
     order: &[OrderStep],
     options: &Options,
 ) -> Result<(), String> {
-    let mut replay = Replay::of(calls, options)?;
+    let mut replay = Replay::of(calls, options, None)?;
     for steps in order.chunks(PREFETCH_BATCH) {
         calls.fetch(steps.iter().filter_map(|step| match step {
             OrderStep::Operation(id) => Some(*id),
             OrderStep::Expiry { .. } => None,
         }));
         steps.iter().try_for_each(|step| replay.take(*step))?;
+    }
+    replay.finish()
+}
+
+/// Like [`confirm`], allowing the store's declared differences. `None` in the order is a skipped revision.
+pub(super) fn confirm_with_tolerance<'a>(
+    calls: &Calls<'a>,
+    order: &[Option<OrderStep>],
+    options: &Options,
+    tolerance: &Tolerance<'a, '_>,
+) -> Result<(), String> {
+    let mut replay = Replay::of(calls, options, Some(tolerance))?;
+    for step in order {
+        let before = replay.store.revision();
+        match step {
+            Some(step) => replay.take(*step)?,
+            None if tolerance.may_skip(before + 1) => {
+                replay.store.skip_revision();
+                replay.changed(before)?;
+            }
+            None => return Err(format!("revision {} cannot be skipped", before + 1)),
+        }
     }
     replay.finish()
 }
@@ -99,6 +122,7 @@ pub(super) struct Replay<'a, 's> {
     shown: Checks<'a>,
     pub leases: Leases,
     foreign_compactions: bool,
+    tolerance: Option<&'s Tolerance<'a, 's>>,
     pub store: Store,
     pub granted_by: HashMap<i64, Operation<'a>>,
     /// An undo log of grants: each lease with its previous grant.
@@ -127,7 +151,11 @@ pub(super) struct Savepoint {
 }
 
 impl<'a, 's> Replay<'a, 's> {
-    pub(super) fn of(calls: &'s Calls<'a>, options: &Options) -> Result<Self, String> {
+    pub(super) fn of(
+        calls: &'s Calls<'a>,
+        options: &Options,
+        tolerance: Option<&'s Tolerance<'a, 's>>,
+    ) -> Result<Self, String> {
         let aside = Operations::of(calls.aside());
         let mut replay = Self {
             calls,
@@ -136,7 +164,11 @@ impl<'a, 's> Replay<'a, 's> {
             leases: Leases::of(&aside),
             aside,
             foreign_compactions: options.foreign_compactions,
-            store: Store::new().told_in_part(options.partial),
+            tolerance,
+            store: tolerance.map_or_else(
+                || Store::new().told_in_part(options.partial),
+                Tolerance::new_store,
+            ),
             granted_by: HashMap::new(),
             grants: Vec::new(),
             latest: 0,
@@ -271,6 +303,20 @@ impl<'a, 's> Replay<'a, 's> {
         {
             return Ok(());
         }
+        let pinned = matches!(op.request, Request::Range(range) if range.revision > 0);
+        if let Some(tolerance) = self.tolerance {
+            let is_read = matches!(
+                op.request,
+                Request::Range(_) | Request::Delete(_) | Request::Txn(_)
+            );
+            if op.role == Role::Read(before) && is_read && !pinned {
+                let judged = tolerance.judge(&Check::whole(before), op, &mut self.store);
+                return judged.map_err(|difference| format!("{id:?}: {difference}"));
+            }
+            if matches!(op.role, Role::Write(_) | Role::MaybeWrite) {
+                tolerance.expire_before(op, &mut self.store);
+            }
+        }
         let applied = match (op.request, lease_of(op)) {
             (Request::LeaseGrant { .. }, Some(lease)) => {
                 let before = self.granted_by.insert(lease, op.clone());
@@ -280,16 +326,14 @@ impl<'a, 's> Replay<'a, 's> {
             _ => self.store.apply(op.request),
         };
         let answer = applied.map_err(|refusal| format!("{id:?}: {}", refusal.words()))?;
+        // A read of a past revision is compared when the replay passes that revision.
         if let Some(response) = op.response()
             && op.order_revision().is_some()
+            && !pinned
         {
-            // A read of a past revision is compared when the replay passes that revision.
-            let pinned = matches!(op.request, Request::Range(range) if range.revision > 0);
-            if !pinned {
-                answer
-                    .agrees_with(response)
-                    .map_err(|difference| format!("{id:?}: {difference}"))?;
-            }
+            answer
+                .agrees_with(response)
+                .map_err(|difference| format!("{id:?}: {difference}"))?;
         }
         let after = self.store.revision();
         match op.role {
@@ -343,9 +387,11 @@ impl<'a, 's> Replay<'a, 's> {
     fn check_reads(&mut self) -> Result<(), String> {
         for check in self.shown.at(self.store.revision()) {
             let op = &self.aside.all[check.op];
-            check
-                .judge(op, &mut self.store)
-                .map_err(|difference| format!("{:?}: {difference}", op.id))?;
+            let judged = match self.tolerance {
+                Some(tolerance) => tolerance.judge(check, op, &mut self.store),
+                None => check.judge(op, &mut self.store),
+            };
+            judged.map_err(|difference| format!("{:?}: {difference}", op.id))?;
         }
         Ok(())
     }
@@ -378,6 +424,13 @@ impl<'a, 's> Replay<'a, 's> {
                 })
             }
             Role::SawCompacted(_) if self.foreign_compactions => Ok(()),
+            Role::SawCompacted(revision)
+                if self
+                    .tolerance
+                    .is_some_and(|tolerance| tolerance.is_initial(revision)) =>
+            {
+                Ok(())
+            }
             Role::SawCompacted(revision) if is_local(op.request) => {
                 let by_then = |(to, time): &(i64, u64)| *to >= revision && *time <= op.ret;
                 let found = self.compactions.iter().any(by_then);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use super::Answer;
@@ -69,6 +70,8 @@ pub struct Store {
     /// Whether keys have changed since the revision was last incremented.
     pub(super) dirty: bool,
     pub(super) partial: bool,
+    /// Whether a put may name a lease that the model does not have.
+    accepts_any_lease: bool,
     log: Vec<Change>,
 }
 
@@ -91,6 +94,7 @@ impl Store {
             past: None,
             dirty: false,
             partial: false,
+            accepts_any_lease: false,
             log: Vec::new(),
         }
     }
@@ -129,6 +133,30 @@ impl Store {
     pub fn told_in_part(mut self, partial: bool) -> Self {
         self.partial = partial;
         self
+    }
+
+    pub(crate) fn accepting_any_lease(mut self, accepts: bool) -> Self {
+        self.accepts_any_lease = accepts;
+        self
+    }
+
+    /// Increments the revision without changing a key.
+    pub(crate) fn skip_revision(&mut self) {
+        self.dirty = true;
+        self.settle();
+    }
+
+    /// Removes a key that expired at a revision that was skipped.
+    pub(crate) fn expire_key(&mut self, key: &Bytes) {
+        self.remove(key, self.revision);
+        self.dirty = false;
+    }
+
+    pub(crate) fn key_values_in(
+        &self,
+        bounds: (Bound<&Bytes>, Bound<&Bytes>),
+    ) -> impl Iterator<Item = &KeyValue> {
+        self.live.range::<Bytes, _>(bounds).map(|(_, kv)| &**kv)
     }
 
     /// The revision: 1 plus the number of requests that changed keys.
@@ -235,7 +263,7 @@ impl Store {
         if (put.ignore_value || put.ignore_lease) && !self.live.contains_key(&put.key) {
             return Err(Refusal::KeyNotFound);
         }
-        if put.lease != 0 && !self.leases.contains_key(&put.lease) {
+        if put.lease != 0 && !self.accepts_any_lease && !self.leases.contains_key(&put.lease) {
             return Err(Refusal::LeaseNotFound);
         }
         Ok(())

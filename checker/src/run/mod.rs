@@ -5,6 +5,7 @@
 //! would expose a mistake here.
 
 mod class;
+mod differences;
 mod exhaustion;
 mod left_out;
 mod op;
@@ -18,6 +19,8 @@ mod watch;
 pub use crate::history::OperationId;
 pub(crate) use class::rule_of;
 pub use class::{Class, class_of, error_text, is_last_word};
+pub use differences::StoreDifferences;
+pub(crate) use differences::{InitialData, LeasedPut, leased_puts};
 pub(crate) use left_out::ExcludedPart;
 pub use left_out::LeftOut;
 pub use op::Op;
@@ -63,6 +66,7 @@ pub struct About {
     /// Whether key-values may lack fields, because the store does not report them or another tool recorded the history.
     /// Missing fields are 0.
     pub partial: bool,
+    pub differences: StoreDifferences,
     /// Whether members serve clients over TLS.
     pub tls: bool,
     /// The release of each member process, in order of time. Empty if all members run one release throughout.

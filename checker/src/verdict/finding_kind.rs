@@ -43,6 +43,8 @@ finding_kinds! {
     NotWritten "not-written" "a response shows a key-value that the write at its revision did not write";
     NobodyWrote "nobody-wrote" "a response shows a value that no request wrote";
     LostWrite "lost-write" "a response shows a key without a write that was acknowledged at an earlier revision";
+    StaleList "stale-list" "a list lacks a put or delete up to its revision, which a watch from there never delivers";
+    StaleTxn "stale-txn" "a conditional write that failed returned an outdated key-value or revision";
     FutureRead "future-read" "a read at a revision beyond the store's succeeded";
     StrangePart "strange-part" "part of a transaction's response reports a revision that does not fit the transaction's";
     PhantomRevision "phantom-revision" "a revision exists that no request can have created";
@@ -112,6 +114,8 @@ finding_kinds! {
     Unique "unique" "a watch delivered an event twice";
     Atomic "atomic" "a watch split the events of one revision across responses";
     Bookmarkable "bookmarkable" "a progress notification came before an event that it covers";
+    LateProgress "late-progress" "a progress notification named an older revision than an earlier event or notification";
+    WatchHeader "watch-header" "a watch response's header has a revision below its events' or above the member's";
     Resumable "resumable" "a watch that starts in the past skipped its first events";
     Reliable "reliable" "a watch skipped an event, or delivered one that never happened";
     PrevKv "prev-kv" "an event has a wrong or missing previous key-value";
@@ -191,6 +195,17 @@ finding_kinds! {
     WithoutRefused "without-refused" "a request gets a different response if earlier rejected requests are left out";
     EmptyFields "empty-fields" "a request gets a different response if its empty fields are encoded explicitly";
     OtherStore "other-store" "a request gets different responses from two stores";
+}
+
+impl FindingKind {
+    /// For a kind from which clients recover without losing anything, the harmful kind that it was split from.
+    pub fn harmful_form(self) -> Option<Self> {
+        match self {
+            Self::StaleTxn => Some(Self::LostWrite),
+            Self::LateProgress | Self::WatchHeader => Some(Self::Bookmarkable),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for FindingKind {

@@ -209,11 +209,11 @@ fn bookmarkable() {
 
     let mut script = Script::usual();
     script.watch(since(2), vec![message(&all), progress(7)]);
-    script.broken(&["bookmarkable"]);
+    script.broken(&["late-progress"]);
 
     let mut script = Script::usual();
     script.watch(since(100), vec![progress(8), progress(6)]);
-    script.broken(&["bookmarkable"]);
+    script.broken(&["late-progress"]);
 
     let mut script = Script::usual();
     let header_behind = WatchResponse {
@@ -221,7 +221,7 @@ fn bookmarkable() {
         ..message(&all)
     };
     script.watch(since(2), vec![header_behind]);
-    script.broken(&["bookmarkable"]);
+    script.broken(&["watch-header"]);
 }
 
 #[test]
@@ -524,7 +524,7 @@ fn malformed_events_and_headers() {
         ("is-create", |message| {
             message.events[0].kv.create_revision = 0
         }),
-        ("bookmarkable", |message| message.header.revision = 10),
+        ("watch-header", |message| message.header.revision = 10),
     ];
     for (property, change) in cases {
         let mut script = Script::usual();

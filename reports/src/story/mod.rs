@@ -18,7 +18,9 @@ mod sentence;
 
 use std::collections::BTreeMap;
 
+use checker::history::words::count;
 use checker::history::{Asked, LogLine, Response};
+use checker::run::Run;
 use checker::verdict::{CheckReport, Finding, FindingKind, Guarantee, Judgement, Verdict};
 use scenarios::plan::{Action, Plan, StoreKind};
 use serde::{Deserialize, Serialize};
@@ -110,6 +112,11 @@ impl Story {
             story.about = about::of(&recorded, check, finding, story.since);
             story.proof = proof::of(&recorded, check.guarantee, finding);
         }
+        if let Some(sentence) = unimplemented(report.run) {
+            story.about = format!("{} {sentence}", story.about)
+                .trim_start()
+                .to_owned();
+        }
         story
     }
 
@@ -149,6 +156,20 @@ impl Story {
     pub fn place(&self) -> String {
         format!("{} on {}", self.scenario, self.store)
     }
+}
+
+/// Describes the requests that the store rejected as not implemented, if there were any.
+fn unimplemented(run: &Run<'_>) -> Option<String> {
+    let counts = run.unimplemented();
+    let total = counts.values().sum();
+    let kinds = counts.iter().map(|(kind, count)| format!("{count} {kind}"));
+    (total > 0).then(|| {
+        format!(
+            "The store rejected {} as not implemented ({}); `gauntlet doctor --store` finds what to declare.",
+            count(total, "request"),
+            Vec::from_iter(kinds).join(", ")
+        )
+    })
 }
 
 fn restrictions(plan: &Plan) -> String {

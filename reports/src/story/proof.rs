@@ -1,6 +1,7 @@
 //! Selects the few requests that prove a finding, and describes each briefly.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds as _;
 
 use checker::history::words::{Detail, and, printable, range, request};
 use checker::history::{
@@ -8,7 +9,7 @@ use checker::history::{
     Purpose, PutRequest, PutResponse, Response, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
 use checker::run::Op;
-use checker::verdict::{Finding, FindingKind, Guarantee};
+use checker::verdict::{Finding, FindingKind, Guarantee, Kind};
 use serde::{Deserialize, Serialize};
 
 use crate::recorded::Recorded;
@@ -117,7 +118,14 @@ fn reads<'a>(recorded: &Recorded<'a>) -> Vec<FinalContent<'a>> {
     let mut reads: BTreeMap<&str, FinalContent<'_>> = BTreeMap::new();
     for asked in recorded.run.asked_for(Purpose::ConvergenceContent) {
         if let Some(Response::Range(content)) = asked.outcome.response() {
-            let keys = content.kvs.iter().map(|kv| (&kv.key, kv)).collect();
+            // A store that cannot read all keys at once has one read for each prefix.
+            let earlier = reads.remove(asked.member.as_str());
+            let mut keys = earlier.map(|read| read.keys).unwrap_or_default();
+            if let history::Request::Range(range) = &asked.request {
+                let bounds = checker::model::bounds(&range.key, &range.range_end);
+                keys.retain(|key, _| !bounds.is_some_and(|bounds| bounds.contains(*key)));
+            }
+            keys.extend(content.kvs.iter().map(|kv| (&kv.key, kv)));
             reads.insert(&asked.member, FinalContent { asked, keys });
         }
     }
@@ -297,7 +305,7 @@ fn cited(recorded: &Recorded<'_>, guarantee: Guarantee, finding: &Finding) -> Op
         .filter_map(|id| recorded.run.op(id))
         .take(REQUESTS_MAX)
         .collect();
-    let kind = finding.finding_kind();
+    let kind = finding.kinds().last().and_then(Kind::finding_kind);
     let field = finding.kind.as_ref().map_or("", |kind| &kind.field);
     let order = matches!(
         kind,

@@ -29,7 +29,8 @@ const BY_RELEVANCE: [Guarantee; Guarantee::ALL.len()] = [
     Guarantee::Limits,
 ];
 
-/// Selects the finding for the headline: violations before inconclusive results, and new ones before known ones.
+/// Selects the finding for the headline: violations before inconclusive results, new ones before known ones, and
+/// harmful ones before harmless ones.
 pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)> {
     let of = |verdict| {
         judgement
@@ -44,7 +45,12 @@ pub(super) fn leading(judgement: &Judgement) -> Option<(&CheckReport, &Finding)>
             .iter()
             .position(|guarantee| *guarantee == check.guarantee);
         let rank = rank.unwrap_or(usize::MAX);
-        (finding.is_none(), known, rank)
+        (
+            finding.is_none(),
+            known,
+            finding.is_some_and(Finding::is_harmless),
+            rank,
+        )
     };
     let broken = of(Verdict::Violated).min_by_key(first);
     let check = broken.or_else(|| of(Verdict::Inconclusive).min_by_key(first))?;
@@ -278,6 +284,8 @@ fn answers(recorded: &Recorded<'_>, finding: &Finding, kind: FindingKind) -> Opt
         FindingKind::NotWritten | FindingKind::LostWrite => {
             "An acknowledged write is not visible.".into()
         }
+        FindingKind::StaleList => "A list lacks a write below its revision.".into(),
+        FindingKind::StaleTxn => "A failed conditional write returned an outdated state.".into(),
         FindingKind::NobodyWrote => "A read returned a value that was never written.".into(),
         FindingKind::PhantomRevision => "The revision increased without a write.".into(),
         FindingKind::Previous => "A response has a wrong previous value.".into(),
@@ -312,6 +320,8 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
         FindingKind::Unique => "got events twice",
         FindingKind::Atomic => "got the events of one revision in pieces",
         FindingKind::Bookmarkable => "received progress ahead of the events",
+        FindingKind::LateProgress => "received progress behind the events",
+        FindingKind::WatchHeader => "received a wrong revision in a response header",
         FindingKind::Prompt => "received nothing for seconds",
         FindingKind::ProgressIgnored => "got no response to any progress request",
         FindingKind::CanceledTwice => "were canceled more than once",
@@ -333,8 +343,9 @@ fn watch(check: &CheckReport, finding: &Finding, kind: FindingKind) -> Option<St
 
 /// Describes a violation on a Kubernetes object's key in Kubernetes terms.
 fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Option<String> {
-    let key = finding.keys.first()?;
-    let object = object(key)?;
+    // A list's own key is a prefix or follows the previous page.
+    let is_object = |key: &&String| !key.ends_with(['/', '\0']);
+    let object = object(finding.keys.iter().find(is_object)?)?;
     let missing = finding.facts.missing;
     Some(match (guarantee, kind) {
         (Guarantee::Watch, _) if missing == Some(EventKind::Delete) => {
@@ -360,7 +371,12 @@ fn of_object(guarantee: Guarantee, finding: &Finding, kind: FindingKind) -> Opti
             None => format!("Two changes of {object} got the same resourceVersion."),
         },
         (Guarantee::Linearizable, FindingKind::LostWrite) => {
-            format!("A response has an older {object} than was acknowledged before.")
+            format!("A response has an older {object} than existed at its resourceVersion.")
+        }
+        (Guarantee::Linearizable, FindingKind::StaleList) => {
+            format!(
+                "A list lacks a change to {object} below its resourceVersion, so a cache never gets it."
+            )
         }
         (Guarantee::Linearizable, FindingKind::Presence) if finding.facts.missing.is_some() => {
             format!("A response lacks {object}, which existed at the time.")

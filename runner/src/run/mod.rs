@@ -273,6 +273,7 @@ pub async fn phases(plan: &Plan, admin: &Admin, progress: &Progress) -> anyhow::
         revoked: watch::Sender::default(),
         seen: Arc::default(),
         streams: Arc::new((!lacks(plan, Feature::RangeStream)).into()),
+        confirms_in_order: plan.store.is_started_directly(),
     };
     let clients = start_clients(plan, admin, &shared);
     let end = Instant::now() + Duration::from_millis(plan.traffic.time_ms);

@@ -63,8 +63,11 @@ pub async fn set_up(admin: &Admin, plan: &Plan) -> anyhow::Result<()> {
     if lacks(plan, Feature::EmptyStart)
         && let Some(member) = admin.cluster().names().await.first()
     {
-        let content = Request::Range(content(plan));
-        admin.ask(Purpose::Setup, 0, member, content).await?;
+        for read in content_reads(plan) {
+            admin
+                .ask(Purpose::Setup, 0, member, Request::Range(read))
+                .await?;
+        }
     }
     preload(admin, plan).await?;
     let Some(auth) = &plan.auth else {
@@ -184,26 +187,23 @@ async fn preload_one(
     Ok(true)
 }
 
-/// A read of all keys or, if the store does not support that, of the range that spans the traffic's prefixes.
-pub(crate) fn content(plan: &Plan) -> RangeRequest {
-    let prefixes = plan
-        .traffic
-        .profile
-        .prefixes
-        .iter()
-        .map(|prefix| Bytes::from(prefix.as_str()));
-    let all = || (Bytes::from([0]), Bytes::from([0]));
-    let (key, range_end) = if lacks(plan, Feature::AllKeys) {
-        let ends = prefixes.clone().map(|prefix| prefix.prefix_end());
-        prefixes.min().zip(ends.max()).unwrap_or_else(all)
-    } else {
-        all()
-    };
-    RangeRequest {
+/// A read of all keys or, if the store does not support that, one read for each of the traffic's prefixes.
+pub(crate) fn content_reads(plan: &Plan) -> Vec<RangeRequest> {
+    let range = |key, range_end| RangeRequest {
         key,
         range_end,
         ..Default::default()
+    };
+    let mut prefixes = plan.traffic.profile.prefixes.clone();
+    if !lacks(plan, Feature::AllKeys) || prefixes.is_empty() {
+        return vec![range(Bytes::from([0]), Bytes::from([0]))];
     }
+    prefixes.sort();
+    prefixes.dedup_by(|longer, prefix| longer.starts_with(prefix.as_str()));
+    let prefixes = prefixes.into_iter().map(Bytes::from);
+    prefixes
+        .map(|prefix| range(prefix.clone(), prefix.prefix_end()))
+        .collect()
 }
 
 /// Returns the name of the user with this number, and the label from which that user's final password is derived.

@@ -28,6 +28,11 @@ pub struct StorePin {
 }
 
 impl StorePin {
+    /// Whether clients connect to etcd or the embedded store as gauntlet starts it, so that no proxy is in between.
+    pub fn is_started_directly(&self) -> bool {
+        self.kind != StoreKind::Command && self.name.is_empty() && self.endpoints().is_none()
+    }
+
     /// Precedes the addresses in the `spec` of a cluster that is already running.
     pub const ENDPOINTS: &str = "endpoints:";
 

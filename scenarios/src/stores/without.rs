@@ -102,6 +102,16 @@ impl Without {
             .collect()
     }
 
+    /// A feature that an operation needs and the store lacks. If a lease is only a TTL, Kubernetes' use of leases is
+    /// sent, and no other.
+    fn missing_for(&self, operation: Operation) -> Option<Feature> {
+        let needs = operation.needs();
+        if needs.contains(&Feature::Lease) && self.lacks(Feature::AtomicExpiry) {
+            return (operation != Operation::KubeEvent).then_some(Feature::AtomicExpiry);
+        }
+        needs.iter().copied().find(|feature| self.lacks(*feature))
+    }
+
     /// Removes the operations that the store does not support from the traffic. Returns their names, and a description
     /// of those that the scenario cannot do without, by missing feature.
     fn leave_out(&self, traffic: &mut Profile) -> (Vec<&'static str>, Vec<(Feature, String)>) {
@@ -109,8 +119,7 @@ impl Without {
         let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
         let (mut lacking, mut replaced) = (Vec::new(), Vec::new());
         for (operation, weight) in weights.into_iter().filter(|(_, weight)| *weight > 0) {
-            let mut needs = operation.needs().iter();
-            let Some(feature) = needs.find(|feature| self.lacks(**feature)) else {
+            let Some(feature) = self.missing_for(operation) else {
                 continue;
             };
             *traffic.weights.of_mut(operation) = 0;
@@ -119,7 +128,7 @@ impl Without {
                 traffic.weights.list += weight;
                 replaced.push(operation.name());
             } else {
-                lacking.push((*feature, operation, weight));
+                lacking.push((feature, operation, weight));
             }
         }
         let most = 2 * lacking.iter().map(|(.., weight)| weight).sum::<u32>() > total;
@@ -272,6 +281,18 @@ mod tests {
             left_out.contains("txn_cas") && left_out.contains("watch"),
             "{left_out}"
         );
+    }
+
+    #[test]
+    fn leases_that_are_only_ttls_get_only_the_traffic_of_kubernetes() {
+        let weights = |scenario, names: &[&str]| {
+            let mut plan = plan_of(scenario);
+            assert!(without(names).fit(&mut plan).is_empty());
+            plan.traffic.profile.weights
+        };
+        assert_eq!(weights("kubernetes", &["lease"]).kube_event, 0);
+        assert!(weights("kubernetes", &["lease", "atomic-expiry"]).kube_event > 0);
+        assert_eq!(weights("steady", &["atomic-expiry"]).lease_revoke, 0);
     }
 
     #[test]

@@ -40,7 +40,7 @@ fn groups<'c, 'a>(contents: &'c FinalReads<'a>) -> Vec<Vec<&'c FinalRead<'a>>> {
         let same = groups.iter_mut().find(|group| {
             group
                 .first()
-                .is_some_and(|first| first.keys == content.keys && same_range(first, content))
+                .is_some_and(|first| first.keys == content.keys && first.has_same_ranges(content))
         });
         match same {
             Some(group) => group.push(content),
@@ -48,10 +48,6 @@ fn groups<'c, 'a>(contents: &'c FinalReads<'a>) -> Vec<Vec<&'c FinalRead<'a>>> {
         }
     }
     groups
-}
-
-fn same_range(left: &FinalRead<'_>, right: &FinalRead<'_>) -> bool {
-    left.range.key == right.range.key && left.range.range_end == right.range.range_end
 }
 
 fn report_difference(
@@ -68,11 +64,11 @@ fn report_difference(
             .iter()
             .flat_map(|left| reference.iter().map(move |right| (*left, *right)))
     };
-    let by_revision = pairs().find(|(left, right)| left.revision == right.revision);
+    let by_revision = pairs().find(|(left, right)| left.has_same_revisions(right));
     let by_index = pairs().find(|(left, right)| {
         quiet.together(left.member, right.member) && at_rest(left, quiet) && at_rest(right, quiet)
     });
-    let ranges_agree = pairs().all(|(left, right)| same_range(left, right));
+    let ranges_agree = pairs().all(|(left, right)| left.has_same_ranges(right));
     let (Some((left, right)), true) = (by_revision.or(by_index), ranges_agree) else {
         let title = format!(
             "the contents of {} and {} differ, but were not read at the same revision or applied index",
@@ -132,17 +128,19 @@ fn report_difference(
         diverged = diverged.because(super::TIE);
     }
     diverged = diverged
-        .observed([left.asked.id, right.asked.id])
+        .observed([left, right].map(|read| read.read_of(keys.first().copied()).id))
         .of_revisions(&Vec::from_iter(revisions))
-        .seen(left.asked.until.max(right.asked.until));
+        .seen(left.ended().max(right.ended()));
     findings.add_violation(FindingKind::Content, diverged);
 }
 
 /// Whether the member's key-values were read at its final revision.
 fn at_rest(content: &FinalRead<'_>, quiet: &StatusRounds<'_>) -> bool {
-    quiet
-        .settled(content.member)
-        .is_some_and(|settled| settled.revision == content.revision)
+    quiet.settled(content.member).is_some_and(|settled| {
+        content
+            .revisions()
+            .all(|revision| revision == settled.revision)
+    })
 }
 
 fn differing<'a>(left: &FinalRead<'a>, right: &FinalRead<'a>) -> Vec<&'a Bytes> {
@@ -158,7 +156,10 @@ fn compare_read_modes(contents: &FinalReads<'_>, findings: &mut Findings) {
         let Some(quorum) = contents.linearizable.get(member) else {
             continue;
         };
-        if own.revision != quorum.revision || own.keys == quorum.keys || !same_range(own, quorum) {
+        if !own.has_same_revisions(quorum)
+            || own.keys == quorum.keys
+            || !own.has_same_ranges(quorum)
+        {
             continue;
         }
         let keys = differing(own, quorum);
@@ -170,10 +171,10 @@ fn compare_read_modes(contents: &FinalReads<'_>, findings: &mut Findings) {
         );
         let mut diverged = Finding::new(title, Vec::new())
             .by_rule("Both responses come from one member at one revision, which identifies one state of the store.")
-            .observed([own.asked.id, quorum.asked.id])
+            .observed([own, quorum].map(|read| read.read_of(keys.first().copied()).id))
             .about(&[member])
             .of_revisions(&[own.revision])
-            .seen(own.asked.until.max(quorum.asked.until));
+            .seen(own.ended().max(quorum.ended()));
         for key in keys.iter().take(KEYS_SHOWN_MAX) {
             let [local, agreed] =
                 [own, quorum].map(|content| describe(content.keys.get(*key).copied()));

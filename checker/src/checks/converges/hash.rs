@@ -188,14 +188,14 @@ fn report_difference(
         contents.serializable.get(right.member),
     ) {
         // A lease can expire between two reads at different revisions.
-        (Some(left), Some(right)) if left.revision != right.revision => {
+        (Some(left), Some(right)) if !left.has_same_revisions(right) => {
             let keys = |content: &FinalRead<'_>| {
                 let permanent = content.keys.values().filter(|kv| kv.lease == 0);
                 permanent.map(|kv| (*kv).clone()).collect::<Vec<_>>()
             };
             keys(left) != keys(right)
         }
-        (Some(left), Some(right)) => left.keys != right.keys,
+        (Some(left), Some(right)) => left.has_same_ranges(right) && left.keys != right.keys,
         _ => false,
     };
     if confirmed || compact <= 0 || difference_persisted(left, right, all) {

@@ -63,7 +63,8 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     }
 
     let mut holds = format!("{} hold the same content", and(&members));
-    if let Some((applied, group)) = quiet.groups.last_key_value() {
+    // Some stores report no applied index.
+    if let Some((applied @ 1.., group)) = quiet.groups.last_key_value() {
         let revision = group.first().map_or(0, |settled| settled.revision);
         holds = format!("{holds} at revision {revision} and applied index {applied}");
     }

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::checks::at_rest::in_range;
-use crate::history::{Bytes, DeleteRequest, PutRequest, Request, Response, TxnOp, TxnOpResponse};
-use crate::run::{Class, Op};
+use crate::history::{
+    Bytes, DeleteRequest, KeyValue, PutRequest, Request, Response, TxnOp, TxnOpResponse,
+};
+use crate::run::{Class, Op, Run};
 
 /// A put, alone or in a transaction, that may have taken effect.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +48,8 @@ impl Removal<'_> {
 #[derive(Debug, Default)]
 pub(super) struct KeyChanges<'a> {
     pub(super) writes: BTreeMap<&'a Bytes, Vec<Write<'a>>>,
+    /// The keys that existed before the run.
+    initial: BTreeMap<&'a Bytes, &'a KeyValue>,
     single: HashMap<&'a Bytes, Vec<Removal<'a>>>,
     ranges: Vec<Removal<'a>>,
     /// The latest time at which each lease can have been revoked.
@@ -60,9 +64,12 @@ pub(super) struct KeyChanges<'a> {
 impl<'a> KeyChanges<'a> {
     /// Indexes a run's writes, except those that certainly had no effect. Rejected requests count as possible writes,
     /// because another check judges whether a rejection really had no effect.
-    pub(super) fn of(ops: &[Op<'a>]) -> Self {
-        let mut events = Self::default();
-        for op in ops {
+    pub(super) fn of(run: &Run<'a>) -> Self {
+        let mut events = Self {
+            initial: run.initial_data().keys,
+            ..Self::default()
+        };
+        for op in &run.ops {
             let in_doubt = matches!(op.class, Class::Refused | Class::Unknown);
             if !in_doubt {
                 let puts = op.request.puts().map(|put| ((&put.key, &put.value), *op));
@@ -174,12 +181,12 @@ impl<'a> KeyChanges<'a> {
 
     /// The latest time at which a put of `value` to `key` can have taken effect; `None` if there is no such put.
     pub(super) fn latest_write(&self, key: &Bytes, value: &Bytes) -> Option<u64> {
-        let writes = self.writes.get(key)?;
-        writes
-            .iter()
+        let writes = self.writes.get(key).into_iter().flatten();
+        let times = writes
             .filter(|write| write.value == Some(value))
-            .map(|write| write.latest)
-            .max()
+            .map(|write| write.latest);
+        let is_initial = self.initial.get(key).is_some_and(|kv| kv.value == *value);
+        times.chain(is_initial.then_some(0)).max()
     }
 
     /// The latest time at which a delete or the end of a lease can have removed the key. A lease removes a key only

@@ -30,7 +30,7 @@ pub(super) fn judge(run: &Run<'_>) -> CheckResult {
     let mut findings = Findings::default();
     let roster = run.roster();
     let contents = FinalReads::of(run, &roster);
-    let events = KeyChanges::of(&run.ops);
+    let events = KeyChanges::of(run);
     let acknowledged = events
         .writes
         .values()
@@ -146,11 +146,11 @@ fn judgeable<'c, 'a>(
     let own = contents.serializable.get(member);
     let quorum = contents.linearizable.get(member);
     match (own, quorum) {
-        (Some(own), Some(quorum)) if quorum.asked.until <= own.asked.at => {
-            Ok((own, quorum.asked.at))
+        (Some(own), Some(quorum)) if quorum.ended() <= own.began() => {
+            Ok((own, quorum.began()))
         }
-        (Some(own), _) if quiet.is_newest(member) => Ok((own, quiet.began.min(own.asked.at))),
-        (_, Some(quorum)) => Ok((quorum, quorum.asked.at)),
+        (Some(own), _) if quiet.is_newest(member) => Ok((own, quiet.began.min(own.began()))),
+        (_, Some(quorum)) => Ok((quorum, quorum.began())),
         (Some(_), None) => Err(
             "it served only a serializable read, and was not seen to reach the other members' applied index".to_owned(),
         ),
@@ -239,7 +239,7 @@ fn lost<'c, 'a>(
         Some(LossKind::Lost(last, gone.len()))
     };
     let Some(kv) = content.keys.get(key) else {
-        let removable = events.latest_removal(key, content.asked.until);
+        let removable = events.latest_removal(key, content.ended());
         let gone = acknowledged.filter(|write| !removable.explains(write));
         return Some((last(gone.collect())?, None));
     };
@@ -289,7 +289,7 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
             LossKind::Undeleted(removal) => Some(removal.op.id),
             LossKind::FromNowhere(carrier) => carrier.map(|op| op.id),
         };
-        let read = OperationId::Observation(loss.content.asked.id);
+        let read = OperationId::Observation(loss.content.read_of(Some(loss.key)).id);
         found = found
             .because(explain(loss))
             .of_key(loss.key)
@@ -301,7 +301,7 @@ fn report(kind: FindingKind, members: &[&str], losses: &[&Loss<'_, '_>]) -> Find
         let more = losses.len() - SAMPLES_MAX;
         found = found.because(format!("{more} more keys are affected."));
     }
-    found.at = first.map(|loss| loss.content.asked.until);
+    found.at = first.map(|loss| loss.content.ended());
     found.by_rule(match kind {
         FindingKind::Lost | FindingKind::Undeleted => "An acknowledged request takes effect before its response, and a request sent after that takes effect later, so the older state cannot be the final one.",
         _ => "Every request of clients and harness is recorded before it is sent; failed ones count as possible writers unless the failure proves that they had no effect.",
@@ -313,7 +313,7 @@ fn explain(loss: &Loss<'_, '_>) -> String {
     let read = format!(
         "{} read at {} holds {}",
         content.member,
-        ms(content.asked.at),
+        ms(content.read_of(Some(key)).at),
         describe(content.keys.get(key).copied()),
     );
     let since = loss.stale_since.map_or_else(

@@ -121,7 +121,7 @@ impl Deadlines {
 
     /// Finds a period with a stable leader in which a lease outlived its TTL by too long. `due` is when the lease would
     /// expire without leader changes, and `alive_until` the last time at which it is known to have existed.
-    fn lateness(&self, due: u64, ttl: u64, alive_until: u64) -> Option<Lateness> {
+    pub(super) fn lateness(&self, due: u64, ttl: u64, alive_until: u64) -> Option<Lateness> {
         let first = self.periods.partition_point(|period| period.end <= due);
         let mut periods = self.periods[first..]
             .iter()
@@ -177,12 +177,12 @@ impl Deadlines {
     }
 }
 
-struct Lateness {
+pub(super) struct Lateness {
     deadline: u64,
     /// The time of the leader change that restarted the lease's TTL, if that moved its deadline.
     restarted_at: Option<u64>,
     /// Seconds with acknowledged writes after the deadline.
-    seconds: u64,
+    pub(super) seconds: u64,
 }
 
 /// The leader and the times of one Raft term, as responses show them.

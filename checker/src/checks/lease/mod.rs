@@ -9,6 +9,7 @@
 //! * A lease does not expire before the granted TTL has passed since its last renewal was sent.
 //! * It expires soon after that: see [`expiry`].
 
+mod by_key;
 mod expiry;
 
 use std::collections::{BTreeMap, HashSet};
@@ -23,6 +24,9 @@ use crate::run::{Class, Op, Run};
 use crate::verdict::{Finding, FindingKind};
 
 pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+    if run.about.differences.expiry_by_key {
+        return by_key::judge(run);
+    }
     let leases = leases(run);
     let with_grants = leases.values().filter(|lease| !lease.granted.is_empty());
     if with_grants.count() == 0 {

@@ -8,7 +8,7 @@ use crate::checks::findings::Findings;
 use crate::history::words::quote;
 use crate::history::{Event, EventKind};
 use crate::run::{OperationId, Watch};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Kind};
 
 /// A guarantee of a watch, by the name that etcd's documentation or robustness test gives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,9 @@ pub(super) enum Property {
     Unique,
     Atomic,
     Bookmarkable,
+    /// A progress notification names an older revision than an earlier message. No event is missed.
+    LateProgress,
+    Header,
     Resumable,
     Reliable,
     PrevKv,
@@ -40,6 +43,8 @@ impl Property {
             Self::Unique => FindingKind::Unique,
             Self::Atomic => FindingKind::Atomic,
             Self::Bookmarkable => FindingKind::Bookmarkable,
+            Self::LateProgress => FindingKind::LateProgress,
+            Self::Header => FindingKind::WatchHeader,
             Self::Resumable => FindingKind::Resumable,
             Self::Reliable => FindingKind::Reliable,
             Self::PrevKv => FindingKind::PrevKv,
@@ -62,6 +67,10 @@ impl Property {
             Self::Atomic => "The events of one revision come in one message.",
             Self::Bookmarkable => {
                 "A progress notification for a revision guarantees that every event up to it was delivered."
+            }
+            Self::LateProgress => "The revisions of a watch's messages never decrease.",
+            Self::Header => {
+                "A watch response's header holds the store's revision when the response was created."
             }
             Self::Resumable => {
                 "A watch that starts in the past delivers every event from its start revision on, \
@@ -121,7 +130,8 @@ impl Violations {
     }
 
     pub(super) fn report(self, watch: &Watch<'_>, findings: &mut Findings) {
-        for (property, finding) in self.findings(watch) {
+        for (property, mut finding) in self.findings(watch) {
+            finding.facts.general_kind = property.kind().harmful_form().map(Kind::new);
             let field = match property {
                 Property::CompactedTwice => "compact_revision",
                 _ => "",

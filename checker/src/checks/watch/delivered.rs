@@ -11,10 +11,6 @@ use crate::history::{Bytes, Event, EventKind, KeyValue, WatchDelivery, WatchResp
 use crate::run::{About, OperationId, Watch};
 use crate::verdict::Finding;
 
-/// The rule that a finding cites if a message's header revision is too low or too high.
-const HEADER: &str =
-    "A watch response's header holds the store's revision when the response was created.";
-
 #[derive(Default)]
 pub(super) struct Deliveries<'a> {
     pub(super) breaches: Violations,
@@ -101,7 +97,7 @@ impl<'a> Deliveries<'a> {
                 ms(now)
             );
             self.add(
-                Property::Bookmarkable,
+                Property::LateProgress,
                 now,
                 title,
                 vec![why],
@@ -115,7 +111,7 @@ impl<'a> Deliveries<'a> {
                 );
                 let why = format!("They arrived at {} and {}.", ms(at), ms(now));
                 self.add(
-                    Property::Bookmarkable,
+                    Property::LateProgress,
                     now,
                     title,
                     vec![why],
@@ -141,7 +137,7 @@ impl<'a> Deliveries<'a> {
         if compacted <= 0 || before_all {
             return;
         }
-        if about.foreign_compactions {
+        if about.foreign_compactions || known_events.is_initial(compacted) {
             self.compactions_not_judged += 1;
             return;
         }
@@ -192,13 +188,7 @@ impl<'a> Deliveries<'a> {
             let title = format!(
                 "got an event of revision {highest} in a message whose header says {header}"
             );
-            self.add(
-                Property::Bookmarkable,
-                at,
-                title,
-                vec![HEADER.into()],
-                &[highest, header],
-            );
+            self.add(Property::Header, at, title, Vec::new(), &[highest, header]);
         }
     }
 
@@ -211,11 +201,17 @@ impl<'a> Deliveries<'a> {
             let title = format!(
                 "got a message whose header says {revision}, and {member} later responded at revision {later}"
             );
-            let found = Finding::new(title, vec![HEADER.into()])
+            let found = Finding::new(title, Vec::new())
                 .seen(message.at)
                 .citing([id])
                 .of_revisions(&[revision, later]);
-            self.breaches.add(Property::Bookmarkable, found);
+            // Progress beyond the member's revision also covers events that are still to come.
+            let response = &message.response;
+            if response.events.is_empty() && !response.created && !response.canceled {
+                self.breaches.add(Property::Bookmarkable, found);
+            } else {
+                self.breaches.add(Property::Header, found);
+            }
         }
     }
 
@@ -335,6 +331,10 @@ impl<'a> Deliveries<'a> {
                     .citing([op.id]);
                 self.breaches.add(Property::Reliable, found);
             }
+            Some(Contradiction::NoRequest) => {
+                let found = of_event(event, at, format!("got {words}, which no request wrote"));
+                self.breaches.add(Property::Reliable, found);
+            }
             Some(Contradiction::Fact(difference, known)) => {
                 let property = match difference {
                     Difference::Content => Property::Reliable,
@@ -375,8 +375,9 @@ impl<'a> Deliveries<'a> {
                 EventKind::Delete => !known_events.may_be_put_at(revision, &kv.key),
                 EventKind::Put => kv.version > 1,
             };
-            let may_be_compacted =
-                about.foreign_compactions || known_events.compacted_before(at) >= revision;
+            let may_be_compacted = about.foreign_compactions
+                || known_events.is_initial(revision)
+                || known_events.compacted_before(at) >= revision;
             if known && (may_be_compacted || self.is_canceling) {
                 self.previous_excused += 1;
             } else if known {
@@ -462,6 +463,7 @@ fn wrong_previous<'a>(
             );
             (why, Some(op.id))
         }
+        Contradiction::NoRequest => ("No request can have put that value.".to_owned(), None),
         Contradiction::Fact(_, fact) => {
             let (origin, content) = (fact.origin.words(), content(&fact));
             let why = format!("According to {origin}, revision {revision} is {content}.");

@@ -4,10 +4,10 @@
 //! key-value in any response was put at its mod revision, and its key was created at its create revision. A write with
 //! an unknown outcome is known once a read or a watch shows it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 
-use crate::checks::at_rest::in_range;
+use crate::checks::at_rest::{deletes, in_range};
 use crate::history::{
     Bytes, DeleteRequest, DeleteResponse, Event, EventKind, KeyValue, ProcessEventKind, PutRequest,
     PutResponse, RangeRequest, RangeResponse, Request, Response, TxnOp, TxnOpResponse, TxnRequest,
@@ -124,6 +124,51 @@ pub(super) enum Contradiction<'a> {
     Fact(Difference, Fact<'a>),
     /// The acknowledged request that created the revision, which did not change this key.
     Writer(Op<'a>),
+    /// No request or lease can have caused the event.
+    NoRequest,
+}
+
+/// The changes that a run's requests can have made, at any revision.
+#[derive(Debug, Default)]
+struct PossibleChanges<'a> {
+    /// Keys with their values, or `None` for a put that keeps the value.
+    puts: HashSet<(&'a Bytes, Option<&'a Bytes>)>,
+    leased: HashSet<&'a Bytes>,
+    /// The deletes whose revision is unknown.
+    deletes: Vec<&'a DeleteRequest>,
+}
+
+impl<'a> PossibleChanges<'a> {
+    fn of(run: &Run<'a>) -> Self {
+        let mut changes = Self::default();
+        let initial = run.initial_data().keys.into_values();
+        changes.leased = initial
+            .filter(|kv| kv.lease != 0)
+            .map(|kv| &kv.key)
+            .collect();
+        for op in run.ops.iter().filter(|op| op.class != Class::Definite) {
+            for put in op.request.puts() {
+                changes
+                    .puts
+                    .insert((&put.key, (!put.ignore_value).then_some(&put.value)));
+                changes.leased.extend((put.lease != 0).then_some(&put.key));
+            }
+            if op.class != Class::Ok || run.left_out.contains(op.id) {
+                changes.deletes.extend(deletes(op.request));
+            }
+        }
+        changes
+    }
+
+    fn contains(&self, key: &'a Bytes, fact: &Fact<'a>) -> bool {
+        let covers = |delete: &&DeleteRequest| in_range(key, &delete.key, &delete.range_end);
+        match fact.kind {
+            EventKind::Put => {
+                self.puts.contains(&(key, fact.value)) || self.puts.contains(&(key, None))
+            }
+            EventKind::Delete => self.leased.contains(key) || self.deletes.iter().any(covers),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -145,11 +190,19 @@ pub(super) struct EventIndex<'a> {
     compacted_at: BTreeMap<i64, Op<'a>>,
     /// Whether there may be compactions that the history does not record.
     foreign_compactions: bool,
+    /// The store's revision before the run.
+    initial_revision: i64,
+    /// Set if revisions may lack a write. Otherwise the linearizability check reports a revision that no request made.
+    possible: Option<PossibleChanges<'a>>,
 }
 
 impl<'a> EventIndex<'a> {
     pub(super) fn of(run: &Run<'a>) -> Self {
+        let differences = run.about.differences;
+        let may_skip = differences.revision_gaps || differences.expiry_by_key;
         let mut known_events = Self {
+            initial_revision: run.initial_data().revision,
+            possible: may_skip.then(|| PossibleChanges::of(run)),
             left_out: run.left_out.clone(),
             foreign_compactions: run.about.foreign_compactions,
             rewrites: run.ops.iter().any(
@@ -251,8 +304,9 @@ impl<'a> EventIndex<'a> {
         let (create, version) = match (&response.prev_kv, put.prev_kv) {
             _ if self.left_out.contains(op.id) => (None, None),
             (Some(before), _) => (known(before.create_revision), known(before.version)),
-            (None, true) => (Some(revision), Some(0)),
-            (None, false) => (None, None),
+            // Some stores ignore `prev_kv` in transactions, which is not the fault of a watch.
+            (None, true) if matches!(op.request, Request::Put(_)) => (Some(revision), Some(0)),
+            (None, _) => (None, None),
         };
         let fact = Fact {
             kind: EventKind::Put,
@@ -381,6 +435,13 @@ impl<'a> EventIndex<'a> {
                 if let Some((op, true)) = self.writers.get(&revision) {
                     return Some(Contradiction::Writer(*op));
                 }
+                let is_impossible = |possible: &PossibleChanges<'a>| !possible.contains(key, &fact);
+                if revision > self.initial_revision
+                    && !self.writers.contains_key(&revision)
+                    && self.possible.as_ref().is_some_and(is_impossible)
+                {
+                    return Some(Contradiction::NoRequest);
+                }
                 facts.insert(place, fact);
             }
         }
@@ -423,6 +484,11 @@ impl<'a> EventIndex<'a> {
         asked
             .checked_sub(1)
             .map_or(0, |last| self.compactions[last].1)
+    }
+
+    /// Whether the revision was made before the run, and so may have been compacted before it too.
+    pub(super) fn is_initial(&self, revision: i64) -> bool {
+        (2..=self.initial_revision).contains(&revision)
     }
 
     /// The first request for a compaction at exactly this revision.

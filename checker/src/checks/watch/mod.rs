@@ -139,7 +139,7 @@ fn count_coverage(
             "the member served requests for less than 5 s while the watch was open",
         );
     }
-    let why = "auto-compaction is enabled";
+    let why = "the history does not record every compaction";
     findings.not_judged(delivered.compactions_not_judged, "cancellation", why);
     let why = "possibly compacted, or sent after a cancel request";
     findings.not_judged(delivered.previous_excused, "missing previous value", why);

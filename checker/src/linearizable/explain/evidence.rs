@@ -215,7 +215,7 @@ impl Explainer<'_, '_> {
     ) -> Finding {
         let (key, at) = (&shown.kv.key, shown.current_at);
         let title = format!(
-            "lost write: {} does not show the write to {key} at revision {revision}",
+            "outdated key-value: {} does not show the write to {key} at revision {revision}",
             self.name(shown.op)
         );
         let lines = vec![
@@ -228,9 +228,7 @@ impl Explainer<'_, '_> {
                 self.full(shown.op),
                 describe(Some(shown.kv))
             ),
-            format!(
-                "The write at revision {revision} must be visible at revision {at}, so it was lost."
-            ),
+            format!("The write at revision {revision} must be visible at revision {at}."),
         ];
         let mut finding = self.finding(title, lines, &[writer, shown.op]);
         push_once(&mut finding.revisions, revision);

@@ -9,10 +9,58 @@ use crate::history::{
     SortTarget, TxnOp, TxnOpResponse,
 };
 use crate::linearizable::operation::Op;
-use crate::model::bounds;
+use crate::model::{Difference, DifferenceKind, bounds};
 use crate::verdict::{FindingKind, Kind};
 
 impl Explainer<'_, '_> {
+    /// The kind of finding for an outdated response to this operation, if its harm differs from that of others.
+    pub(in super::super) fn stale_kind(&self, op: Op) -> Option<FindingKind> {
+        let operation = self.op(op);
+        match (operation.request, operation.response()?) {
+            (Request::Range(range), _) if !range.range_end.is_empty() => {
+                let unpaged = RangeRequest {
+                    limit: 0,
+                    revision: 0,
+                    ..range.clone()
+                };
+                unpaged.is_plain().then_some(FindingKind::StaleList)
+            }
+            (Request::Txn(txn), Response::Txn(response)) => {
+                let writes = |branch| TxnOp::all_of(branch).any(TxnOp::writes);
+                let is_conflict =
+                    !response.succeeded && writes(&txn.success) && !writes(&txn.failure);
+                is_conflict.then_some(FindingKind::StaleTxn)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a response that was checked at `revision` differs by lacking a put or delete up to that revision.
+    pub(in super::super) fn lacks_write(
+        &self,
+        op: Op,
+        revision: i64,
+        difference: &Difference,
+    ) -> bool {
+        let sides = (
+            difference.expected.key_value(),
+            difference.answered.key_value(),
+        );
+        match (difference.kind, sides) {
+            (DifferenceKind::Presence, (_, returned)) => {
+                returned.is_none_or(|kv| kv.mod_revision < revision)
+            }
+            (DifferenceKind::Content, (Some(expected), Some(returned))) => {
+                returned.mod_revision < expected.mod_revision
+            }
+            // A full page has another key in place of the missing one.
+            (DifferenceKind::Order, (Some(expected), _)) => matches!(self.op(op).response(),
+                Some(Response::Range(page)) if page.kvs.is_sorted_by(|a, b| a.key < b.key)
+                    && page.kvs.iter().all(|kv| kv.key != expected.key)),
+            _ => false,
+        }
+    }
+
     /// Classifies a violation by an operation; `key` and `field` locate it, if known. For a transaction, uses the inner
     /// request whose response contains the `wrong` key-value, or else one whose range contains the key.
     pub(in super::super) fn kind(

@@ -7,7 +7,7 @@ use super::{Explainer, push_once, what};
 use crate::history::{Bytes, EventKind};
 use crate::linearizable::operation::Op;
 use crate::model::{Difference, DifferenceKind, Refusal, Side};
-use crate::verdict::{Finding, FindingKind};
+use crate::verdict::{Finding, FindingKind, Kind};
 
 impl Explainer<'_, '_> {
     /// Explains a response that etcd could never send.
@@ -168,6 +168,16 @@ impl Explainer<'_, '_> {
             _ => None,
         };
         finding.kind = Some(self.kind(kind, accused, key, wrong, field));
+        let stale = match why {
+            Reason::Overwrites(shown) => Some(shown.op),
+            Reason::Answer(difference) => {
+                op.filter(|op| self.lacks_write(*op, revision, difference))
+            }
+            _ => None,
+        };
+        if let Some(specific) = stale.and_then(|op| self.stale_kind(op)) {
+            finding.facts.general_kind = finding.kind.replace(Kind::new(specific));
+        }
         if choices > 0 {
             finding.explanation.push(format!(
                 "Every other assignment of the writes with unknown result to the revisions without \
@@ -221,6 +231,11 @@ impl Explainer<'_, '_> {
                 format!("a key is missing: {name} returned no key-value{of}")
             }
             DifferenceKind::Content => format!("wrong key-value{of}: {name}"),
+            DifferenceKind::Order
+                if self.stale_kind(op).is_some() && self.lacks_write(op, revision, difference) =>
+            {
+                format!("a key is missing: {name} returned no key-value{of}")
+            }
             DifferenceKind::Order => format!("wrong order: {name}"),
             DifferenceKind::LimitBeforeSort => format!("limit applied before sorting: {name}"),
             DifferenceKind::Previous => format!("wrong previous key-value{of}: {name}"),

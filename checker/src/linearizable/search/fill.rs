@@ -26,7 +26,8 @@ impl<'a> Search<'a, '_> {
     /// Replays one revision: with its acknowledged write or, if it has none, with an indeterminate write or lease
     /// expiry.
     pub(super) fn fill(&mut self, revision: i64) -> Result<(), Failure<'a>> {
-        if revision > 1 && self.revisions.writer[slot(revision, self.revisions.last)].is_none() {
+        let is_gap = self.revisions.writer[slot(revision, self.revisions.last)].is_none();
+        if is_gap && !self.tolerance.is_initial(revision) {
             return self.fill_gap(revision);
         }
         self.acknowledged(revision).map_err(|mismatch| {
@@ -43,6 +44,10 @@ impl<'a> Search<'a, '_> {
             self.ensure_leases(revision - 1, op, self.revisions.deadline_with[at]);
             self.write(revision, op)?;
             self.writes[at] = Some(Step::Op(op));
+        } else if revision > 1 {
+            // The revision was made before the run.
+            self.store.skip_revision();
+            self.writes[at] = Some(Step::Skip);
         }
         self.after_write(revision)
     }
@@ -72,6 +77,7 @@ impl<'a> Search<'a, '_> {
         let mut candidates = Vec::new();
         for candidate in &domain.candidates {
             let Step::Op(op) = candidate.step else {
+                candidates.push(*candidate);
                 continue;
             };
             match self.used.get(&op) {
@@ -82,7 +88,12 @@ impl<'a> Search<'a, '_> {
         }
         if domain.leases != 0 {
             self.lease_candidates(revision, &mut candidates);
-            candidates.sort_by_key(|candidate| candidate.rank);
+            let may_skip = self.tolerance.may_skip(revision);
+            // If the revision may be skipped, an expiry that nothing rules out is still the better guess.
+            candidates.sort_by_key(|candidate| match candidate.step {
+                Step::Expiry { .. } if may_skip => candidate.rank.min((1, i64::MAX - 1, 0)),
+                _ => candidate.rank,
+            });
             conflict.merge(&self.culprits(domain.leases, revision));
         }
         let mark = self.mark();
@@ -144,13 +155,14 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Whether to blame a mismatch on the response instead of on the guessed write. That is so if only a lease differs,
-    /// if the response lists a key twice, or if the guess is an acknowledged revocation.
+    /// if the response lists a key twice, or if the guess is a skipped revision or an acknowledged revocation.
     fn is_likely(&self, candidate: Candidate, mismatch: &Mismatch<'a>) -> bool {
         let (Some(op), Reason::Answer(difference)) = (mismatch.op, &mismatch.why) else {
             return false;
         };
         let all = &self.operations.all;
         difference.field() == "lease"
+            || candidate.step == Step::Skip
             || all[op].response().is_some_and(has_a_key_twice)
             || matches!(candidate.step, Step::Op(made) if all[made].role != Role::MaybeWrite)
     }
@@ -164,8 +176,22 @@ impl<'a> Search<'a, '_> {
         let mut domain = self
             .domains
             .at(self.operations, self.facts, revision, deadline);
+        let is_observed = self.facts.gap_values.contains_key(&revision);
+        if self.tolerance.may_skip(revision) && !is_observed {
+            let all = &self.operations.all;
+            domain.candidates.retain(|candidate| {
+                !matches!(candidate.step, Step::Op(op) if self.tolerance.rules_out_txn(all[op].request, revision))
+            });
+            domain.candidates.push(Candidate::skip());
+            domain.candidates.sort_by_key(|candidate| candidate.rank);
+        }
         for lease in self.leases.expirable_by(deadline) {
-            domain.leases |= self.footprints.lease(lease);
+            if !self
+                .tolerance
+                .rules_out_expiry(lease, [].into_iter(), revision)
+            {
+                domain.leases |= self.footprints.lease(lease);
+            }
         }
         for (_, op) in self.revisions.revokes_at(revision) {
             domain.leases |= self.footprints.writes(self.operations, *op);
@@ -222,6 +248,9 @@ impl<'a> Search<'a, '_> {
             let unchanged = |key| self.facts.unchanged(key, revision).is_some();
             if self.leases.earliest_expiry(lease, operation, after) <= deadline
                 && !keys.iter().any(unchanged)
+                && !self
+                    .tolerance
+                    .rules_out_expiry(lease, keys.iter(), revision)
             {
                 let step = Step::Expiry { lease, grant };
                 found.push(Candidate::expiry(step, self.operations, revision, keys));
@@ -264,6 +293,10 @@ impl<'a> Search<'a, '_> {
                 let answer = self.store.revoke(lease);
                 debug_assert!(answer.is_ok() && self.store.revision() == revision);
                 fill(self.footprints.lease(lease), 0)
+            }
+            Step::Skip => {
+                self.store.skip_revision();
+                fill(0, 0)
             }
         };
         self.fills.push(fill);
@@ -317,6 +350,8 @@ impl<'a> Search<'a, '_> {
                 why,
             })
         };
+        self.note_ambiguity(index);
+        self.tolerance.expire_before(op, &mut self.store);
         let before = self.store.checkpoint();
         let applied = match op.response() {
             Some(response) => {
@@ -351,6 +386,14 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
+    /// Records that the search is not exhaustive if several keys of an operation may have expired separately.
+    fn note_ambiguity(&mut self, op: Op) {
+        let request = self.operations.all[op].request;
+        if self.tolerance.is_ambiguous(&self.store, request) {
+            self.lossy = Some("it is unknown which keys of a request had expired");
+        }
+    }
+
     /// Replays the lease operations and reads between a revision's write and the next write.
     fn after_write(&mut self, revision: i64) -> Result<(), Mismatch<'a>> {
         self.lease_operations(revision)?;
@@ -360,7 +403,9 @@ impl<'a> Search<'a, '_> {
             if self.noted_ops.contains(&check.op) {
                 continue;
             }
-            if let Err(difference) = check.judge(&self.operations.all[check.op], &mut self.store) {
+            let op = &self.operations.all[check.op];
+            if let Err(difference) = self.tolerance.judge(check, op, &mut self.store) {
+                self.note_ambiguity(check.op);
                 let why = Reason::Answer(difference);
                 self.note(Mismatch {
                     revision,

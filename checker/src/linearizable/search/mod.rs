@@ -21,6 +21,7 @@ use super::footprint::Footprints;
 use super::leases::Leases;
 use super::operation::{Op, Operations, Role};
 use super::revisions::Revisions;
+use super::tolerance::Tolerance;
 use super::{Options, Progress};
 use crate::history::{Bytes, Request};
 use crate::model::{Checkpoint, Difference, Refusal, Store};
@@ -133,6 +134,7 @@ pub(super) struct Search<'a, 's> {
     footprints: &'s Footprints<'a>,
     leases: &'s Leases,
     checks: &'s Checks<'a>,
+    tolerance: &'s Tolerance<'a, 's>,
     /// Acknowledged lease grants, by the revision in their response.
     grants: HashMap<i64, Vec<Op>>,
     gaps: HashMap<i64, Rc<GapCandidates>>,
@@ -170,6 +172,7 @@ pub(super) struct SearchInput<'a, 's> {
     pub footprints: &'s Footprints<'a>,
     pub leases: &'s Leases,
     pub checks: &'s Checks<'a>,
+    pub tolerance: &'s Tolerance<'a, 's>,
 }
 
 impl<'a, 's> Search<'a, 's> {
@@ -182,6 +185,7 @@ impl<'a, 's> Search<'a, 's> {
             footprints,
             leases,
             checks,
+            tolerance,
         } = known;
         let mut grants: HashMap<i64, Vec<Op>> = HashMap::new();
         for (index, op) in operations.all.iter().enumerate() {
@@ -197,9 +201,10 @@ impl<'a, 's> Search<'a, 's> {
             footprints,
             leases,
             checks,
+            tolerance,
             grants,
             gaps: HashMap::new(),
-            store: Store::new().told_in_part(operations.partial),
+            store: tolerance.new_store(),
             used: HashMap::new(),
             used_print: 0,
             granted_by: HashMap::new(),

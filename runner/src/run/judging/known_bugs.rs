@@ -1,9 +1,9 @@
 //! Selects the known bugs for a run, and determines which release each member process ran.
 
 use checker::history::{FaultPhase, FaultRecord, ObservationRecord, ProcessEventKind};
-use checker::known::{Frequency, KnownBug, MemberRelease};
+use checker::known::{Frequency, KnownBug, MemberRelease, Signature};
 use checker::run::Run;
-use scenarios::bugs;
+use scenarios::bugs::{self, Severity};
 use scenarios::plan::{Action, Plan, StorePin};
 
 use super::runs_second_store;
@@ -31,12 +31,17 @@ pub(super) fn of_plan(plan: &Plan) -> Vec<KnownBug> {
             };
             // The limit describes etcd. The embedded store's imitation of a bug can lose more.
             let loses_max = bug.loses_max.filter(|_| state != PLANTED);
+            let shows = if bug.severity == Severity::Minor {
+                bug.shows.iter().map(Signature::for_minor_bug).collect()
+            } else {
+                bug.shows.clone()
+            };
             Some(KnownBug {
                 name: bug.name(),
                 title: bug.title.clone(),
                 state,
                 breaks: bug.breaks.clone(),
-                shows: bug.shows.clone(),
+                shows,
                 here,
                 marks: bug.marks.clone(),
                 loses_max,

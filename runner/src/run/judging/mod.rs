@@ -1,10 +1,8 @@
 //! Checks a run directory, and writes its verdict, witness and report.
 
-mod dialect;
 pub(crate) mod excerpt;
 pub mod expiry;
 mod known_bugs;
-mod other_writers;
 mod test_record;
 
 use std::io::ErrorKind;
@@ -161,8 +159,7 @@ fn plan_in(dir: &Path, folder: Folder<'_>) -> anyhow::Result<Plan> {
 
 fn read(dir: &Path, folder: Folder<'_>) -> anyhow::Result<(Plan, Recorded)> {
     let (plan, mut recorded) = (plan_in(dir, folder)?, Recorded::read_in(folder)?);
-    other_writers::hide(&mut recorded);
-    dialect::translate(&plan, &mut recorded);
+    dialect::normalise(&plan, &mut recorded);
     Ok((plan, recorded))
 }
 
@@ -179,6 +176,7 @@ fn about(plan: &Plan, recorded: &Recorded) -> About {
         undelaying: undelaying(plan),
         clients: !plan.traffic.clients.is_empty(),
         partial: lacks(plan, Feature::Details),
+        differences: dialect::differences(plan),
         tls: plan.cluster.tls,
         releases: Vec::new(),
     };

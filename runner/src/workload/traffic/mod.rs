@@ -78,6 +78,8 @@ pub struct Shared {
     pub seen: Arc<Seen>,
     /// Whether the store is believed to support KV.RangeStream. If so, the Kubernetes workload lists with it.
     pub streams: Arc<AtomicBool>,
+    /// Whether the store is known to confirm a stream's watches in the order of the requests, as etcd does.
+    pub confirms_in_order: bool,
 }
 
 impl Shared {

@@ -140,6 +140,38 @@ impl Watches {
         self.all.iter_mut().filter(|watch| watch.is_open())
     }
 
+    fn are_created(&self) -> bool {
+        self.all.iter().all(|watch| watch.watch_id.is_some())
+    }
+
+    /// Records a watch's invocation, and queues its create request.
+    async fn create(
+        &mut self,
+        who: &WatchClient<'_>,
+        mut request: WatchRequest,
+        messages: &mpsc::Sender<pb::WatchRequest>,
+    ) -> Result<(), RecorderGone> {
+        request.stream = self.all.first().map(|first| first.id);
+        let invocation = Request::Watch(request.clone());
+        let id = self
+            .recorder
+            .invoke(who.client, who.member, who.user, invocation)
+            .await?;
+        // The channel has capacity for all create requests.
+        let _ = messages.try_send(watch_create(&request));
+        self.all.push(StreamWatch {
+            id,
+            next: request.start_revision,
+            request,
+            created_at: 0,
+            watch_id: None,
+            messages: 0,
+            meanwhile: Meanwhile::default(),
+            outcome: None,
+        });
+        Ok(())
+    }
+
     /// Records a message for the watches that it addresses or, if its ID is unknown, for the first watch.
     async fn take(&mut self, message: pb::WatchResponse) -> Result<(), RecorderGone> {
         let response = watch_response(message);
@@ -208,29 +240,19 @@ pub(super) async fn watch(
         shared: shared.clone(),
         all: Vec::with_capacity(requests.len()),
     };
-    for mut request in requests {
-        request.stream = watches.all.first().map(|first| first.id);
-        request.require_leader = options.needs_leader;
-        let (create, next) = (watch_create(&request), request.start_revision);
-        let invoked = watches.recorder.invoke(
-            who.client,
-            who.member,
-            who.user,
-            Request::Watch(request.clone()),
-        );
-        let id = invoked.await?;
-        // The channel has capacity for all create requests.
-        let _ = messages.try_send(create);
-        watches.all.push(StreamWatch {
-            id,
-            request,
-            created_at: 0,
-            watch_id: None,
-            messages: 0,
-            next,
-            meanwhile: Meanwhile::default(),
-            outcome: None,
-        });
+    let mut waiting = requests.into_iter().map(|request| WatchRequest {
+        require_leader: options.needs_leader,
+        ..request
+    });
+    // A creation response does not name its request, and a proxy may reorder them. Like etcd's client, request one
+    // watch at a time unless the order is known.
+    let at_once = if shared.confirms_in_order {
+        usize::MAX
+    } else {
+        1
+    };
+    for request in waiting.by_ref().take(at_once) {
+        watches.create(&who, request, &messages).await?;
     }
     let session = who.session.clone();
     let mut stub = session.watch_client();
@@ -292,8 +314,13 @@ pub(super) async fn watch(
                             if let Some(opened) = who.opened.filter(|_| message.created) {
                                 opened.send_replace(true);
                             }
+                            let is_created = message.created;
                             watches.take(message).await?;
+                            if is_created && !leaving && let Some(request) = waiting.next() {
+                                watches.create(&who, request, &messages).await?;
+                            }
                             if let Some((_, pause)) = options.slow
+                                && (shared.confirms_in_order || watches.are_created())
                                 && slow_until.is_some_and(|until| Instant::now() < until)
                             {
                                 read_from = Instant::now() + pause;
@@ -304,7 +331,7 @@ pub(super) async fn watch(
                         Err(status) => break Some(client::rpc::error_outcome(&status)),
                     },
                     () = tokio::time::sleep_until(read_from), if !readable => {}
-                    () = next(&mut progress_ticks) => {
+                    () = next(&mut progress_ticks), if waiting.len() == 0 => {
                         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
                         // Under backpressure the request is sent later, or dropped.
                         if let Err(TrySendError::Closed(_)) = messages.try_send(wrap_request(progress)) {

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use checker::history::{Bytes, Purpose, PutRequest, Request, Response};
 use checker::verdict::Guarantee;
 use scenarios::plan::Plan;
+use scenarios::stores::{Feature, lacks};
 
 use crate::workload::admin::Admin;
-use crate::workload::setup::content;
+use crate::workload::setup::content_reads;
 
 /// The longest TTL that every run waits for, in seconds.
 const TTL_MAX: u64 = 5;
@@ -41,6 +42,7 @@ pub(super) async fn wait_for_expiry(
     let election = plan.cluster.election_ms.div_ceil(1000);
     let needed = ttl.max(2 * election) + election + leases.len() as u64 / 750 + OVERDUE;
     let ids: HashSet<_> = leases.iter().map(|id| format!("{id:x}")).collect();
+    let is_by_key = lacks(plan, Feature::AtomicExpiry);
     let start = Instant::now();
     let (mut term, mut revision, mut served_seconds) = (0, 0, HashSet::new());
     for round in 0.. {
@@ -60,13 +62,27 @@ pub(super) async fn wait_for_expiry(
         served_seconds.insert(start.elapsed().as_secs());
         // A revision that no request made is an expiry. The linearizability check would otherwise have to search for
         // the leases that caused it.
-        if std::mem::replace(&mut revision, header.revision) + 1 != header.revision {
-            let read = Request::Range(content(plan));
-            admin.ask(Purpose::WindDown, round, &member, read).await?;
+        let is_after_gap = std::mem::replace(&mut revision, header.revision) + 1 != header.revision;
+        let mut has_leased_keys = false;
+        for read in content_reads(plan)
+            .into_iter()
+            .filter(|_| is_after_gap || is_by_key)
+        {
+            let read = admin.ask(Purpose::WindDown, round, &member, Request::Range(read));
+            has_leased_keys |= !matches!(read.await?.response(), Some(Response::Range(range))
+                if range.kvs.iter().all(|kv| kv.lease == 0));
         }
-        let listed = admin.ask(Purpose::WindDown, round, &member, Request::LeaseList);
-        let have_expired = matches!(listed.await?.response(), Some(Response::Leases { leases, .. })
-            if !leases.iter().any(|id| ids.contains(id)));
+        let have_expired = if is_by_key {
+            // The limit starts again with each key that expires.
+            if is_after_gap {
+                served_seconds.clear();
+            }
+            !has_leased_keys
+        } else {
+            let listed = admin.ask(Purpose::WindDown, round, &member, Request::LeaseList);
+            matches!(listed.await?.response(), Some(Response::Leases { leases, .. })
+                if !leases.iter().any(|id| ids.contains(id)))
+        };
         let is_over =
             served_seconds.len() as u64 > needed || start.elapsed().as_secs() > 2 * needed;
         if have_expired || is_over {

@@ -18,7 +18,7 @@ use scenarios::stores::{Feature, lacks};
 
 pub use self::liveness::ask_liveness;
 use crate::workload::admin::Admin;
-use crate::workload::setup::{account, content};
+use crate::workload::setup::{account, content_reads};
 
 /// Time after healing within which every voter must serve and every member must catch up.
 pub const LIVENESS_LIMIT: Duration = Duration::from_secs(30);
@@ -259,7 +259,9 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
         }
     }
     leases::wait_for_expiry(admin, plan, leases).await?;
-    revoke(admin, leases).await?;
+    if !lacks(plan, Feature::AtomicExpiry) {
+        revoke(admin, leases).await?;
+    }
     let put = Request::Put(PutRequest {
         key: Bytes::from("gauntlet/last"),
         value: Bytes::from("last"),
@@ -301,13 +303,15 @@ pub async fn read_final_state(admin: &Admin, plan: &Plan, leases: &[i64]) -> any
             let Some(serializable) = serializable else {
                 continue;
             };
-            let content = Request::Range(RangeRequest {
-                serializable,
-                ..content(plan)
-            });
-            admin
-                .ask(Purpose::ConvergenceContent, 0, member, content)
-                .await?;
+            for read in content_reads(plan) {
+                let read = Request::Range(RangeRequest {
+                    serializable,
+                    ..read
+                });
+                admin
+                    .ask(Purpose::ConvergenceContent, 0, member, read)
+                    .await?;
+            }
         }
     }
     Ok(())

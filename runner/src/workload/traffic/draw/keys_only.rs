@@ -86,6 +86,7 @@ mod tests {
     /// Generates requests, and returns how many are keys-only reads and how many of those cover a key with a lease.
     fn keys_only_reads(profile: &Profile) -> (usize, usize) {
         let shared = Shared {
+            confirms_in_order: true,
             stop: watch::channel(false).1,
             gate: Gate::default(),
             counters: Arc::default(),

@@ -1,30 +1,15 @@
-//! Normalises the responses of stores that differ from etcd in harmless details. Only the checker's input is changed,
-//! not the stored records.
+//! Normalises responses that differ from etcd's in details on which Kubernetes does not rely.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use checker::history::{
-    Asked, Bytes, ErrorOrigin, Event, EventKind, Invoke, KeyValue, ObservationRecord, Outcome,
-    Purpose, PutRequest, PutResponse, Record, Request, Response, Return, TxnOp, TxnOpResponse,
-    TxnRequest, TxnResponse,
+    ErrorOrigin, Event, EventKind, Invoke, KeyValue, Outcome, PutResponse, Record, Request,
+    Response, Return, TxnOp, TxnOpResponse, TxnRequest, TxnResponse,
 };
-use checker::run::Recorded;
-use scenarios::plan::Plan;
-use scenarios::stores::{Feature, lacks};
-
-/// Normalises the records of a plan's store to etcd's form.
-pub(super) fn translate(plan: &Plan, recorded: &mut Recorded) {
-    if lacks(plan, Feature::Details) {
-        normalise_details(&mut recorded.history.list);
-    }
-    if lacks(plan, Feature::EmptyStart) {
-        add_initial_puts(&mut recorded.observations.list);
-    }
-}
 
 /// Adds the missing response of a transaction's put, and reduces delete events to key and revision. A transaction
 /// that returns a key-value without a revision is treated as having an unknown outcome.
-fn normalise_details(history: &mut [Record]) {
+pub(crate) fn normalise(history: &mut [Record]) {
     let mut asked = HashMap::new();
     for at in 0..history.len() {
         let (before, rest) = history.split_at_mut(at);
@@ -49,7 +34,7 @@ fn normalise_details(history: &mut [Record]) {
             }
             Record::Watch(delivery) => {
                 let events = delivery.response.events.iter_mut();
-                events.for_each(strip_delete_event);
+                events.for_each(strip_event);
             }
             _ => {}
         }
@@ -77,7 +62,11 @@ fn lacks_revision(reply: &TxnOpResponse) -> bool {
     }
 }
 
-fn strip_delete_event(event: &mut Event) {
+fn strip_event(event: &mut Event) {
+    // kine reports the new lease as the previous one. Without a version, a lease of 0 counts as unknown.
+    if let Some(previous) = event.prev_kv.as_mut().filter(|kv| kv.version == 0) {
+        previous.lease = 0;
+    }
     if event.kind == EventKind::Delete {
         event.kv = KeyValue {
             key: event.kv.key.clone(),
@@ -95,64 +84,51 @@ fn unknown_outcome() -> Outcome {
     }
 }
 
-/// Explains the keys that a new store already contains at the harness's first read: inserts one put with an unknown
-/// outcome for each existing revision.
-fn add_initial_puts(observations: &mut Vec<ObservationRecord>) {
-    let first = observations.iter().find_map(|record| match record {
-        ObservationRecord::Asked(asked) if asked.purpose == Purpose::Setup => {
-            match asked.outcome.response() {
-                Some(Response::Range(reply)) => Some((asked.member.clone(), reply.clone())),
-                _ => None,
-            }
+/// Treats the puts and deletes of transactions as if they had not asked for previous key-values.
+pub(crate) fn ignore_txn_prev_kv(history: &mut [Record]) {
+    for record in history {
+        match record {
+            Record::Invoke(Invoke {
+                request: Request::Txn(txn),
+                ..
+            }) => clear_prev_kv_flags(txn),
+            Record::Return(Return {
+                outcome:
+                    Outcome::Ok {
+                        response: Response::Txn(txn),
+                    },
+                ..
+            }) => clear_prev_kvs(txn),
+            _ => {}
         }
-        _ => None,
-    });
-    let Some((member, first)) = first else {
-        return;
-    };
-    let held: BTreeMap<_, _> = first
-        .kvs
-        .into_iter()
-        .map(|kv| (kv.mod_revision, kv))
-        .collect();
-    let numbers = observations.iter().filter_map(|record| match record {
-        ObservationRecord::Asked(asked) => Some(asked.id + 1),
-        _ => None,
-    });
-    let free = numbers.max().unwrap_or_default();
-    let puts: Vec<_> = (2..=first.header.revision)
-        .zip(free..)
-        .map(|(revision, id)| {
-            let put = match held.get(&revision) {
-                Some(kv) => PutRequest {
-                    key: kv.key.clone(),
-                    value: kv.value.clone(),
-                    ..Default::default()
-                },
-                None => PutRequest {
-                    key: Bytes::from(format!("gauntlet/own/{revision}")),
-                    ..Default::default()
-                },
-            };
-            ObservationRecord::Asked(Asked {
-                id,
-                at: 0,
-                until: 0,
-                purpose: Purpose::Setup,
-                round: 0,
-                member: member.clone(),
-                user: None,
-                request: Request::Put(put),
-                outcome: unknown_outcome(),
-            })
-        })
-        .collect();
-    observations.splice(0..0, puts);
+    }
+}
+
+fn clear_prev_kv_flags(txn: &mut TxnRequest) {
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match op {
+            TxnOp::Put(put) => put.prev_kv = false,
+            TxnOp::Delete(delete) => delete.prev_kv = false,
+            TxnOp::Txn(inner) => clear_prev_kv_flags(inner),
+            TxnOp::Range(_) => {}
+        }
+    }
+}
+
+fn clear_prev_kvs(txn: &mut TxnResponse) {
+    for response in &mut txn.responses {
+        match response {
+            TxnOpResponse::Put(put) => put.prev_kv = None,
+            TxnOpResponse::Delete(delete) => delete.prev_kvs.clear(),
+            TxnOpResponse::Txn(inner) => clear_prev_kvs(inner),
+            TxnOpResponse::Range(_) => {}
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use checker::history::{RangeRequest, RangeResponse, ResponseHeader};
+    use checker::history::{PutRequest, RangeRequest, RangeResponse, ResponseHeader};
 
     use super::*;
 
@@ -202,7 +178,7 @@ mod tests {
             let outcome = Outcome::Ok { response };
             history.push(Record::Return(Return { id, at: 1, outcome }));
         }
-        normalise_details(&mut history);
+        normalise(&mut history);
         let describe = |at: usize| match &history[at] {
             Record::Return(end) => end.outcome.response(),
             other => panic!("{other:?}"),
@@ -223,41 +199,7 @@ mod tests {
             },
             prev_kv: None,
         };
-        strip_delete_event(&mut event);
+        strip_event(&mut event);
         assert_eq!(event.kv, kv("a", 5));
-    }
-
-    #[test]
-    fn initial_keys_become_puts() {
-        let reply = RangeResponse {
-            header: at(3),
-            kvs: vec![kv("health", 3)],
-            more: false,
-            count: 1,
-        };
-        let mut observations = vec![ObservationRecord::Asked(Asked {
-            id: 7,
-            at: 5,
-            until: 6,
-            purpose: Purpose::Setup,
-            round: 0,
-            member: "m1".into(),
-            user: None,
-            request: Request::Range(RangeRequest::default()),
-            outcome: Outcome::Ok {
-                response: Response::Range(reply),
-            },
-        })];
-        add_initial_puts(&mut observations);
-        let puts = observations.iter().filter_map(|record| match record {
-            ObservationRecord::Asked(Asked {
-                id,
-                request: Request::Put(put),
-                ..
-            }) => Some((*id, put.key.to_string())),
-            _ => None,
-        });
-        let wanted = [(8, "gauntlet/own/2".into()), (9, "health".into())];
-        assert_eq!(puts.collect::<Vec<_>>(), wanted);
     }
 }

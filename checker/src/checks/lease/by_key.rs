@@ -1,0 +1,175 @@
+//! Checks leases that are only TTLs, on a store whose keys expire separately.
+//!
+//! A key must last until the TTL has passed since its lease was granted. It must expire soon after the TTL has passed
+//! since it was put. Such a store may delete one key at a time, so that limit restarts whenever a key may have expired.
+
+use std::collections::{HashMap, HashSet};
+
+use super::expiry::Deadlines;
+use super::{finding, response_time};
+use crate::checks::at_rest::{deletes, in_range};
+use crate::checks::findings::{CheckResult, Findings};
+use crate::history::words::{count, ms};
+use crate::history::{Bytes, EventKind, Request, Response};
+use crate::run::{Class, LeasedPut, Op, Run, leased_puts};
+use crate::verdict::FindingKind;
+
+type LeasedPuts<'a> = hashbrown::HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>;
+
+pub(super) fn judge(run: &Run<'_>) -> CheckResult {
+    let puts = leased_puts(&run.ops);
+    if puts.is_empty() {
+        return CheckResult::NotRun("no key was put with a lease in this run");
+    }
+    let mut findings = Findings::default();
+    let expired = judge_deletes(run, &puts, &mut findings);
+    let read = judge_reads(run, &puts, &mut findings);
+    findings.judged(expired, "key expiration");
+    findings.judged(read, "leased key");
+    let holds = format!(
+        "{} expired after the TTL, according to watches; none of {} that reads returned was overdue",
+        count(expired, "key"),
+        count(read, "leased key"),
+    );
+    findings.finish(holds, &[("leased_puts", puts.len() as u64)])
+}
+
+/// Checks the delete events that no request explains. Returns how many expirations they show.
+fn judge_deletes<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings) -> usize {
+    let mut by_revision: HashMap<Option<i64>, Vec<&Op<'_>>> = HashMap::new();
+    for op in &run.ops {
+        if op.class != Class::Definite && deletes(op.request).next().is_some() {
+            let revision = op.revision().filter(|_| !run.left_out.contains(op.id));
+            by_revision.entry(revision).or_default().push(op);
+        }
+    }
+    let is_requested = |key: &Bytes, revision: i64, by: u64| {
+        let ops = [by_revision.get(&Some(revision)), by_revision.get(&None)];
+        ops.into_iter().flatten().flatten().any(|op| {
+            op.call <= by
+                && deletes(op.request).any(|delete| in_range(key, &delete.key, &delete.range_end))
+        })
+    };
+    let (mut expired, mut early) = (HashSet::new(), HashMap::new());
+    for watch in &run.watches {
+        let mut values = HashMap::new();
+        for message in &watch.messages {
+            for event in &message.response.events {
+                let (key, revision) = (&event.kv.key, event.kv.mod_revision);
+                if event.kind == EventKind::Put {
+                    values.insert(key, &event.kv.value);
+                    continue;
+                }
+                let previous = event.prev_kv.as_ref().map(|kv| &kv.value);
+                let value = previous.or(values.remove(key));
+                let Some(leased) = value.and_then(|value| puts.get(&(key, value))) else {
+                    continue;
+                };
+                if is_requested(key, revision, message.at) {
+                    continue;
+                }
+                expired.insert((key, revision));
+                if message.at < leased.earliest_expiry {
+                    let evidence = (message.at, *leased, watch.op);
+                    early.entry((key, revision)).or_insert(evidence);
+                }
+            }
+        }
+    }
+    let first = early.iter().min_by_key(|(event, (at, ..))| (*at, **event));
+    if let Some(((key, revision), (at, leased, watch))) = first {
+        let left = ms(leased.earliest_expiry - at);
+        let title = format!("{key} expired at least {left} before its lease's TTL had passed");
+        let mut lines = Vec::from_iter(describe_lease(leased));
+        lines.push(format!(
+            "The {} received a delete of the key at {}, with revision {revision}.",
+            watch.name(),
+            ms(*at)
+        ));
+        let found = finding(title, lines, &[&leased.put, watch], early.len() - 1)
+            .by_rule("No request deleted the key or revoked its lease.")
+            .of_key(key)
+            .of_revisions(&[*revision])
+            .seen(*at);
+        findings.add_violation(FindingKind::EndedEarly, found);
+    }
+    expired.len()
+}
+
+/// Checks that linearizable reads return no overdue key. Returns how many leased puts they returned.
+fn judge_reads<'a>(run: &Run<'a>, puts: &LeasedPuts<'a>, findings: &mut Findings) -> usize {
+    let renewed: HashSet<_> = run
+        .ops
+        .iter()
+        .filter_map(|op| match op.request {
+            Request::LeaseKeepAlive { id } => Some(*id),
+            _ => None,
+        })
+        .collect();
+    let deadlines = Deadlines::of(run, 0);
+    let expiries = possible_expiries(run);
+    let (mut read, mut late) = (HashSet::new(), HashMap::new());
+    for op in run.ops.iter().filter(|op| !run.left_out.contains(op.id)) {
+        let (Request::Range(range), Some(Response::Range(response))) = (op.request, op.response())
+        else {
+            continue;
+        };
+        let earlier = &expiries[..expiries.partition_point(|at| *at <= op.call)];
+        let is_current = !range.serializable && range.revision <= 0;
+        for kv in response.kvs.iter().filter(|_| is_current) {
+            let leased = puts.get(&(&kv.key, &kv.value));
+            let Some((leased, (_, ttl))) = leased.and_then(|put| Some((put, put.grant?))) else {
+                continue;
+            };
+            if leased.put.revision() != Some(kv.mod_revision) || renewed.contains(&kv.lease) {
+                continue;
+            }
+            read.insert(leased.put.id);
+            let due = leased.put.latest().saturating_add(ttl);
+            let due = due.max(earlier.last().copied().unwrap_or(0));
+            if let Some(lateness) = deadlines.lateness(due, ttl, op.call) {
+                let evidence = (op, &kv.key, *leased, lateness.seconds);
+                late.entry(leased.put.id).or_insert(evidence);
+            }
+        }
+    }
+    let first = late.values().min_by_key(|(op, key, ..)| (op.call, *key));
+    if let Some((op, key, leased, seconds)) = first {
+        let seconds = count(*seconds as usize, "second");
+        let title = format!("{key} still existed {seconds} after it should have expired");
+        let mut lines = Vec::from_iter(describe_lease(leased));
+        let (name, at) = (op.name(), ms(op.call));
+        lines.push(format!("The {name}, sent at {at}, returned the key."));
+        let found = finding(title, lines, &[&leased.put, op], late.len() - 1)
+            .by_rule("In those seconds the store acknowledged writes, and no other key expired.")
+            .of_key(key);
+        findings.add_violation(FindingKind::Outlived, found);
+    }
+    read.len()
+}
+
+/// The times at which a write's response revealed a revision that no acknowledged write made, ascending.
+fn possible_expiries(run: &Run<'_>) -> Vec<u64> {
+    let writes = run.ops.iter().filter(|op| op.request.writes());
+    let mut writes: Vec<_> = writes
+        .filter(|op| !matches!(op.response(), Some(Response::Txn(txn)) if !txn.succeeded))
+        .filter_map(|op| Some((op.revision()?, response_time(op))))
+        .collect();
+    writes.sort_unstable();
+    let after_gaps = writes.windows(2).filter(|pair| pair[1].0 - pair[0].0 > 1);
+    let mut times: Vec<_> = after_gaps.map(|pair| pair[1].1).collect();
+    times.sort_unstable();
+    times
+}
+
+fn describe_lease(leased: &LeasedPut<'_>) -> Option<String> {
+    let (grant, ttl) = leased.grant?;
+    Some(format!(
+        "The {}, sent at {}, granted a TTL of {}. The {}, sent at {}, put the key with that lease.",
+        grant.name(),
+        ms(grant.call),
+        count((ttl / super::SECOND) as usize, "second"),
+        leased.put.name(),
+        ms(leased.put.call),
+    ))
+}

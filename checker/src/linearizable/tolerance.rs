@@ -1,0 +1,386 @@
+//! Allows a store's [declared differences](StoreDifferences) from etcd in the search and in the final replay.
+//!
+//! * A revision that may be skipped has one more candidate in the search: no change.
+//! * Initial keys are in the model from the start, and the revisions before the run are skipped.
+//! * A key that expires separately is not assigned to a revision, since there are too many ways to do that. It stays
+//!   in the model, and may be absent from responses once its TTL has passed and a later revision has no known write.
+
+use hashbrown::{HashMap, HashSet};
+
+use super::content::Check;
+use super::facts::Facts;
+use super::leases::lease_of;
+use super::operation::{Operation, Operations, Role};
+use super::revisions::{Revisions, slot};
+use crate::history::{
+    Bytes, CompareResult, CompareTarget, KeyValue, ObservationRecord, Record, Request, Response,
+    TxnOp, TxnRequest,
+};
+use crate::model::{Difference, DifferenceKind, Side, Store, bounds};
+use crate::run::{InitialData, LeasedPut, Paired, StoreDifferences, leased_puts};
+
+/// The most revisions without a change that a history may have. The check needs memory for each.
+pub(super) const SKIPPED_MAX: i64 = 1 << 21;
+
+/// A store's declared differences, with the facts about them that do not change between rounds of the check.
+pub(super) struct Declared<'a> {
+    pub differences: StoreDifferences,
+    pub initial: InitialData<'a>,
+    initial_leases: HashSet<i64>,
+    leased: HashMap<(&'a Bytes, &'a Bytes), LeasedPut<'a>>,
+    /// The earliest time at which a revision can have been made without a request.
+    skips_from: Option<u64>,
+}
+
+impl<'a> Declared<'a> {
+    pub(super) fn of(
+        history: &'a [Record],
+        observations: &'a [ObservationRecord],
+        differences: StoreDifferences,
+    ) -> Self {
+        let initial = InitialData::of(differences, observations);
+        let leases = initial.keys.values().map(|kv| kv.lease);
+        let initial_leases: HashSet<_> = leases.filter(|lease| *lease != 0).collect();
+        let leased = if differences.expiry_by_key {
+            leased_puts(&Paired::of(history, observations).ops)
+        } else {
+            HashMap::new()
+        };
+        let skips_from = if differences.revision_gaps || !initial_leases.is_empty() {
+            Some(0)
+        } else {
+            leased.values().map(|put| put.earliest_expiry).min()
+        };
+        Self {
+            differences,
+            initial,
+            initial_leases,
+            leased,
+            skips_from,
+        }
+    }
+
+    /// Whether the history must be exactly one that etcd could produce.
+    pub(super) fn is_strict(&self) -> bool {
+        !self.may_skip_any() && !self.differences.expiry_by_key && self.initial.revision <= 1
+    }
+
+    pub(super) fn may_skip_any(&self) -> bool {
+        self.skips_from.is_some()
+    }
+
+    /// How many revisions may exist in addition to those of requests and of whole leases.
+    pub(super) fn spare_revisions(&self) -> i64 {
+        if self.may_skip_any() {
+            SKIPPED_MAX
+        } else {
+            (self.initial.revision - 1).min(SKIPPED_MAX)
+        }
+    }
+}
+
+/// What a store's declared differences allow in one round of the check.
+pub(super) struct Tolerance<'a, 's> {
+    pub declared: &'s Declared<'a>,
+    revisions: &'s Revisions,
+    facts: &'s Facts<'a>,
+    partial: bool,
+    /// The revisions of the run whose write is unknown, ascending.
+    unexplained: Vec<i64>,
+    /// For each key, the mod revisions that comparisons confirmed, each with a revision at which it was still current.
+    /// Sorted.
+    confirmed: HashMap<&'a Bytes, Vec<(i64, i64)>>,
+    /// The last revision at which a request used each lease that was granted only once.
+    lease_used_at: HashMap<i64, i64>,
+}
+
+impl<'a, 's> Tolerance<'a, 's> {
+    pub(super) fn of(
+        declared: &'s Declared<'a>,
+        operations: &Operations<'a>,
+        revisions: &'s Revisions,
+        facts: &'s Facts<'a>,
+    ) -> Self {
+        let mut this = Self {
+            declared,
+            revisions,
+            facts,
+            partial: operations.partial,
+            unexplained: Vec::new(),
+            confirmed: HashMap::new(),
+            lease_used_at: HashMap::new(),
+        };
+        if !declared.may_skip_any() {
+            return this;
+        }
+        let is_unexplained =
+            |gap: &i64| *gap > declared.initial.revision && !facts.gap_values.contains_key(gap);
+        this.unexplained = revisions.gaps().filter(is_unexplained).collect();
+        let mut grants: HashMap<i64, usize> = HashMap::new();
+        for op in &operations.all {
+            this.add_uses(op);
+            if let (Request::LeaseGrant { .. }, Some(lease)) = (op.request, lease_of(op)) {
+                *grants.entry(lease).or_default() += 1;
+            }
+        }
+        this.confirmed.values_mut().for_each(|spans| spans.sort());
+        this.lease_used_at
+            .retain(|lease, _| grants.get(lease) == Some(&1));
+        this
+    }
+
+    /// Records the key versions and the leases that must have existed for an operation to succeed.
+    fn add_uses(&mut self, op: &Operation<'a>) {
+        let (revision, state) = match op.role {
+            Role::Write(revision) | Role::Revoke(revision) => (revision, revision - 1),
+            Role::Read(revision) => (revision, revision),
+            _ => return,
+        };
+        if let (Request::Txn(txn), Some(Response::Txn(response))) = (op.request, op.response())
+            && response.succeeded
+        {
+            for (key, modified) in required_versions(txn).filter(|(_, modified)| *modified > 0) {
+                self.confirmed
+                    .entry(key)
+                    .or_default()
+                    .push((modified, state));
+            }
+        }
+        let mut add = |lease| {
+            let last = self.lease_used_at.entry(lease).or_default();
+            *last = revision.max(*last);
+        };
+        op.each_put(|put| add(put.lease));
+        if let Request::LeaseRevoke { id } = op.request {
+            add(*id);
+        }
+    }
+
+    /// The model's state at revision 1. It includes keys outside the harness's first reads that responses show to have
+    /// existed before the run.
+    pub(super) fn new_store(&self) -> Store {
+        let initial = &self.declared.initial;
+        let was_read = |key: &Bytes| {
+            let mut ranges = initial.ranges.iter();
+            ranges.any(|range| super::candidates::covers(&range.key, &range.range_end, key))
+        };
+        let shown = self.facts.shown.iter().filter(|shown| {
+            (shown.kv.mod_revision..=shown.current_at).contains(&initial.revision)
+                && shown.with_value
+                && initial.revision > 1
+                && !was_read(&shown.kv.key)
+        });
+        let keys = shown
+            .map(|shown| shown.kv)
+            .chain(initial.keys.values().copied());
+        Store::holding(1, keys.cloned().collect(), [])
+            .told_in_part(self.partial)
+            .accepting_any_lease(self.declared.differences.expiry_by_key)
+    }
+
+    /// Whether the revision was made before the run.
+    pub(super) fn is_initial(&self, revision: i64) -> bool {
+        revision <= self.declared.initial.revision
+    }
+
+    /// Whether a revision without an acknowledged write may have been made without any request.
+    pub(super) fn may_skip(&self, revision: i64) -> bool {
+        let is_due = |from| from <= self.deadline(revision);
+        self.is_initial(revision) || self.declared.skips_from.is_some_and(is_due)
+    }
+
+    fn deadline(&self, revision: i64) -> u64 {
+        self.revisions.deadline[slot(revision, self.revisions.last)]
+    }
+
+    /// Whether a later response shows that the key existed and did not change at `revision`.
+    fn is_unchanged(&self, key: &Bytes, revision: i64) -> bool {
+        let spans = self.confirmed.get(key).map_or(&[][..], Vec::as_slice);
+        let older = &spans[..spans.partition_point(|(modified, _)| *modified < revision)];
+        older.last().is_some_and(|(_, until)| *until >= revision)
+            || self.facts.unchanged(key, revision).is_some()
+    }
+
+    /// Whether comparisons rule out that a transaction with an unknown outcome made `revision`. If revisions may be
+    /// skipped, most such transactions would otherwise stay candidates for every later gap.
+    pub(super) fn rules_out_txn(&self, request: &Request, revision: i64) -> bool {
+        let Request::Txn(txn) = request else {
+            return false;
+        };
+        if !self.declared.may_skip_any() || TxnOp::all_of(&txn.failure).any(TxnOp::writes) {
+            return false;
+        }
+        let is_outdated = |(key, modified): (&Bytes, i64)| {
+            let puts = self
+                .facts
+                .keys
+                .get(key)
+                .map_or(&[][..], |facts| &facts.puts);
+            let next = puts.get(puts.partition_point(|(put, _)| *put <= modified));
+            modified >= revision || modified > 0 && next.is_some_and(|(put, _)| *put < revision)
+        };
+        let is_contradicted =
+            |op: &TxnOp| matches!(op, TxnOp::Put(put) if self.is_unchanged(&put.key, revision));
+        required_versions(txn).any(is_outdated) || txn.success.iter().any(is_contradicted)
+    }
+
+    /// Whether later responses rule out that a whole lease with these keys expired at `revision`.
+    pub(super) fn rules_out_expiry<'k>(
+        &self,
+        lease: i64,
+        mut keys: impl Iterator<Item = &'k Bytes>,
+        revision: i64,
+    ) -> bool {
+        let survives = |key: &Bytes| {
+            self.is_unchanged(key, revision) || self.facts.span(key, revision).is_some()
+        };
+        let is_used_later = |used: &i64| *used >= revision;
+        self.declared.may_skip_any()
+            && (self.lease_used_at.get(&lease).is_some_and(is_used_later) || keys.any(survives))
+    }
+
+    /// The keys in a range that may have expired separately by `revision`.
+    fn expirable(&self, store: &Store, key: &Bytes, end: &Bytes, revision: i64) -> Vec<Bytes> {
+        let declared = self.declared;
+        let gaps = self.unexplained.partition_point(|gap| *gap <= revision);
+        let (Some(&gap), Some(bounds)) = (self.unexplained[..gaps].last(), bounds(key, end)) else {
+            return Vec::new();
+        };
+        let may_be_gone = |kv: &&KeyValue| {
+            let expires_alone = declared.differences.expiry_by_key && kv.lease != 0
+                || declared.initial_leases.contains(&kv.lease);
+            let is_due = || {
+                let put = declared.leased.get(&(&kv.key, &kv.value));
+                put.is_none_or(|put| put.earliest_expiry <= self.deadline(gap))
+            };
+            expires_alone && kv.mod_revision < gap && is_due() && !self.is_unchanged(&kv.key, gap)
+        };
+        let keys = store.key_values_in(bounds).filter(may_be_gone);
+        keys.map(|kv| kv.key.clone()).collect()
+    }
+
+    /// The keys that a request reads or writes and that may have expired separately by the store's revision.
+    fn expirable_in(&self, store: &Store, request: &Request) -> Vec<Bytes> {
+        let declared = self.declared;
+        if !declared.differences.expiry_by_key && declared.initial_leases.is_empty() {
+            return Vec::new();
+        }
+        let mut keys = Vec::new();
+        let mut add = |key: &Bytes, end: &Bytes| {
+            keys.extend(self.expirable(store, key, end, store.revision()));
+        };
+        match request {
+            Request::Range(range) => add(&range.key, &range.range_end),
+            Request::Put(put) => add(&put.key, &Bytes::EMPTY),
+            Request::Delete(delete) => add(&delete.key, &delete.range_end),
+            Request::Txn(txn) => {
+                let mut compares = Vec::from_iter(&txn.compare);
+                for op in txn.ops() {
+                    match op {
+                        TxnOp::Range(range) => add(&range.key, &range.range_end),
+                        TxnOp::Put(put) => add(&put.key, &Bytes::EMPTY),
+                        TxnOp::Delete(delete) => add(&delete.key, &delete.range_end),
+                        TxnOp::Txn(inner) => compares.extend(&inner.compare),
+                    }
+                }
+                for compare in compares {
+                    add(&compare.key, &compare.range_end);
+                }
+            }
+            _ => {}
+        }
+        keys.sort();
+        keys.dedup();
+        keys
+    }
+
+    /// Whether the response to a request other than a range depends on which of several keys have expired. The search
+    /// tries only none and all of them.
+    pub(super) fn is_ambiguous(&self, store: &Store, request: &Request) -> bool {
+        !matches!(request, Request::Range(_)) && self.expirable_in(store, request).len() > 1
+    }
+
+    /// Compares a response with the store, allowing for keys that may have expired. Leaves the store unchanged.
+    pub(super) fn judge(
+        &self,
+        check: &Check<'_>,
+        op: &Operation<'_>,
+        store: &mut Store,
+    ) -> Result<(), Difference> {
+        if check.revision < self.declared.initial.revision {
+            return Ok(());
+        }
+        let range = check.range(op);
+        let expirable = match range {
+            Some((range, _)) => self.expirable(store, &range.key, &range.range_end, check.revision),
+            None => self.expirable_in(store, op.request),
+        };
+        if expirable.is_empty() {
+            return check.judge(op, store);
+        }
+        if range.is_none() && check.judge(op, store).is_ok() {
+            return Ok(());
+        }
+        // A key that a response contains is not expirable, so only a range's count can include any of these.
+        let before = store.checkpoint();
+        expirable.iter().for_each(|key| store.expire_key(key));
+        let judged = check.judge(op, store);
+        store.roll_back(before);
+        match (judged, range) {
+            (
+                Err(Difference {
+                    kind: DifferenceKind::Count,
+                    expected: Side::Number(least),
+                    ..
+                }),
+                Some((_, response)),
+            ) if response.count > response.kvs.len() as i64
+                && (least + 1..=least + expirable.len() as i64).contains(&response.count) =>
+            {
+                Ok(())
+            }
+            (judged, _) => judged,
+        }
+    }
+
+    /// Removes the keys that must have expired for a write to make the next revision.
+    pub(super) fn expire_before(&self, op: &Operation<'_>, store: &mut Store) {
+        let expirable = self.expirable_in(store, op.request);
+        if expirable.is_empty() {
+            return;
+        }
+        let (before, next) = (store.checkpoint(), store.revision() + 1);
+        let agrees = store.apply(op.request).is_ok_and(|answer| {
+            op.response()
+                .is_none_or(|response| answer.agrees_with(response).is_ok())
+        });
+        let fits = agrees && store.revision() == next;
+        store.roll_back(before);
+        let is_recreated = |key: &Bytes| {
+            let shown = self
+                .facts
+                .keys
+                .get(key)
+                .map_or(&[][..], |facts| &facts.shown);
+            let later = shown.get(shown.partition_point(|shown| shown.kv.mod_revision < next));
+            later.is_some_and(|shown| shown.kv.create_revision == next)
+        };
+        for key in expirable.iter().filter(|key| !fits || is_recreated(key)) {
+            store.expire_key(key);
+        }
+    }
+}
+
+/// The keys that must have a certain mod revision for a transaction to succeed, with that revision.
+pub(super) fn required_versions(txn: &TxnRequest) -> impl Iterator<Item = (&Bytes, i64)> {
+    txn.compare
+        .iter()
+        .filter_map(|compare| match (compare.result, &compare.target) {
+            (CompareResult::Equal, CompareTarget::Mod(modified))
+                if compare.range_end.is_empty() =>
+            {
+                Some((&compare.key, *modified))
+            }
+            _ => None,
+        })
+}
