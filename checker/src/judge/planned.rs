@@ -33,7 +33,7 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
             FaultPhase::End => {}
             FaultPhase::Skipped => missing.push(Finding::new(detail, vec![])),
             FaultPhase::Failed => {
-                let why = format!("step {step} ({action}): {detail}");
+                let why = format!("step {} ({action}): {detail}", step.saturating_add(1));
                 failed.entry(*step).or_insert(why);
             }
         }
@@ -67,15 +67,18 @@ pub(super) fn missing(run: &Run<'_>) -> Vec<Finding> {
     }
     if let Some(first) = silent.first() {
         let title = format!(
-            "faults.jsonl has no result for {} of the plan's {steps} steps, starting with step {first}",
+            "faults.jsonl has no result for {} of the plan's {steps} steps, starting with step {}",
             silent.len(),
+            first + 1,
         );
         missing.push(Finding::new(title, vec![]));
     }
     let mut idle = run.swaps().into_iter().filter(|(_, ran)| !ran);
     if let (true, Some((step, _))) = (run.recorded.observations.is_whole(), idle.next()) {
-        let title =
-            format!("no member was started after step {step} (swap), so the new binary never ran");
+        let number = step.saturating_add(1);
+        let title = format!(
+            "no member was started after step {number} (swap), so the new binary never ran"
+        );
         missing.push(Finding::new(title, vec![]));
     }
     let answered =

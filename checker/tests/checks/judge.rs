@@ -442,7 +442,7 @@ fn what_the_plan_counts_on_must_have_happened() {
         (
             vec![],
             End::Ok,
-            Some("1 of the plan's 1 steps, starting with step 0"),
+            Some("1 of the plan's 1 steps, starting with step 1"),
         ),
         (vec![begun], End::Ok, Some("1 of the plan's 1 steps")),
         (
@@ -453,7 +453,7 @@ fn what_the_plan_counts_on_must_have_happened() {
         (
             vec![step(FaultPhase::Failed, "no such member")],
             End::Ok,
-            Some("step 0 (kill): no such member"),
+            Some("step 1 (kill): no such member"),
         ),
         (
             vec![done],

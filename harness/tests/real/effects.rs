@@ -137,7 +137,7 @@ fn network_faults_on_bypassed_proxies_are_inconclusive() {
         { do = "cut", target = "m1" }, { do = "slow_link", target = "m2", delay = "5 ms" }"#;
     let store = WrappedStore::new(DIRECT_PEERS);
     let reasons = [
-        "step 0 (drop_connections) had no effect",
+        "step 1 (drop_connections) had no effect",
         "2 steps of the plan failed",
         "has passed through the proxies",
     ];

@@ -213,7 +213,7 @@ impl Nemesis {
         let mut ineffective = Vec::new();
         for (step, action, route) in deferred.routes {
             if let Err(error) = self.check_route(&route).await {
-                let why = format!("step {step} ({action}) had no effect: {error:#}");
+                let why = format!("step {} ({action}) had no effect: {error:#}", step + 1);
                 ineffective.push((step, action, why));
             }
         }
