@@ -21,6 +21,9 @@ const TERMINATE_LIMIT: Duration = Duration::from_secs(20);
 /// The shutdown time limit is extended to this multiple while the member is starved of CPU time.
 const STARVED_LIMITS_MAX: u32 = 4;
 
+/// How long it may take until the exit of a process is noticed.
+const EXIT_GRACE: Duration = Duration::from_secs(1);
+
 #[derive(Debug, thiserror::Error)]
 pub enum MemberEnded {
     /// The member rejected a flag from the scenario or the user.
@@ -228,20 +231,21 @@ impl Cluster {
         let election = Duration::from_millis(self.inner.options.plan.election_ms);
         let (start, limit) = (Instant::now(), TERMINATE_LIMIT + 4 * election);
         let had_fault = self.may_delay_shutdown(name).await?;
+        let waits = self.waits().await;
+        let _ = tokio::time::timeout(limit, handle.exit()).await;
         let mut is_machine_slow = false;
-        for _ in 0..STARVED_LIMITS_MAX {
-            let waits = self.waits().await;
-            if tokio::time::timeout(limit, handle.exit()).await.is_ok() {
-                return Ok(handle.pid());
-            }
+        // A starved member gets more time, until it is seen idle. Each look takes a second.
+        while handle.is_running() {
             let is_starved = waits.starved().iter().any(|starved| starved == name);
             is_machine_slow =
                 (is_starved || handle.waits_for_io()) && !starved::is_idle(&handle).await;
-            if !is_machine_slow || !is_starved {
+            if !is_machine_slow || !is_starved || start.elapsed() > STARVED_LIMITS_MAX * limit {
                 break;
             }
         }
-        if !handle.is_running() {
+        // A process that has just exited looks idle too.
+        let exited = tokio::time::timeout(EXIT_GRACE, handle.exit()).await;
+        if exited.is_ok() {
             return Ok(handle.pid());
         }
         let is_excused = had_fault || is_machine_slow || self.may_delay_shutdown(name).await?;
