@@ -1,7 +1,8 @@
 //! Reads what members' processes use, from `/proc` and their directories. The functions block briefly.
 
 use std::collections::BTreeMap;
-use std::fs::{read_dir, read_to_string};
+use std::fs::{File, read_dir, read_to_string};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use super::{Cluster, find};
@@ -16,6 +17,40 @@ pub(crate) struct ThreadTimes {
     pub(crate) running: u64,
     /// Time that it was runnable and waited for a CPU.
     pub(crate) waiting: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ThreadId {
+    pid: i32,
+    tid: i32,
+}
+
+impl ThreadId {
+    /// Reads the start of one of the thread's files with a single `read`, since this runs for every thread several times
+    /// per second.
+    fn read<T>(self, file: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
+        let mut file = File::open(format!("/proc/{}/task/{}/{file}", self.pid, self.tid)).ok()?;
+        let mut bytes = [0; 128];
+        let length = file.read(&mut bytes).ok()?;
+        parse(&String::from_utf8_lossy(&bytes[..length]))
+    }
+
+    fn times(self) -> Option<ThreadTimes> {
+        self.read("schedstat", |text| {
+            let mut numbers = text.split_ascii_whitespace().flat_map(str::parse);
+            let (running, waiting) = (numbers.next()?, numbers.next()?);
+            Some(ThreadTimes { running, waiting })
+        })
+    }
+
+    fn state(self) -> Option<char> {
+        self.read("stat", |text| text.rsplit_once(") ")?.1.chars().next())
+    }
+
+    /// Whether the thread is in uninterruptible sleep, which usually means that it waits for a disk.
+    pub(crate) fn waits_for_io(self) -> bool {
+        self.state() == Some('D')
+    }
 }
 
 impl Cluster {
@@ -53,34 +88,23 @@ fn process_tree(pid: i32) -> Vec<i32> {
     pids
 }
 
-/// The threads of a process and its descendants, by their directories in `/proc`.
-pub(crate) fn threads(pid: i32) -> BTreeMap<PathBuf, ThreadTimes> {
-    let pids = process_tree(pid).into_iter();
-    let tasks = pids.flat_map(|pid| read_dir(format!("/proc/{pid}/task")));
-    let read = |dir: PathBuf| {
-        let text = read_to_string(dir.join("schedstat")).ok()?;
-        let mut numbers = text.split_whitespace().flat_map(str::parse);
-        let (running, waiting) = (numbers.next()?, numbers.next()?);
-        Some((dir, ThreadTimes { running, waiting }))
-    };
-    let dirs = tasks.flatten().flatten().map(|task| task.path());
-    dirs.filter_map(read).collect()
+/// The threads of a process and its descendants.
+fn thread_ids(pid: i32) -> impl Iterator<Item = ThreadId> {
+    process_tree(pid).into_iter().flat_map(|pid| {
+        let tasks = read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+        let tids = tasks.filter_map(|task| task.ok()?.file_name().to_str()?.parse().ok());
+        tids.map(move |tid| ThreadId { pid, tid })
+    })
 }
 
-/// Whether a thread is in uninterruptible sleep, which usually means that it waits for a disk.
-pub(crate) fn waits_for_io(thread: &Path) -> bool {
-    state(thread) == Some('D')
+pub(crate) fn threads(pid: i32) -> BTreeMap<ThreadId, ThreadTimes> {
+    let with_times = |thread: ThreadId| Some((thread, thread.times()?));
+    thread_ids(pid).filter_map(with_times).collect()
 }
 
 /// Whether no thread of a process is running, or waiting for a CPU or a disk.
 pub(super) fn is_asleep(pid: i32) -> bool {
-    let mut threads = threads(pid).into_keys();
-    threads.all(|thread| !matches!(state(&thread), Some('R' | 'D')))
-}
-
-fn state(thread: &Path) -> Option<char> {
-    let stat = read_to_string(thread.join("stat")).ok()?;
-    stat.rsplit_once(") ")?.1.chars().next()
+    thread_ids(pid).all(|thread| !matches!(thread.state(), Some('R' | 'D')))
 }
 
 pub(crate) fn open_files(pid: i32) -> Option<u64> {

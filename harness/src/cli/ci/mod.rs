@@ -238,7 +238,7 @@ fn add_hunt(args: &Args, out: &Path, uploader: &mut Uploader, suite: &mut Suite)
     suite.hunt = Some(summary.covered);
 }
 
-/// The scenarios of the `smoke` suite: those that catch the most planted defects per second. None needs root or ptrace.
+/// The scenarios of the `smoke` suite: short ones that together cover etcd's subsystems. None needs root or ptrace.
 const SMOKE: [&str; 13] = [
     "steady",
     "random-kills",

@@ -1,13 +1,12 @@
 //! Samples how long members run and wait for a CPU or a stalled disk.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use checker::history::{ObservationRecord, SchedulerSample};
 use scenarios::plan::{Action, Plan};
 
-use crate::cluster::usage::{self, ThreadTimes};
+use crate::cluster::usage::{self, ThreadId, ThreadTimes};
 use crate::workload::admin::Admin;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +16,7 @@ const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
 
 const SAMPLES_MAX: u32 = 10_000;
 
-type Threads = BTreeMap<PathBuf, ThreadTimes>;
+type Threads = BTreeMap<ThreadId, ThreadTimes>;
 
 pub(super) struct SchedulerSampler<'a> {
     admin: &'a Admin,
@@ -102,7 +101,7 @@ fn add_member(
     let mut total_wait = 0;
     for (thread, times) in threads {
         let before = previous.get(thread).copied().unwrap_or_default();
-        let wait = if counts_io && *times == before && usage::waits_for_io(thread) {
+        let wait = if counts_io && *times == before && thread.waits_for_io() {
             sample.at.saturating_sub(sample.since)
         } else {
             times.waiting.saturating_sub(before.waiting)
