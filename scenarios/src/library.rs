@@ -86,6 +86,7 @@ fn files() -> Vec<(&'static str, &'static str)> {
         "compact-revision",
         "compact-hash-resume",
         "snapshot-restore",
+        "snapshot-install",
         "auth-admin",
         "auth-tokens",
         "health-alarms",
