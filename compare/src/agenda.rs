@@ -17,7 +17,7 @@ const CYCLE: u64 = 6;
 const REQUIRED_SEQUENCES: [u64; 2] = [2, 8];
 /// A scenario is skipped unless the time limit allows this many runs of it, which confirming a difference takes.
 const RUNS_PER_SCENARIO: u32 = 10;
-/// For a patch, this many of the most relevant scenarios run before each required one.
+/// For a patch, up to this many scenarios that are more relevant run before each required one.
 const RELEVANT_PER_REQUIRED: usize = 2;
 /// How many times a required scenario is retried if it could not be compared.
 const RETRIES_MAX: u32 = 2;
@@ -60,13 +60,14 @@ impl<'a> Agenda<'a> {
             let mut required = options.required.iter();
             required.any(|other| std::ptr::eq(other, *scenario))
         };
-        let (required, optional): (Vec<_>, Vec<_>) =
-            agenda.scenarios.iter().copied().partition(is_required);
-        let mut optional = optional.into_iter().map(|scenario| {
-            let mut trial = Trial::new(Workload::Scenario(scenario.clone()), options.seed);
-            trial.is_probe = changes.is_fully_watched();
-            trial
-        });
+        let ranked = agenda.scenarios.iter().copied();
+        let ranked = ranked.map(|scenario| (scenario, is_required(&scenario)));
+        let lead = if changes.is_fully_watched() {
+            RELEVANT_PER_REQUIRED
+        } else {
+            0
+        };
+        let order = first_round(ranked, lead);
         for sequence in options.sequences {
             agenda.require(Workload::Requests(sequence.clone()), options.seed);
         }
@@ -76,17 +77,14 @@ impl<'a> Agenda<'a> {
                 agenda.require(trial.workload, trial.seed);
             }
         }
-        for scenario in &required {
-            if changes.is_fully_watched() {
-                agenda
-                    .queue
-                    .extend(optional.by_ref().take(RELEVANT_PER_REQUIRED));
-            }
-            agenda.require(Workload::Scenario((*scenario).clone()), options.seed);
+        for &(scenario, is_required) in &order {
+            let mut trial = Trial::new(Workload::Scenario(scenario.clone()), options.seed);
+            trial.is_required = is_required;
+            trial.is_probe = !is_required && changes.is_fully_watched();
+            agenda.queue.push_back(trial);
         }
-        agenda.queue.extend(optional);
         for round in 1..options.runs {
-            for scenario in &required {
+            for (scenario, _) in order.iter().filter(|(_, is_required)| *is_required) {
                 let seed = options.seed.wrapping_add(round);
                 agenda.require(Workload::Scenario((*scenario).clone()), seed);
             }
@@ -194,6 +192,22 @@ impl<'a> Agenda<'a> {
     }
 }
 
+/// Orders the first round. `ranked` has each scenario and whether it is required, the most relevant first. A required
+/// scenario waits for at most `lead` optional ones, and only for those that are more relevant.
+fn first_round<T>(ranked: impl Iterator<Item = (T, bool)>, lead: usize) -> Vec<(T, bool)> {
+    let (mut order, mut waiting) = (Vec::new(), VecDeque::new());
+    for entry @ (_, is_required) in ranked {
+        if is_required {
+            order.extend(waiting.drain(..lead.min(waiting.len())));
+            order.push(entry);
+        } else {
+            waiting.push_back(entry);
+        }
+    }
+    order.extend(waiting);
+    order
+}
+
 /// The required scenarios and the optional ones that fit into the time, by relevance. Ties are in random order.
 fn rank<'a>(options: &'a Options<'a>, changes: &Changes) -> Vec<&'a Scenario> {
     let time = options.time.unwrap_or_default();
@@ -222,4 +236,21 @@ fn rank<'a>(options: &'a Options<'a>, changes: &Changes) -> Vec<&'a Scenario> {
     let names = Vec::from_iter(ranked.iter().map(|scenario| &scenario.name));
     tracing::debug!(?names, "ranked the scenarios");
     ranked
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_required_scenario_waits_only_for_a_few_more_relevant_ones() {
+        // Capitals are required.
+        let order = |ranked: &str, lead| {
+            let ranked = ranked.chars().map(|name| (name, name.is_uppercase()));
+            String::from_iter(first_round(ranked, lead).iter().map(|(name, _)| name))
+        };
+        assert_eq!(order("AbcdEfG", 2), "AbcEdfG");
+        assert_eq!(order("abcdeF", 2), "abFcde");
+        assert_eq!(order("aBcD", 0), "BDac");
+    }
 }

@@ -15,6 +15,8 @@ use crate::trial::{Builds, Trial, Workload};
 
 /// A difference is usually confirmed once it has repeated this often. After that, only two retests run at a time.
 const CONFIRMING_MATCHES: u32 = 6;
+/// A difference is large from this strength on. For a measurement, that is a multiple of its tolerance.
+const LARGE_STRENGTH: f64 = 5.0;
 /// The files in a run directory that hold a derived scenario, and generated requests.
 const SCENARIO_FILE: &str = "scenario.toml";
 const REQUESTS_FILE: &str = "requests.jsonl";
@@ -50,12 +52,16 @@ impl Investigation {
         self.first_pair.iter().any(|run| run.starved)
     }
 
-    /// Whether a suspect is probably a regression: it repeats steadily, or it is of a kind that load does not cause.
-    pub(crate) fn is_urgent(&self) -> bool {
+    /// Whether a suspect is probably a regression: it is of a kind that load does not cause, it repeats steadily, or it is
+    /// large and has repeated every time. Once the time is up, a large one also gets its first retest this way.
+    pub(crate) fn is_urgent(&self, is_time_up: bool) -> bool {
         self.suspects.iter().any(|suspect| {
             let is_exact = suspect.kind() <= DifferenceKind::Endpoint;
             let is_steady = suspect.matches >= 2 && 4 * suspect.matches >= 3 * suspect.retests;
-            suspect.effect == Effect::Worse && (is_exact || is_steady)
+            let is_large = suspect.strength(self.was_starved()) >= LARGE_STRENGTH
+                && suspect.matches == suspect.retests
+                && (suspect.matches > 0 || is_time_up);
+            suspect.effect == Effect::Worse && (is_exact || is_steady || is_large)
         })
     }
 

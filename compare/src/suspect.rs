@@ -60,6 +60,12 @@ pub(crate) fn find(pair: &[Observation; 2], sequence: Option<&Sequence>) -> Vec<
         ids.into_iter()
             .filter_map(|id| Suspect::of_signal(id, pair)),
     );
+    // A resource and its growth are one difference. A second test would only use up the false-alarm budget.
+    let differing = BTreeSet::from_iter(suspects.iter().map(|suspect| suspect.id.clone()));
+    suspects.retain(|suspect| {
+        let resource = suspect.id.strip_suffix(measure::GROWTH);
+        resource.is_none_or(|resource| !differing.contains(resource))
+    });
     // If only the base build violated a guarantee, its wrong responses are the likely reason for different ones.
     let is_fix = |suspect: &Suspect| {
         (suspect.kind(), suspect.effect) == (DifferenceKind::Violation, Effect::Better)

@@ -3,7 +3,7 @@
 use crate::measurement::{Tolerance, Unit, Worse};
 
 /// The suffix that names the change of a resource between the start of traffic and rest.
-pub(crate) const GROWTH: &str = "_growth";
+pub const GROWTH: &str = "_growth";
 
 pub(crate) struct Definition {
     /// A name that ends in `:` is a prefix, which a path or a metric follows.

@@ -19,7 +19,7 @@ mod timeline;
 mod traffic;
 mod windows;
 
-pub use catalog::{describe, names};
+pub use catalog::{GROWTH, describe, names};
 pub use health::HEALTH_PATHS;
 pub use measurement::{Measurement, Measurements, Tolerance, Unit, Worse};
 pub use resources::{HTTP_PATHS, is_settled, parse_metrics};

@@ -127,8 +127,9 @@ impl<'a> Scheduler<'a> {
                         && found.scenario == investigation.trial.name()
                 })
         };
+        let is_time_up = time.is_some_and(|time| elapsed >= time);
         let urgent = self.strongest(|investigation| {
-            investigation.is_urgent() && (!is_ending || may_be_another_bug(investigation))
+            investigation.is_urgent(is_time_up) && (!is_ending || may_be_another_bug(investigation))
         });
         if let Some(id) = urgent.filter(|_| may_retest) {
             return self.start_retest(id);

@@ -16,6 +16,7 @@ struct Simulation {
     scenarios: Vec<Scenario>,
     subject: Subject,
     accepted: AcceptedDifferences,
+    time: Duration,
 }
 
 impl Simulation {
@@ -48,6 +49,7 @@ impl Simulation {
             scenarios: Vec::from_iter((1..=4).map(scenario)),
             subject,
             accepted: AcceptedDifferences::parse("known.toml", known).unwrap(),
+            time: Duration::from_secs(120),
         }
     }
 
@@ -59,7 +61,7 @@ impl Simulation {
             sequences: &[],
             generates_requests: false,
             start: Instant::now(),
-            time: Some(Duration::from_secs(120)),
+            time: Some(self.time),
             seed: 1,
             jobs: Jobs::These(1),
             shard: None,
@@ -147,6 +149,40 @@ fn a_longer_pause_ends_the_comparison_with_both_values() {
             .starts_with("gauntlet ci scenario-3 --store ")
     );
     assert!(comparison.coverage.runs < 30);
+}
+
+#[test]
+fn a_large_difference_that_the_suite_shows_after_the_time_is_up_is_confirmed() {
+    let simulation = Simulation {
+        time: Duration::ZERO,
+        ..Simulation::new("")
+    };
+    let comparison = simulation.compare(|_, build| write_pause([3.0, 0.1][build]));
+    assert_eq!(
+        results(&comparison),
+        [(PAUSE, Effect::Worse, Status::Confirmed)]
+    );
+}
+
+#[test]
+fn a_resource_and_its_growth_are_one_difference() {
+    let comparison = Simulation::new("").compare(|_, build| {
+        let mut run = Observation::default();
+        for (name, before) in [("open_files", 20.0), ("open_files_growth", 0.0)] {
+            let pause = write_pause(0.0).signals.remove(PAUSE).unwrap();
+            run.add_measurement(Measurement {
+                name: name.into(),
+                action: None,
+                value: before + [90.0, 1.0][build],
+                ..pause.measurement.unwrap()
+            });
+        }
+        run
+    });
+    assert_eq!(
+        results(&comparison),
+        [("measurement:open_files", Effect::Worse, Status::Confirmed)]
+    );
 }
 
 #[test]
