@@ -357,12 +357,17 @@ fn read_alarms(member: &InspectedMember) -> Result<Alarms, Error> {
 fn report_alarms(member: &mut InspectedMember, alarms: &Alarms) {
     let raised_for = |kind| {
         let raised = alarms.iter().filter(|(alarm, _)| *alarm == kind);
-        let ids: Vec<_> = raised.map(|(_, id)| format!("{id:x}")).collect();
+        // An alarm for the whole cluster has the ID 0.
+        let describe = |id: u64| match id {
+            0 => "no particular member".into(),
+            id => format!("member {id:x}"),
+        };
+        let ids: Vec<_> = raised.map(|(_, id)| describe(*id)).collect();
         (!ids.is_empty()).then(|| and(ids))
     };
     if let Some(ids) = raised_for(AlarmType::Nospace) {
         let text = format!(
-            "a NOSPACE alarm (member {ids}) makes the cluster reject writes; the database has {}, of which {} is in use",
+            "a NOSPACE alarm (for {ids}) makes the cluster reject writes; the database has {}, of which {} is in use",
             bytes(member.report.size),
             bytes(member.report.size_in_use)
         );
@@ -377,7 +382,7 @@ fn report_alarms(member: &mut InspectedMember, alarms: &Alarms) {
     }
     if let Some(ids) = raised_for(AlarmType::Corrupt) {
         let text = format!(
-            "a CORRUPT alarm (member {ids}) makes the cluster reject writes until it is disarmed"
+            "a CORRUPT alarm (for {ids}) makes the cluster reject writes until it is disarmed"
         );
         member.report.alarms.push("CORRUPT".into());
         member
@@ -449,7 +454,10 @@ pub(crate) fn check_quorum(
 /// If the inspected members are not a quorum, finds the best member to rebuild the cluster from.
 pub(crate) fn recovery_candidate(members: &[InspectedMember], coverage: &Coverage) -> Option<Left> {
     let can_start = |member: &&InspectedMember| {
-        member.is_in_cluster && member.wal.is_some() && member.report.answers.starts == Answer::Yes
+        // The WAL in a copy of a running member can end before its database.
+        let mut wal = member.wal.iter();
+        let has_whole_wal = wal.any(|wal| wal.last() >= member.meta.consistent_index);
+        member.is_in_cluster && has_whole_wal && member.report.answers.starts == Answer::Yes
     };
     let newest = members
         .iter()

@@ -46,7 +46,7 @@ impl Participant<'_> {
 enum Conflict {
     /// They have different data at this revision.
     Rows(i64),
-    /// One lacks this revision, although it has applied at least as many entries as the other.
+    /// One lacks this revision, and its lag does not explain that.
     Revision(i64),
     Bucket(&'static str),
 }
@@ -74,7 +74,7 @@ pub(crate) fn compare(
     if let Some(index) = find_split(members)? {
         found.split = true;
         found.missing.push(format!(
-            "Their WALs have different committed entries at index {index}: acknowledged writes were overwritten, and some exist on only one side."
+            "Their WALs have different committed entries at index {index}, so each side may have acknowledged writes that the other lacks."
         ));
     }
     let (mut participants, mut outsiders) = (Vec::new(), Vec::new());
@@ -98,9 +98,9 @@ pub(crate) fn compare(
     }
     let rows = datadir::compare(participants.iter().map(|participant| participant.store))?;
     let conflicts = find_conflicts(&participants, &rows, &mut found.coverage.unchecked)?;
-    let mut judgements = judge(&participants, &conflicts);
+    let mut judgements = judge(&participants, &conflicts, found.split);
     for outsider in outsiders {
-        judgements.extend(judge(&[outsider], &Conflicts::new()));
+        judgements.extend(judge(&[outsider], &Conflicts::new(), false));
     }
     let differs = found.split
         || !conflicts.is_empty()
@@ -113,7 +113,7 @@ pub(crate) fn compare(
     let disputed: Vec<_> = disputed
         .map(|(position, _)| members[*position].name())
         .collect();
-    if !disputed.is_empty() {
+    if !disputed.is_empty() && !found.split {
         let bucket = conflicts
             .values()
             .min()
@@ -228,13 +228,9 @@ fn find_conflicts(
                 (right, left)
             };
             let are_members = left.member.is_data_dir() && right.member.is_data_dir();
-            // A restore resets the index, so the indexes of backups are not ordered.
-            let has_applied_all = lower.applied() > 0
-                && (lower.applied() == higher.applied()
-                    || are_members && lower.applied() > higher.applied());
             let conflict = match rows.conflict(left_index, right_index) {
                 Some(revision) => Some(Conflict::Rows(revision)),
-                None if has_applied_all && lower.revision() < higher.revision() => {
+                None if lacks_revisions(lower, higher)? => {
                     Some(Conflict::Revision(lower.revision() + 1))
                 }
                 None if are_members => {
@@ -264,8 +260,36 @@ fn find_conflicts(
     Ok(conflicts)
 }
 
-/// Blames members that differ from the WAL, and then those that the other members outvote.
-fn judge(participants: &[Participant<'_>], conflicts: &Conflicts) -> Vec<(usize, Judgement)> {
+/// Whether the entries that only `higher` has applied are too few to explain its higher revision. An entry adds at most
+/// one revision.
+fn lacks_revisions(lower: &Participant<'_>, higher: &Participant<'_>) -> Result<bool, Error> {
+    let (from, to) = (lower.applied(), higher.applied());
+    let gap = higher.revision().abs_diff(lower.revision());
+    // A restore resets the index, so the indexes of backups are not ordered.
+    let are_ordered = from == to || lower.member.is_data_dir() && higher.member.is_data_dir();
+    if gap == 0 || from == 0 || !are_ordered {
+        return Ok(false);
+    }
+    let Some(wal) = higher.wal.filter(|wal| wal.covers(from, to)) else {
+        return Ok(gap > to.saturating_sub(from));
+    };
+    let mut writes = 0;
+    for entry in wal.entries(from.saturating_add(1)..=to) {
+        let request = entry?.request().unwrap_or_default();
+        let operations = Operations::of(&request);
+        let may_write = !operations.puts.is_empty() || !operations.deletes.is_empty();
+        writes += u64::from(may_write || request.lease_revoke.is_some());
+    }
+    Ok(gap > writes)
+}
+
+/// Blames members that differ from the WAL, and then those that the other members outvote. If the WALs are split,
+/// both sides have acknowledged writes, and a majority decides nothing.
+fn judge(
+    participants: &[Participant<'_>],
+    conflicts: &Conflicts,
+    is_split: bool,
+) -> Vec<(usize, Judgement)> {
     let all = || 0..participants.len();
     let differ = |left: usize, right: usize| conflicts.contains_key(&(left, right));
     let divergence = |index: usize| participants[index].verification.divergence.as_ref();
@@ -290,7 +314,7 @@ fn judge(participants: &[Participant<'_>], conflicts: &Conflicts) -> Vec<(usize,
         let winners: Vec<_> = opponents(index)
             .filter(|other| opponents(*other).count() < own)
             .collect();
-        Some(winners).filter(|winners| winners.len() >= 2)
+        Some(winners).filter(|winners| winners.len() >= 2 && !is_split)
     };
     let mut judgements = Vec::new();
     for (index, participant) in participants.iter().enumerate() {

@@ -18,7 +18,12 @@ pub(crate) fn name(found: &mut Inspection, members: &[InspectedMember], release:
     };
     let mut suspects = members.iter().filter(is_suspect);
     let wrong = suspects.find_map(|member| member.report.wrong.clone());
-    if wrong.is_none() && found.since.is_none() {
+    // `--force-new-cluster` splits the WALs without any bug.
+    let is_forced = found.split
+        && members
+            .iter()
+            .any(|member| member.has(FindingKind::Removed));
+    if is_forced || wrong.is_none() && found.since.is_none() && !found.split {
         return;
     }
     let Some(symptom) = symptom(found, wrong.as_ref(), members) else {
@@ -99,11 +104,13 @@ fn symptom(
     let has_snapshot = wals()
         .flat_map(|wal| &wal.snapshots)
         .any(|record| record.index > 0);
+    if found.split {
+        return Some(DiskSymptom::SplitWal);
+    }
     let Some(wrong) = wrong else {
         return has_rejectable_read.then_some(DiskSymptom::RejectableRead);
     };
     Some(match wrong {
-        _ if found.split => DiskSymptom::SplitWal,
         _ if has_rejectable_read => DiskSymptom::RejectableRead,
         Wrong::Twice { .. } | Wrong::Again { .. } if has_snapshot => {
             DiskSymptom::AppliedTwiceAfterSnapshot

@@ -286,7 +286,7 @@ fn raise_alarm(testbed: &Testbed, state: &State, member: usize, alarm: pb::Alarm
         })
         .unwrap();
     }
-    processes.into_iter().for_each(Process::stop);
+    Process::stop_all(processes);
 }
 
 fn remove(testbed: &Testbed, state: &State, member: usize) {
@@ -304,5 +304,5 @@ fn remove(testbed: &Testbed, state: &State, member: usize) {
     .unwrap();
     drop(testbed.client((member + 2) % state.size));
     wait_for(|| processes[member].has_exited().then_some(()));
-    processes.into_iter().for_each(Process::stop);
+    Process::stop_all(processes);
 }

@@ -11,6 +11,7 @@ use api::pb::etcdserverpb as pb;
 use api::pb::mvccpb::KeyValue;
 use failpoints::ports::{PortLease, lease};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use semver::Version;
 use tokio::runtime::Runtime;
@@ -19,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Only a failing test waits this long.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
-const LONG_WAIT: Duration = Duration::from_secs(2);
+const LONG_WAIT: Duration = Duration::from_secs(4);
 /// The key that tests whether a member takes writes. It is not part of the data.
 const PROBE_KEY: &[u8] = b"~probe";
 pub(super) const PASSWORD: &str = "secret";
@@ -232,9 +233,15 @@ impl Process {
         self.child.try_wait().unwrap().is_some()
     }
 
+    /// Sends a signal. After SIGSTOP, waits until all threads have stopped.
     pub(super) fn signal(&mut self, signal: Signal) {
         if !self.has_exited() {
-            kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
+            let pid = Pid::from_raw(self.child.id().cast_signed());
+            kill(pid, signal).unwrap();
+            if signal == Signal::SIGSTOP {
+                let events = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+                waitid(Id::Pid(pid), events).unwrap();
+            }
         }
     }
 
@@ -242,6 +249,17 @@ impl Process {
     pub(super) fn stop(mut self) {
         self.signal(Signal::SIGTERM);
         wait_for(|| self.has_exited().then_some(()));
+    }
+
+    /// Shuts the members down in turn. The pause only saves time: a leader that has not yet noticed a peer's exit tries
+    /// for seconds to transfer its leadership to that peer.
+    pub(super) fn stop_all(processes: Vec<Self>) {
+        for (position, process) in processes.into_iter().enumerate() {
+            if position > 0 {
+                std::thread::sleep(Duration::from_millis(250));
+            }
+            process.stop();
+        }
     }
 
     /// The log line that explains an exit.

@@ -10,7 +10,7 @@ use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::damage::{patch, record_offsets};
-use super::etcd::{Process, Testbed};
+use super::etcd::{Process, Testbed, wait_for};
 use super::states::{SNAPSHOT_OFTEN, State, copy};
 use super::workload::{compact, pad_wal, write};
 
@@ -82,7 +82,7 @@ pub(super) fn generate(
             ]);
             save.args(state.has_auth.then_some("--user=root:secret"))
                 .current_dir(state.path());
-            assert!(save.output().unwrap().status.success());
+            wait_for(|| save.output().unwrap().status.success().then_some(())).expect("a backup");
             paths.push(state.path().join("backup.db"));
         }
         Variation::CopiedWalFirst | Variation::CopiedDatabaseFirst => {
@@ -109,7 +109,7 @@ pub(super) fn generate(
             );
             let _ = compact(&client, 0);
             state.settle(testbed, state.size);
-            processes.into_iter().for_each(Process::stop);
+            Process::stop_all(processes);
             return (state, paths);
         }
         _ => {}

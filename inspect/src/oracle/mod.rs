@@ -6,13 +6,14 @@
 //!
 //! | variable | meaning | default |
 //! | --- | --- | --- |
-//! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | 16 |
+//! | `ORACLE_STATES` | the number of damaged states; 30 % as many healthy ones are added | a fixed, quick set |
 //! | `ORACLE_SEED` | the seed | 1 |
-//! | `ORACLE_RELEASES` | releases, separated by commas | two; four for more than 16 states |
+//! | `ORACLE_RELEASES` | releases for `ORACLE_STATES`, separated by commas | one of each branch |
 
 mod damage;
 mod etcd;
 mod healthy;
+mod jobs;
 mod judge;
 mod recovery;
 mod states;
@@ -29,17 +30,12 @@ use reports::inspection::Verdict;
 use self::damage::Damage;
 use self::etcd::Testbed;
 use self::healthy::Variation;
+use self::jobs::Job;
 use self::judge::Behaviour;
-use self::recovery::OUTAGES;
 use self::states::State;
 use crate::inspect;
 
 const RELEASES: &str = "3.4.23,3.5.37,3.6.17,3.7.4";
-/// One release that starts from snapshot files, and one that does not.
-const QUICK_RELEASES: &str = "3.5.37,3.7.4";
-const QUICK_STATES: usize = 16;
-/// A quick run follows this many outages, which include every kind of advice that has commands.
-const QUICK_OUTAGES: usize = 6;
 
 #[derive(Default)]
 struct Tally {
@@ -50,6 +46,13 @@ struct Tally {
 impl Tally {
     fn count(&self, what: impl Into<String>) {
         *self.counts.lock().unwrap().entry(what.into()).or_default() += 1;
+    }
+
+    fn print(&self) {
+        for (what, count) in self.counts.lock().unwrap().iter() {
+            println!("{count:6} {what}");
+        }
+        println!("{:6} failures\n", self.failures.lock().unwrap().len());
     }
 
     fn fail(&self, failure: String) {
@@ -187,72 +190,62 @@ impl Generator<'_> {
     }
 }
 
+fn run(job: &Job, testbed: Testbed, seed: u64, tally: &Tally) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let sizes = job.sizes.iter();
+    let mut bases = Vec::from_iter(sizes.flat_map(|size| states::build(&testbed, *size, &mut rng)));
+    bases.retain(|base| job.uses_large_wal || base.wal_files(0).len() == 1);
+    let young = bases[0].fork("unchanged");
+    let mut generator = Generator {
+        testbed,
+        bases,
+        rng,
+        verified_salvages: HashSet::new(),
+        tally,
+    };
+    generator.check_salvage(&young, 0, &young.members());
+    let mut variations = job.variations.iter();
+    for (number, damage) in job.damages.iter().enumerate() {
+        // Healthy states are spread over the run, and become bases for later damage.
+        if number % 10 < 3
+            && let Some(variation) = variations.next()
+        {
+            generator.run_healthy(*variation);
+        }
+        generator.run_damaged(*damage);
+        if number % 50 == 49 {
+            tally.print();
+        }
+    }
+    variations.for_each(|variation| generator.run_healthy(*variation));
+    for outage in &job.outages {
+        generator.run_outage(outage);
+    }
+}
+
 #[test]
 #[ignore = "needs etcd releases"]
 fn inspect_predicts_what_etcd_does() {
-    let number =
-        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect(name));
-    let (states, seed): (usize, usize) = (
-        number("ORACLE_STATES", QUICK_STATES),
-        number("ORACLE_SEED", 1),
-    );
-    let releases = if states > QUICK_STATES {
-        RELEASES
-    } else {
-        QUICK_RELEASES
+    let number = |name| Some(std::env::var(name).ok()?.parse::<usize>().expect(name));
+    let releases = std::env::var("ORACLE_RELEASES").unwrap_or(RELEASES.into());
+    let jobs = match number("ORACLE_STATES") {
+        Some(states) => jobs::full(&releases, states),
+        None => jobs::quick(),
     };
-    let releases = std::env::var("ORACLE_RELEASES").unwrap_or(releases.into());
-    let testbeds: Vec<_> = releases.split(',').map(Testbed::new).collect();
-    let (tally, count) = (&Tally::default(), testbeds.len());
+    let first_seed = number("ORACLE_SEED").unwrap_or(1) * jobs.len();
+    let testbeds = Vec::from_iter(jobs.iter().map(|job| Testbed::new(&job.release)));
+    let tally = &Tally::default();
     std::thread::scope(|scope| {
-        for (position, testbed) in testbeds.into_iter().enumerate() {
-            scope.spawn(move || {
-                let mut rng = ChaCha8Rng::seed_from_u64((seed * count + position) as u64);
-                let bases = [1, 3]
-                    .into_iter()
-                    .flat_map(|size| states::build(&testbed, size, &mut rng))
-                    .collect();
-                let mut generator = Generator {
-                    testbed,
-                    bases,
-                    rng,
-                    verified_salvages: HashSet::new(),
-                    tally,
-                };
-                // The releases take turns, and each continues through the list from its own position.
-                let share = |total: usize| {
-                    (position..total)
-                        .step_by(count)
-                        .map(move |turn| turn / count + position * total / count)
-                };
-                for number in share((states * 3).div_ceil(10)) {
-                    generator.run_healthy(Variation::ALL[number % Variation::ALL.len()]);
-                }
-                for number in share(states) {
-                    generator.run_damaged(Damage::ALL[number % Damage::ALL.len()]);
-                }
-                for (number, outage) in OUTAGES.iter().enumerate() {
-                    if states > QUICK_STATES
-                        || number < QUICK_OUTAGES && (number + 2) % count == position
-                    {
-                        generator.run_outage(outage);
-                    }
-                }
-            });
+        for (seed, (job, testbed)) in (first_seed as u64..).zip(jobs.iter().zip(testbeds)) {
+            scope.spawn(move || run(job, testbed, seed, tally));
         }
     });
-    for (what, count) in tally.counts.lock().unwrap().iter() {
-        println!("{count:6} {what}");
-    }
+    tally.print();
+    let failures = tally.failures.lock().unwrap().len();
+    assert_eq!(failures, 0, "states failed; see above");
     let counts = tally.counts.lock().unwrap();
     assert!(
         counts.contains_key(judge::EXACT_SALVAGE),
         "no salvage was proven"
-    );
-    let failures = tally.failures.lock().unwrap();
-    assert!(
-        failures.is_empty(),
-        "{} states failed; see above",
-        failures.len()
     );
 }

@@ -122,7 +122,7 @@ pub(super) fn follow(
             None => return Err(context(format!("m{} takes no writes", member + 1))),
         }
     }
-    processes.into_iter().for_each(Process::stop);
+    Process::stop_all(processes);
     let after = inspect(&state.members(), None, false).unwrap();
     if after.verdict != Verdict::Same {
         return Err(context(format!(

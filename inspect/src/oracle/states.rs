@@ -112,7 +112,7 @@ impl State {
         self.settle(testbed, processes.len());
         self.history += if is_killed { ", killed" } else { ", stopped" };
         if !is_killed {
-            processes.into_iter().for_each(Process::stop);
+            Process::stop_all(processes);
         }
     }
 }

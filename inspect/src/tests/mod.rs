@@ -180,7 +180,10 @@ fn lag_and_a_live_copy_pass_and_absent_voters_are_named() {
     );
     assert!(found.members[1].notes[0].contains("lags 8 entries"));
 
+    assert!(diagnose(&[live_copy]).left.is_none());
+
     let found = diagnose(&[HEALTHY]);
+    assert!(found.left.is_some());
     assert_eq!(
         (
             found.verdict,
@@ -232,6 +235,20 @@ fn a_purged_wal_proves_a_lost_or_changed_write_without_other_members() {
             instead: 31
         })
     );
+}
+
+#[test]
+fn a_lag_of_one_entry_does_not_explain_many_missing_revisions() {
+    // None of its rows is in the WAL, so there is no replay.
+    let stuck = Files {
+        writes: 8,
+        applied: 29,
+        compacted: 9,
+        ..HEALTHY
+    };
+    let found = diagnose(&[HEALTHY, HEALTHY, stuck]);
+    assert_eq!(kinds(&found), [None, None, Some(FindingKind::DataDiffers)]);
+    assert_eq!(found.since.unwrap().revision, 10);
 }
 
 #[test]

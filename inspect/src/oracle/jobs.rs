@@ -1,0 +1,81 @@
+//! Chooses the states of a run, and divides them among threads.
+
+use super::damage::Damage;
+use super::healthy::Variation;
+use super::recovery::{OUTAGES, Outage};
+
+/// The states that one thread generates with one release.
+pub(super) struct Job {
+    pub(super) release: String,
+    /// The cluster sizes.
+    pub(super) sizes: Vec<usize>,
+    /// Whether to include the base that has a full WAL file, which is slow to read.
+    pub(super) uses_large_wal: bool,
+    pub(super) variations: Vec<Variation>,
+    pub(super) damages: Vec<Damage>,
+    pub(super) outages: Vec<&'static Outage>,
+}
+
+/// `states` damaged states and 30 % as many healthy ones, shared among the releases, and every outage on each release.
+pub(super) fn full(releases: &str, states: usize) -> Vec<Job> {
+    let count = releases.split(',').count();
+    let job = |(position, release): (usize, &str)| {
+        let share = |total: usize| position * total / count..(position + 1) * total / count;
+        let variation = |number: usize| Variation::ALL[number % Variation::ALL.len()];
+        let damage = |number: usize| Damage::ALL[number % Damage::ALL.len()];
+        Job {
+            release: release.into(),
+            sizes: vec![1, 3],
+            uses_large_wal: true,
+            variations: share((states * 3).div_ceil(10)).map(variation).collect(),
+            damages: share(states).map(damage).collect(),
+            outages: OUTAGES.iter().collect(),
+        }
+    };
+    releases.split(',').enumerate().map(job).collect()
+}
+
+/// A small set for CI, on one release that starts from snapshot files and one that does not.
+///
+/// etcd's timing changes the layout of its files, so damage at a random offset would hit something else in every run.
+/// This set has only damage that does not depend on the layout.
+pub(super) fn quick() -> Vec<Job> {
+    use Damage::*;
+    use Variation::*;
+    let job = |release: &str, size, variations: &[_], damages: &[_], outages: &[usize]| Job {
+        release: release.into(),
+        sizes: vec![size],
+        uses_large_wal: false,
+        variations: variations.to_vec(),
+        damages: damages.to_vec(),
+        outages: outages.iter().map(|number| &OUTAGES[*number]).collect(),
+    };
+    vec![
+        job("3.7.4", 3, &[Lagging], &[WritesLost, DatabaseEmpty], &[0]),
+        job("3.5.37", 3, &[], &[ValueChanged, WalDirDeleted], &[1]),
+        job(
+            "3.5.37",
+            1,
+            &[TornLastRecord, WithBackup],
+            &[
+                SnapFilesDeleted,
+                DatabaseRolledBack,
+                NoSpaceAlarm,
+                ValueChanged,
+            ],
+            &[2, 4],
+        ),
+        job(
+            "3.7.4",
+            1,
+            &[CompactedTombstone, StrayFiles],
+            &[
+                SnapFilesDeleted,
+                NewestWalEmpty,
+                DatabaseDeleted,
+                WritesLost,
+            ],
+            &[3, 5],
+        ),
+    ]
+}
